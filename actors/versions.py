@@ -166,6 +166,12 @@ def _call(upcaster: Lift, fields: Fields) -> Fields:
     return _native.with_sorted_sets(upcaster, fields | typed)
 
 
+def _under_watch(call: Callable[[Lift, Fields], Fields], upcaster: Lift, fields: Fields) -> Fields:
+    """Run an upcaster under the rule for the app's modules, since replicas convert in different orders."""
+    watch = _native.current_watch() if RUNNING_ENTRY.rules.modules_watched else None
+    return call(upcaster, fields) if watch is None else watch.run(call, upcaster, fields)
+
+
 def _copied(value: Any) -> Any:
     """A copy of the dicts and lists, which the next upcaster may change in place."""
     if value.__class__ is dict:
@@ -276,7 +282,7 @@ class Versions:
         try:
             plain = (each for each in converts if each in fields and each not in objects)
             typed = {each: converts[each](fields[each]) for each in plain}
-            result = _native.with_sorted_sets(function, fields | typed)
+            result = _under_watch(_native.with_sorted_sets, function, fields | typed)
         except MemoryError:
             raise
         except Exception as error:
@@ -309,7 +315,7 @@ class Versions:
     def _run(self, step: int, call: Callable[[Lift, Fields], Fields], fields: Fields) -> Fields:
         name, upcaster = self.steps[step]
         try:
-            fields = call(upcaster, fields)
+            fields = _under_watch(call, upcaster, fields)
         except MemoryError:
             raise
         except Exception as error:

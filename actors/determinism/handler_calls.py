@@ -10,8 +10,8 @@ they do so only on first use. One that certainly fills a cache may call anything
 The failure message has no file or line, because replicas of one build may differ in comments and
 file names. Each machine keeps the line outside its state (`RefusedCall.line`).
 
-The check finds mistakes; it is not a sandbox. It does not see what compiled libraries do, or
-mutated globals. Comparing the replicas finds those.
+The check finds mistakes; it is not a sandbox. It does not see what compiled libraries do.
+Comparing the replicas finds that.
 """
 
 import _random

@@ -5,6 +5,7 @@
  */
 #include "logged_sources.h"
 
+#include "module_watch.h"
 #include "tracked.h"
 #include "transaction.h"
 
@@ -19,15 +20,18 @@ static PyObject *role_of, *seeded_generators, *time_name;
 static Py_ssize_t role_index; /* among the extras of a code object */
 static size_t reading_at;     /* a slot of the state */
 
+/* A library's code may run in two builds, of which one has its modules watched. So a code object keeps a role for each. */
+enum { ROLE_BITS = 8 };
+
 /* ROLE_UNKNOWN: an exception is set. */
-static enum role ask_for_role(PyFrameObject *frame, PyObject *code)
+static enum role ask_for_role(PyFrameObject *frame, PyObject *code, intptr_t known, int is_watched)
 {
-    PyObject *new_role = call_unintercepted(role_of, PyTuple_Pack(1, frame), NULL);
+    PyObject *new_role = call_unintercepted(role_of, PyTuple_Pack(2, frame, is_watched ? Py_True : Py_False), NULL);
     if (!new_role)
         return ROLE_UNKNOWN;
     intptr_t role = PyLong_AsLong(new_role);
     Py_DECREF(new_role);
-    if (PyErr_Occurred() || PyUnstable_Code_SetExtra(code, role_index, (void *)role) < 0)
+    if (PyErr_Occurred() || PyUnstable_Code_SetExtra(code, role_index, (void *)(known | role << is_watched * ROLE_BITS)) < 0)
         return ROLE_UNKNOWN;
     return (enum role)role;
 }
@@ -37,8 +41,12 @@ static enum role role_of_frame(PyFrameObject *frame)
     PyObject *new_code = (PyObject *)PyFrame_GetCode(frame);
     void *known = NULL;
     enum role role = ROLE_UNKNOWN;
-    if (PyUnstable_Code_GetExtra(new_code, role_index, &known) == 0)
-        role = known ? (enum role)(intptr_t)known : ask_for_role(frame, new_code);
+    int is_watched = is_section_open();
+    if (PyUnstable_Code_GetExtra(new_code, role_index, &known) == 0) {
+        role = (enum role)(((intptr_t)known >> is_watched * ROLE_BITS) % (1 << ROLE_BITS));
+        if (role == ROLE_UNKNOWN)
+            role = ask_for_role(frame, new_code, (intptr_t)known, is_watched);
+    }
     Py_DECREF(new_code);
     return role;
 }
@@ -189,7 +197,7 @@ int add_logged_sources(PyObject *module)
         {"reading_since_epoch", reading_since_epoch, METH_NOARGS, "The same as a timedelta."},
         {"is_filling_cache", is_filling_cache, METH_NOARGS, "Whether the running handler is within a cache or an import."},
         {"prepare_sources", prepare_sources, METH_VARARGS,
-         "(function from a frame to its role, set of the seeded generators' ids): call it once."},
+         "(`role_of`, set of the seeded generators' ids): call it once."},
         {NULL, NULL, 0, NULL},
     };
     time_name = PyUnicode_InternFromString("time_ns");

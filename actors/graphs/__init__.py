@@ -5,6 +5,8 @@ leaves.py       the values that cannot change, and how each is written
 names.py        the names by which a build's classes, functions and constants are stored
 renames.py      the classes and attributes that an App declares as renamed
 registries.py   the constants and functions inside of a module's containers
+paths.py        the names of the instances that modules hold at any depth
+succession.py   what becomes of a stored constant in another build
 lambdas.py      the names of the functions that are defined inside of others
 stand_ins.py    the classes that replace others in the state
 stored_random.py  the one for a Random

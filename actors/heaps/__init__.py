@@ -3,6 +3,7 @@
 heap_format.py    the format, and how each class is written
 heap_writer.c     writes the entries          heap_reader.c     reads them
 loading.py        gives stored objects the classes of a build, which may be a later one
+constant_copies.py  copies a stored constant whose name that build lacks or has changed
 adaptation.py     fits them to classes whose attributes have changed
 field_defaults.py gives a new field its value
 upcasting.py      runs a release's upcasters on them

@@ -37,6 +37,7 @@ from .heap_format import (
 )
 from .inverting import Downcasting, Inverted, invert
 from .loading import Loading, Reading
+from .object_graph import Anatomy, ObjectGraph
 from .plain_fields import PlainFields, field_decoder, plain_bodies
 from .upcasting import SharingAtRisk, Upcasting
 
@@ -326,6 +327,7 @@ class Heaps:
 
     def _adopted(self, instance: object, loading: Loading) -> Any:
         if loading.upcast_classes:
+            loading.check_copies(lambda: ObjectGraph(instance, Anatomy(self.shapes)).values)
             instance = self._read_again(instance, loading)
         self._check(instance, loading)
         self.check_places(instance)

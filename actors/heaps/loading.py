@@ -10,7 +10,7 @@ their objects. Any other gets an `Adaptation`, which keeps each object's attribu
 
 import enum
 from collections import defaultdict, deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Container, Mapping
 from functools import partial
 from sys import intern
 from types import FunctionType, MethodType
@@ -28,6 +28,7 @@ from ..graphs.leaves import leaf_of
 from ..graphs.names import CODE, MISSING, SENTINELS, Names
 from ..graphs.renames import Renames
 from ..graphs.stand_ins import FieldDefaults, Gone
+from ..graphs.succession import Fate, Succession
 from ..protocol.entry_rules import RUNNING_ENTRY
 from ..table import Table
 from ..transaction import definitions
@@ -36,6 +37,7 @@ from ..transaction.shapes import Shapes
 from ..versions import Fields
 from . import heap_format
 from .adaptation import Adaptation, Loss, Unreadable
+from .constant_copies import read_copy, refusal_of_changed
 from .heap_format import Layout
 
 Maker = Callable[..., object]
@@ -84,6 +86,8 @@ class Loading:
     """Those that it has met, the actor's included."""
     was_early: bool = False
     """Whether the actor comes from an early copy (early_copy.py)."""
+    copies: dict[str, object] = Factory(dict[str, object])
+    """By name, the copies of the constants that have no heir in this build (constant_copies.py)."""
     _named_objects: dict[str, object] = Factory(dict[str, object])
     """The functions, classes and constants that were found. Any number of objects may hold each."""
     _lost_names: dict[str, type] = Factory(dict[str, type])
@@ -93,7 +97,7 @@ class Loading:
     def keeps_contents(self) -> bool:
         """Whether all that the actor holds keeps its stored values. The actor's own fields may differ."""
         adapts_others = any(each.cls is not self.actor for each in self.adaptations)
-        return not (adapts_others or self.gone or self.has_changed_tuples)
+        return not (adapts_others or self.copies or self.gone or self.has_changed_tuples)
 
     @property
     def is_reusable(self) -> bool:
@@ -146,13 +150,48 @@ class Loading:
     def _look_up(self, name: str) -> object:
         """Find a function, a class or a constant, or else make a stand-in for it."""
         if name not in self._lost_names:
-            found = self.shapes.names.heir_of(name, self.former_names)
+            found = self._heir_of_named(name)
+            if name in self.copies:
+                self._named_objects[name] = found
+                return found
             is_constant = type(found) in SENTINELS or id(found) in self.shapes.names.constants
             if found is not MISSING and (is_constant or isinstance(found, CODE)):
                 self._named_objects[name] = found
                 return found
             self._lost_names[name] = self._stand_in(name)
         return self._lost_names[name]()
+
+    @property
+    def _succession(self) -> Succession | None:
+        return Succession.between(self.former_names, self.shapes.names)
+
+    def _heir_of_named(self, name: str) -> object:
+        succession = self._succession
+        if succession is None or succession.constant_named(name) is MISSING:
+            return self.shapes.names.heir_of(name, self.former_names)
+        heir = succession.heir_of(name)
+        if not isinstance(heir, Fate):
+            return heir
+        if heir is Fate.CHANGED and (self.former is None or not self.upcast_classes):
+            raise refusal_of_changed([name], succession)
+        if heir is Fate.GONE or self.former is None:
+            return MISSING
+        inner = Loading(self.shapes, self.actor, self.former, former_names=self.former_names)
+        self.copies[name] = read_copy(name, succession, self.former, inner.reading_of)
+        inner.compute_defaults()
+        inner.finish({})
+        self.gone |= inner.gone
+        self.losses |= inner.losses
+        return self.copies[name]
+
+    def check_copies(self, find_held: Callable[[], Container[int]]) -> None:
+        """Raise Unreadable if the upcasters have left a constant whose content has changed. `find_held`
+        gives the `id` of each object in the actor."""
+        if succession := self.copies and self._succession:
+            changed = [name for name in self.copies if succession.heir_of(name) is Fate.CHANGED]
+            held = find_held() if changed else ()
+            if left := [name for name in changed if id(self.copies[name]) in held]:
+                raise refusal_of_changed(left, succession)
 
     def _new_function(self, name: str) -> object:
         found = self._named(name)

@@ -5,6 +5,7 @@ What this file says is not: it goes only into failure reports (failures.py) and 
 """
 
 import re
+import sys
 from difflib import get_close_matches
 from types import NoneType
 from typing import Any
@@ -18,7 +19,7 @@ from ..codec.records import field_names
 from ..determinism.advice import CALENDAR_REMEDY, CLOCK
 from ..errors import ContextMisuse
 from ..fields.constraints import members
-from ..protocol.failure import RefusedCall, WrongReply, WrongValue
+from ..protocol.failure import ModuleChanged, RefusedCall, WrongReply, WrongValue
 from ..protocol.file_paths import file_name
 from ..schema.routes import Route
 from ..system_messages.operator_requests import Correct
@@ -27,13 +28,21 @@ from ..transaction.hook_runs import CORRECTION_REMEDY, HANDLER_REMEDY
 NO_ATTRIBUTE = re.compile(r"'(?:\w+\.)*(\w+)' object has no attribute '(\w+)'")
 UNPROMISED = re.compile(r"returned (\w+), which it does not promise")
 DATE_FOR_DATETIME = re.compile(r"find: (\w+) cannot be compared with datetime\.date\(")
+ARRAY_REMEDY = (
+    "an array that a module holds is read-only in handlers: change a copy, or list a buffer in "
+    "App(scratch=[...])"
+)
 CALENDAR_CALLS = ("now()", "utcnow()", "today()")
 
 
 def explanation_of(error: BaseException, app: App, route: Route) -> str:
     """Describe an error of this route's handler as `describe_with_limit` does, but name the real
     cause of a common mistake."""
+    if type(error) is ModuleChanged:
+        return f"ModuleChanged: {error}"
     text = describe_with_limit(error)
+    if type(error) is ValueError and "read-only" in text and "numpy" in sys.modules:
+        return f"{text}; {ARRAY_REMEDY}"
     if type(error) is AttributeError and (missing := NO_ATTRIBUTE.search(text)):
         class_name, name = missing.groups()
         for actor in app.actor_types.values():

@@ -145,6 +145,7 @@ struct transaction {
     struct effect_calls effects;
     struct lifetime_calls lifetimes;
 
+    struct module_watch *modules; /* NULL in a build whose modules are not watched */
     PyObject *marks; /* a reference, or NULL: see mark_touched */
     int fails_lost_calls; /* the rule `lost_calls_fail` */
     int has_indexes;

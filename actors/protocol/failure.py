@@ -61,6 +61,11 @@ class RefusedCall(BaseException):
     """
 
 
+class ModuleChanged(RuntimeError):
+    """A handler has left a change in the app's modules (module_watch/). It is raised after the handler
+    has returned, so no handler can put its text, which names files, into a reply."""
+
+
 def describe_error(error: BaseException) -> str:
     """The error's type and message, truncated, without addresses."""
     if isinstance(error, RecursionError):

@@ -46,6 +46,7 @@ from .judge_protocol import Judge, MigrationRun, Verdict
 from .judges import compares_values, goes_back, transfer_for, try_upcasters, way_back_to
 from .judging.build_pair import BuildPair
 from .judging.message_rewrites import MessageRewrites
+from .judging.module_changes import constant_warnings, refuse_unlisted
 from .judging.refusals import fitting
 from .judging.way_back import UndoneMigrations
 from .judging.zone_changes import zone_faults
@@ -244,6 +245,7 @@ class Activation:
         machine = self.machine
         old, new = self.old_app, machine.app
         report = machine.release
+        report.warnings += constant_warnings(old, new)
         for id, actor in new.actor_types.items():
             if self.old_state.actors.get(id) and old.actor_types[id].version != actor.version:
                 report.converted.append(actor.name)
@@ -276,6 +278,9 @@ class Activation:
         """Give the machine the new App, and the state as that App reads it. Raises ActorsError."""
         machine = self.machine
         request = self.request
+        if self.old_record is not None:
+            refuse_unlisted(self.old_app, app, machine.active_rules, request.rules)
+        app.watch_modules(request.rules)
         check_zones(self.old_state, request.build)
         check_jobs_can_continue(self.old_state.jobs, machine.active_rules, request.rules)
         is_same_app = app.written is self.old_app.written

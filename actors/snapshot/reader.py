@@ -227,6 +227,7 @@ class Reader:
             if self.load is not None:
                 self.app = self.load(build)
             RUNNING_ENTRY.makes_utc = self.app.makes_utc(self._rules)
+            self.app.watch_modules(self._rules)
         self.app = self.app.numbered(state.ids)
 
     def _header(self, payload: memoryview) -> None:

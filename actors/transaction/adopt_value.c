@@ -6,6 +6,7 @@
 #include "graph.h"
 
 #include "handler_calls.h"
+#include "module_watch.h"
 
 int ignore_wrong_value(void)
 {
@@ -152,7 +153,7 @@ static int adopt_tuple(const struct shape *shape, PyObject *tuple, size_t depth,
     int is_shared = Py_REFCNT(tuple) > 1, done = 1;
     /* A restart gives each place its own, which `is` would tell. Declared plain tuples stay shared. */
     int is_named = shape->type != &PyTuple_Type && Py_SIZE(tuple);
-    int needs_own = shape->traits & IS_UNDECLARED || (copies_constants && is_named);
+    int needs_own = shape->traits & IS_UNDECLARED || (is_named && (copies_constants || (is_shared && is_of_current_build(tuple))));
     if (is_shared && needs_own) {
         *new_value = PyTuple_New(Py_SIZE(tuple));
         if (!*new_value)
@@ -313,12 +314,15 @@ int adopt_value(const struct shape *declared, PyObject *value, size_t depth, PyO
         return adopt_frozenset(shape, value, depth + 1, new_value);
     /* A copy would lack what a hook has put into an open __dict__. */
     int needs_copy = shape->flags & (IS_MUTABLE | IS_RECURSIVE) || (copies_constants && !(shape->flags & HAS_OPEN_DICT));
-    int may_be_shared = Py_REFCNT(value) > 1 && !needs_copy;
+    /* A declared place holds a value, also as a key or a default. A restart would not give it the module's own object. */
+    int is_constant = Py_REFCNT(value) > 1 && shape->kind == OBJECT && is_of_current_build(value);
+    int may_be_shared = Py_REFCNT(value) > 1 && !needs_copy && !is_constant;
     if (may_be_shared && (may_be_shared = is_adopted(shape, value, depth + 1)))
         return may_be_shared > 0;
     if (Py_REFCNT(value) > 1 && !(*new_value = copy_of(shape, value)))
         return 0;
-    if (adopt_inside(shape, *new_value ? *new_value : value, depth + 1))
+    int has_all = !is_constant || !(shape->flags & HAS_OPEN_DICT) || PyDict_Merge(attributes_of(*new_value), attributes_of(value), 0) == 0;
+    if (has_all && adopt_inside(shape, *new_value ? *new_value : value, depth + 1))
         return 1;
     Py_CLEAR(*new_value);
     return 0;

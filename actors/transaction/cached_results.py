@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import is_dataclass
 from functools import partial, update_wrapper
-from types import BuiltinFunctionType, MethodType, MethodWrapperType
+from types import BuiltinFunctionType, CodeType, MethodType, MethodWrapperType
 from typing import Any, cast
 from weakref import WeakSet, ref
 
@@ -40,6 +40,7 @@ have the lower ones."""
 type Entries = dict[object, object]
 type Lock = AbstractContextManager[object]
 
+_listeners: dict[CodeType, Callable[[object], None]] = {}
 _apps = WeakSet[Shapes]()
 """A sweep judges keys for all of these, since the last transaction may have been another App's."""
 _unwatched: set[ref[Any]] = set()
@@ -245,8 +246,20 @@ def _note_if_cached(function: object) -> None:
         _held.append(function)
 
 
-def _on_wrapper(_code: object, _offset: int, wrapper: object) -> None:
-    _note_if_cached(wrapper)
+def call_on_return(code: CodeType, listener: Callable[[object], None]) -> None:
+    """From now on, pass each result of a function to the listener. leftfold takes one tool id for that."""
+    monitoring = sys.monitoring
+    if not _listeners:
+        free = next(each for each in TOOL_IDS if monitoring.get_tool(each) is None)
+        monitoring.use_tool_id(free, "leftfold")
+        monitoring.register_callback(free, monitoring.events.PY_RETURN, _on_return)
+    _listeners[code] = listener
+    tool_id = next(each for each in TOOL_IDS if monitoring.get_tool(each) == "leftfold")
+    monitoring.set_local_events(tool_id, code, monitoring.events.PY_RETURN)
+
+
+def _on_return(code: CodeType, _offset: int, result: object) -> None:
+    _listeners[code](result)
 
 
 def _find_caches() -> None:
@@ -255,11 +268,7 @@ def _find_caches() -> None:
     The search misses what `gc.freeze` has frozen. So a process that runs transactions must not freeze
     after it has imported the app, and before it has imported this module.
     """
-    monitoring = sys.monitoring
-    tool_id = next(each for each in TOOL_IDS if monitoring.get_tool(each) is None)
-    monitoring.use_tool_id(tool_id, "leftfold")
-    monitoring.register_callback(tool_id, monitoring.events.PY_RETURN, _on_wrapper)
-    monitoring.set_local_events(tool_id, update_wrapper.__code__, monitoring.events.PY_RETURN)
+    call_on_return(update_wrapper.__code__, _note_if_cached)
     # `gc.get_objects` would write to every object, and so copy the pages that a fork shares.
     for each in cast(list[object], gc.get_referrers(kinds.CACHE, *_classes_of_cachetools())):
         _note_if_cached(each)

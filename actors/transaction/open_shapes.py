@@ -14,6 +14,7 @@ import sys
 from collections import Counter, OrderedDict, defaultdict
 from collections.abc import Callable, Mapping
 from functools import partial, wraps
+from importlib.machinery import EXTENSION_SUFFIXES
 from itertools import chain
 from types import BuiltinFunctionType, FunctionType, MemberDescriptorType, MethodType
 from typing import Any, cast
@@ -199,7 +200,9 @@ class OpenShapes(dict[type, Shape | None]):
             _check_seeded(value)
             return STAND_INS[cls](value)
         else:
-            self.names.name_of(value)  # It is a constant of another app in this process.
+            self.names.name_of(
+                value
+            )  # The process holds it, but the App's import has not named it.
         return value
 
     def _storable_leaf_of(self, cls: type) -> Leaf | None:
@@ -242,9 +245,19 @@ def _remedy_for_library(cls: type) -> str:
     remedy = kinds.remedy_for(cls)
     package = cls.__module__.partition(".")[0]
     is_installed = package not in ("leftfold", *sys.stdlib_module_names)
-    if remedy == kinds.GENERAL_REMEDY and is_installed and not kinds.why_not_plain(cls):
+    can_join_build = is_installed and not _has_compiled_modules(package)
+    if remedy == kinds.GENERAL_REMEDY and can_join_build and not kinds.why_not_plain(cls):
         return f'{remedy}, or make its package a part of the build with App(packages=["{package}"])'
     return remedy
+
+
+def _has_compiled_modules(package: str) -> bool:
+    """The log keeps only sources, so it could not keep such a package."""
+    modules = (
+        each for name, each in sys.modules.copy().items() if name.partition(".")[0] == package
+    )
+    files = (str(_native.attributes_of(each).get("__file__")) for each in modules)
+    return any(file.endswith(tuple(EXTENSION_SUFFIXES)) for file in files)
 
 
 def method_parts(method: Any) -> tuple[object, str]:

@@ -33,6 +33,7 @@ message_check.py    applies it to the rest of the inventory
 message_rewrites.py takes lost fields out of stored messages
 former_events.py    applies it to the events that only an earlier build describes
 unit_changes.py     the messages that an actor's change of unit may leave behind
+module_changes.py   the start of the watch over the app's modules, and copies of constants
 zone_changes.py     a change between datetimes in UTC and as they were sent
 drops.py            counts what a release drops
 """

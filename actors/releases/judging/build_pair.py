@@ -15,6 +15,7 @@ from ..converting.findings import converting
 from .class_change import ClassChange
 from .class_traits import classes_with_code, equates_more
 from .declarations import Declarations
+from .module_changes import prepare_modules
 from .stored_classes import StoredClass, StoredClasses, changed_classes
 from .unit_changes import UnitChanges
 from .way_back import WayBack
@@ -61,6 +62,7 @@ class BuildPair:
 
     def converting(self) -> AbstractContextManager[None]:
         """The setting in which the new build's upcasters and decoders run."""
+        prepare_modules(self.new, self.rules, is_rollback=self.is_rollback)
         makes_utc = self.new.makes_utc(self.rules)
         return converting(
             self.old_classes.schema, self.rules, sorts_sets=self._sorts_sets, makes_utc=makes_utc

@@ -1,0 +1,14 @@
+"""Makes every handler find the app's modules as their import left them.
+
+Whatever a handler changes in a module is undone when the handler ends, so a replica that has served a
+query or restarted agrees with all others. That alone would turn a counter into a silent error. So a
+handler that leaves a change also fails, unless `App(scratch=[...])` lists the object.
+
+watch.py       the watch of one App, and the error for a change
+walk.py        finds the objects that the modules hold, and which of them are listed; with walk.c
+changes.py     tells a change from a write that was taken back, and restores objects without a barrier
+barriers.py    prepares the process for the barriers
+barriers.c     sees each write before it happens; start at module_watch.h
+writes.c       saves what a write replaces, and puts it back
+sections.c     the steps that a transaction takes, and the comparison of objects without a barrier
+"""

@@ -1,0 +1,291 @@
+/* Sees each write to an app's modules before it happens, and decides whether it counts; see module_watch.h.
+ *
+ * A dict has a watcher. A list, a set or a deque gets a subclass (containers.py). The descriptor of a slot reports
+ * (transaction/tracked_fields.c). A dict watcher should run no Python code, so the stack is inspected here.
+ */
+#include "module_watch.h"
+
+#include "logged_sources.h"
+#include "tracked.h"
+#include "type_object.h"
+
+uint8_t has_watched_slots[251];
+static int watcher = -1;
+static PyObject *watched_classes; /* by their bases */
+static PyObject *name_key;
+
+/* Borrowed from the tuple that containers.py passes. The first three are sets of top-level packages. */
+static PyObject *observers, *bookkeepers, *standard_packages;
+static PyObject *machine_prefixes; /* a tuple of the beginnings of module names */
+static PyObject *own_package, *cached_property_code, *lazy_import_class;
+
+/* Frames */
+
+struct author {
+    PyObject *code; /* borrowed from its frame */
+    int is_machine, is_import, is_leftfold, is_observer, is_bookkeeper, is_standard;
+};
+
+static int has_prefix(PyObject *name, PyObject *prefixes)
+{
+    for (Py_ssize_t at = 0; at < Py_SIZE(prefixes); at++)
+        if (PyUnicode_Tailmatch(name, PyTuple_GET_ITEM(prefixes, at), 0, PY_SSIZE_T_MAX, -1) == 1)
+            return 1;
+    return 0;
+}
+
+static struct author author_of(PyFrameObject *frame)
+{
+    PyCodeObject *new_code = PyFrame_GetCode(frame);
+    PyObject *new_globals = PyFrame_GetGlobals(frame), *name = PyDict_GetItem(new_globals, name_key);
+    struct author author = {.code = (PyObject *)new_code};
+    if (name && PyUnicode_CheckExact(name)) {
+        Py_ssize_t dot = PyUnicode_FindChar(name, '.', 0, PY_SSIZE_T_MAX, 1);
+        PyObject *new_package = dot < 0 ? Py_NewRef(name) : PyUnicode_Substring(name, 0, dot);
+        if (!new_package)
+            Py_FatalError("no memory to note a write to a module");
+        author.is_leftfold = PyUnicode_Compare(new_package, own_package) == 0;
+        author.is_machine = author.is_leftfold && has_prefix(name, machine_prefixes);
+        author.is_observer = PySet_Contains(observers, new_package) == 1;
+        author.is_bookkeeper = PySet_Contains(bookkeepers, new_package) == 1;
+        author.is_standard = PySet_Contains(standard_packages, new_package) == 1;
+        Py_DECREF(new_package);
+    }
+    author.is_observer |= PyUnicode_EqualToUTF8(new_code->co_name, "__del__");
+    author.is_import = author.is_standard && PyUnicode_EqualToUTF8(new_code->co_name, "_load_unlocked");
+    Py_DECREF(new_globals);
+    Py_DECREF(new_code);
+    return author;
+}
+
+/* Whether Python or leftfold is keeping its own records in a namespace, as when it finishes a lazy import. */
+static int is_bookkeeping(PyObject *namespace, PyObject *key, PyObject *value)
+{
+    if (!key || !PyUnicode_CheckExact(key))
+        return 0;
+    Py_ssize_t length = PyUnicode_GET_LENGTH(key);
+    if (length > 2 && PyUnicode_READ_CHAR(key, 0) == '_' && PyUnicode_READ_CHAR(key, length - 1) == '_')
+        return 1;
+    PyObject *old = PyDict_GetItem(namespace, key);
+    if (old ? (PyObject *)Py_TYPE(old) == lazy_import_class : value && PyModule_Check(value))
+        return 1;
+    PyFrameObject *frame = PyEval_GetFrame();
+    if (!frame)
+        return 0;
+    struct author author = author_of(frame);
+    PyObject *function = ((PyCodeObject *)author.code)->co_name;
+    int acts_for_caller = PyUnicode_EqualToUTF8(function, "__setattr__") || PyUnicode_EqualToUTF8(function, "__delattr__");
+    return (author.is_leftfold || author.is_bookkeeper) && !acts_for_caller;
+}
+
+static int is_caching_property(void)
+{
+    PyFrameObject *frame = PyEval_GetFrame();
+    return frame && author_of(frame).code == cached_property_code;
+}
+
+/* Whether the machine is running the code that writes, and not a test, an import of a build, or a logger that only some
+ * replicas have. It also finds the nearest line outside of leftfold and the standard library. */
+static int is_run_by_machine(const struct module_watch *watch, struct module_write *write)
+{
+    int result = watch->is_open;
+    PyFrameObject *new_frame = (PyFrameObject *)Py_XNewRef(PyEval_GetFrame());
+    while (new_frame) {
+        struct author author = author_of(new_frame);
+        if (author.is_machine || (author.is_import && !watch->is_open)) {
+            result = author.is_machine;
+            break;
+        }
+        if (author.is_observer && is_called_by_app() != 1) { /* a tracer may have wrapped the app's function */
+            result = 0;
+            break;
+        }
+        if (!write->code && !author.is_standard && !author.is_leftfold) {
+            write->code = author.code;
+            write->line = PyFrame_GetLineNumber(new_frame);
+        }
+        Py_SETREF(new_frame, PyFrame_GetBack(new_frame));
+    }
+    Py_XDECREF(new_frame);
+    PyErr_Clear();
+    return result;
+}
+
+/* Writes */
+
+/* The watch that may care about a write of this thread, or NULL. */
+static struct module_watch *attentive_watch(void)
+{
+    struct module_watch *watch = current_watch;
+    if (!watch || watch->thread != &active_log || watch->is_busy)
+        return NULL;
+    return watch->is_open || !active_log ? watch : NULL; /* a build that is not watched may write anything */
+}
+
+/* Whether the write has to be saved. A write to a listed object costs no look at the stack. */
+static int counts(const struct module_watch *watch, struct module_write *write)
+{
+    if (write->is_listed && watch->is_open)
+        return 1;
+    return !watch->pauses && is_run_by_machine(watch, write);
+}
+
+int before_container_write(PyObject *container)
+{
+    struct module_watch *watch = attentive_watch();
+    const struct mapped *entry = watch ? watched_entry(watch, container) : NULL;
+    if (!entry || entry->number & HAS_SAVED_CONTENT)
+        return 1;
+    struct module_write write = {.subject = container, .is_listed = entry->number & IS_LISTED};
+    return !counts(watch, &write) || save_content(watch, write);
+}
+
+int note_slot_write(PyObject *object, size_t offset)
+{
+    struct module_watch *watch = attentive_watch();
+    const struct mapped *entry = watch ? watched_entry(watch, object) : NULL;
+    if (!entry)
+        return 1;
+    struct module_write write = {.subject = object, .is_listed = entry->number & IS_LISTED};
+    return !counts(watch, &write) || save_slot(watch, write, offset);
+}
+
+int before_function_write(PyObject *function, PyObject *name)
+{
+    struct module_watch *watch = attentive_watch();
+    const struct mapped *entry = watch ? watched_entry(watch, function) : NULL;
+    if (!entry)
+        return 1;
+    struct module_write write = {.subject = function, .is_listed = entry->number & IS_LISTED};
+    return !counts(watch, &write) || save_attribute(watch, write, name);
+}
+
+static int save_all_entries(struct module_watch *watch, struct module_write write, PyObject *source, int are_new)
+{
+    PyObject *key;
+    for (Py_ssize_t at = 0; PyDict_Next(source, &at, &key, NULL);)
+        if (!save_entry(watch, write, key, are_new))
+            return 0;
+    return 1;
+}
+
+/* For the event CLONED, `key` is the dict whose entries arrive. */
+static int save_dict_event(struct module_watch *watch, struct module_write write, PyDict_WatchEvent event, PyObject *key)
+{
+    switch (event) {
+    case PyDict_EVENT_CLONED:
+        return save_all_entries(watch, write, key, 1);
+    case PyDict_EVENT_CLEARED:
+        return save_order(watch, write) && save_all_entries(watch, write, write.subject, 0);
+    case PyDict_EVENT_DELETED:
+        return save_order(watch, write) && save_entry(watch, write, key, 0);
+    default:
+        return save_entry(watch, write, key, event == PyDict_EVENT_ADDED);
+    }
+}
+
+static int note_dict_event(struct module_watch *watch, PyDict_WatchEvent event, PyObject *dict, PyObject *key, PyObject *value)
+{
+    const struct mapped *entry = watched_entry(watch, dict);
+    if (!entry || entry->number & HAS_SAVED_CONTENT)
+        return 1;
+    size_t number = entry->number;
+    if (number & IS_CACHE)
+        return event != PyDict_EVENT_ADDED || watch_cache_entry(watch, key, value, number);
+    if (PyODict_Check(dict) && event != PyDict_EVENT_MODIFIED) /* a comparison finds the changes of its keys */
+        return 1;
+    int has_name = key && PyUnicode_CheckExact(key);
+    int is_listed = number & IS_LISTED || (has_name && entry->value && PySet_Contains(entry->value, key) == 1);
+    if (number & IS_NAMESPACE && is_bookkeeping(dict, key, value))
+        return 1;
+    if (!is_listed && has_name && event == PyDict_EVENT_ADDED && is_caching_property())
+        return watch_cached(watch, value, number);
+    struct module_write write = {.subject = dict, .is_listed = is_listed};
+    if (!counts(watch, &write))
+        return 1;
+    if (number & IS_LISTED && !(number & IS_NAMESPACE) && !PyDict_GET_SIZE(dict))
+        return save_content(watch, write); /* so the further writes to a memo need no saving */
+    return save_dict_event(watch, write, event, key);
+}
+
+/* A watcher cannot refuse a write, and a write that it missed would let replicas differ. */
+static int on_dict_event(PyDict_WatchEvent event, PyObject *dict, PyObject *key, PyObject *value)
+{
+    struct module_watch *watch = event == PyDict_EVENT_DEALLOCATED ? NULL : attentive_watch();
+    if (!watch)
+        return 0;
+    PyObject *new_raised = PyErr_GetRaisedException();
+    if (!note_dict_event(watch, event, dict, key, value) && !ignore_wrong_value())
+        Py_FatalError("no memory to note a write to a module");
+    PyErr_SetRaisedException(new_raised);
+    return 0;
+}
+
+void add_dict_barrier(PyObject *dict) { PyDict_Watch(watcher, dict); }
+
+/* The subclasses of containers. Like those in the state (transaction/shape.c), they differ only under `type()`. */
+
+static PyObject *base_class(PyObject *self, void *Py_UNUSED(unused)) { return Py_NewRef(Py_TYPE(self)->tp_base); }
+
+static PyObject *new_plain(PyTypeObject *class, PyObject *arguments, PyObject *names)
+{
+    return PyObject_Call((PyObject *)class->tp_base, arguments, names);
+}
+
+/* The slot of sets may be replaced later (determinism/sorted_sets.c). */
+static PyObject *iterate_as_base(PyObject *self) { return Py_TYPE(self)->tp_base->tp_iter(self); }
+
+PyGetSetDef watched_attributes[] = {{"__class__", base_class, NULL, NULL, NULL}, {NULL, NULL, NULL, NULL, NULL}};
+
+void add_container_barrier(PyObject *container)
+{
+    if (!is_watched_container(container))
+        set_class(container, (PyTypeObject *)PyDict_GetItem(watched_classes, (PyObject *)Py_TYPE(container)));
+}
+
+/* For Python */
+
+static PyObject *new_watched_class(PyObject *Py_UNUSED(module), PyObject *base)
+{
+    if (!require_known_layouts())
+        return NULL;
+    PyType_Slot slots[] = {{Py_tp_getset, watched_attributes}, {Py_tp_new, new_plain}, {Py_tp_iter, iterate_as_base}, {0, NULL}};
+    PyType_Spec spec = {.name = "builtins.watched", .flags = Py_TPFLAGS_DEFAULT, .slots = slots};
+    PyObject *new_class = PyType_FromSpecWithBases(&spec, base);
+    if (!new_class)
+        return NULL;
+    /* A loop that began before the class was replaced goes on through this slot, which is not inherited. */
+    layout_of((PyTypeObject *)new_class)->next_item = layout_of((PyTypeObject *)base)->next_item;
+    if (PyDict_SetItem(watched_classes, base, new_class) < 0)
+        Py_CLEAR(new_class);
+    return new_class;
+}
+
+static PyObject *announce_write(PyObject *Py_UNUSED(module), PyObject *container)
+{
+    return !is_watched_container(container) || before_container_write(container) ? Py_NewRef(Py_None) : NULL;
+}
+
+static PyObject *prepare_barriers(PyObject *Py_UNUSED(module), PyObject *arguments)
+{
+    if (!PyArg_ParseTuple(arguments, "O!O!O!O!UOO", &PyFrozenSet_Type, &observers, &PyFrozenSet_Type, &bookkeepers,
+                          &PyFrozenSet_Type, &standard_packages, &PyTuple_Type, &machine_prefixes, &own_package,
+                          &cached_property_code, &lazy_import_class))
+        return NULL;
+    Py_INCREF(arguments); /* it lasts as long as the process */
+    watcher = PyDict_AddWatcher(on_dict_event);
+    return watcher < 0 ? NULL : Py_NewRef(Py_None);
+}
+
+int add_module_barriers(PyObject *module)
+{
+    static PyMethodDef functions[] = {
+        {"prepare_barriers", prepare_barriers, METH_VARARGS, "Say whose frames are whose (containers.py). Call it once."},
+        {"new_watched_class", new_watched_class, METH_O, "(list, set or deque): make its subclass for the objects of modules."},
+        {"announce_write", announce_write, METH_O, "(container of a module): note that it is about to change."},
+        {NULL, NULL, 0, NULL},
+    };
+    watched_classes = PyDict_New();
+    name_key = PyUnicode_InternFromString("__name__");
+    return watched_classes && name_key && PyModule_AddFunctions(module, functions) == 0;
+}

@@ -1,0 +1,75 @@
+"""Prepares a process for barriers.c: the subclasses of containers, and whose writes do not count.
+
+These lists decide whether a command fails, so changing one requires a new rule (protocol/rules.py).
+"""
+
+import sys
+from collections import deque
+from collections.abc import Callable
+from functools import cache
+from types import LazyImportType
+from typing import Any
+
+from .. import _native
+from ..determinism.logged_sources import CACHED_PROPERTY
+from ..determinism.stack_frames import EXEMPT
+from ..transaction.shapes import prepare_process
+
+OWN = __name__.partition(".")[0]
+OBSERVERS = EXEMPT - {"weakref"}
+"""The packages that each replica may configure in its own way. What they cause stays, and fails nothing."""
+BOOKKEEPERS = frozenset({"enum", "importlib", "_frozen_importlib", "copyreg", "annotationlib"})
+"""The packages whose own writes to a module or a class change nothing that a program sees."""
+MACHINE = tuple(f"{OWN}.actors.{part}." for part in ("machine", "releases", "heaps", "snapshot"))
+"""The packages that run the app's code on a replica."""
+
+_OF_SEQUENCES = "__iadd__ __imul__ __setitem__ __delitem__ append clear extend insert pop remove"
+MUTATORS: dict[type, list[str]] = {
+    list: f"{_OF_SEQUENCES} reverse sort".split(),
+    deque: f"{_OF_SEQUENCES} reverse appendleft extendleft popleft rotate".split(),
+    set: [
+        *("__ior__", "__iand__", "__isub__", "__ixor__", "add", "clear", "discard", "pop", "remove"),
+        *("update", "difference_update", "intersection_update", "symmetric_difference_update"),
+    ],
+}  # fmt: skip
+
+
+@cache
+def prepare_barriers() -> None:
+    """Do what the first watch of a process needs."""
+    prepare_process()
+    standard = frozenset(sys.stdlib_module_names)
+    _native.prepare_barriers(
+        OBSERVERS, BOOKKEEPERS, standard, MACHINE, OWN, CACHED_PROPERTY, LazyImportType
+    )
+    for base in MUTATORS:
+        _complete(_native.new_watched_class(base), base)
+
+
+def _complete(watched: Any, base: Any) -> None:
+    """Give a subclass its barriers, and the looks of its base."""
+
+    def show(container: object) -> str:
+        return base.__repr__(container) if base is list else repr(base.copy(container))
+
+    def reduce(container: object, protocol: int) -> object:
+        return base.copy(container).__reduce_ex__(max(protocol, 2))
+
+    for name in MUTATORS[base]:
+        setattr(watched, name, _announced(getattr(base, name)))
+    watched.__name__ = watched.__qualname__ = base.__name__
+    watched.__shape__ = (
+        None  # Whatever takes the state's containers apart then takes it for its base.
+    )
+    watched.__repr__ = show
+    watched.__reduce_ex__ = reduce
+
+
+def _announced(method: Callable[..., object]) -> Callable[..., object]:
+    announce = _native.announce_write
+
+    def mutate(container: object, /, *arguments: object, **named: object) -> object:
+        announce(container)
+        return method(container, *arguments, **named)
+
+    return mutate

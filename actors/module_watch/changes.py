@@ -1,0 +1,163 @@
+"""Finds what a section has left changed, and restores the objects that have no barrier.
+
+Only the net change counts. A handler may push onto a module's stack and pop it again, or sort a table
+that is sorted already.
+"""
+
+# pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
+# pyright: reportUnknownVariableType=false
+
+import gc
+import re
+from array import array
+from collections import OrderedDict, defaultdict, deque
+from collections.abc import Iterable, Iterator
+from enum import IntEnum
+from itertools import count
+from types import CellType, CodeType
+from typing import Any, NamedTuple
+
+from ..graphs import kinds
+from ..graphs.leaves import leaf_of
+
+VALUES = (tuple, frozenset, list, dict, set, deque)
+SMALL_COUNT = re.compile(r"count\(-?\d{1,18}\)")
+"""The `repr` of a count that keeps its position in a machine word."""
+
+
+class Saved(IntEnum):
+    """What a write has saved, as in `struct module_write`."""
+
+    ENTRY = 0
+    ORDER = 1
+    SLOT = 2
+    CONTENT = 3
+
+
+class Write(NamedTuple):
+    """A write that `App(scratch=...)` does not cover."""
+
+    saved: int
+    subject: Any
+    key: object
+    """The key of an entry, or the offset of a slot."""
+    old: tuple[Any, ...]
+    """What the write has replaced. The tuple is empty if there was no value."""
+    slot_value: tuple[Any, ...]
+    """What the slot holds now, in the same form."""
+    code: CodeType | None
+    line: int
+
+
+def lasting_writes(writes: Iterable[Write]) -> Iterator[Write]:
+    """Yield the first write to each place that no longer has its old value."""
+    first: dict[tuple[int, int, object], Write] = {}
+    for write in writes:
+        first.setdefault((id(write.subject), write.saved, write.key), write)
+    changed = [each for each in first.values() if each.saved != Saved.ORDER and _lasts(each)]
+    yield from changed
+    subjects = {id(each.subject) for each in changed}
+    for write in first.values():
+        if write.saved == Saved.ORDER and id(write.subject) not in subjects and _has_moved(write):
+            yield write
+
+
+def _lasts(write: Write) -> bool:
+    subject = write.subject
+    if write.saved == Saved.SLOT:
+        return not _are_same(write.old, write.slot_value)
+    if write.saved == Saved.CONTENT:
+        return has_changed(subject, write.old[0])
+    if not isinstance(subject, dict):  # It is a function, which has got other code or defaults.
+        return not _are_same(write.old, [getattr(subject, str(write.key))])
+    now = [dict.__getitem__(subject, write.key)] if dict.__contains__(subject, write.key) else []
+    if now and not write.old and _is_empty_default(subject, now[0]):
+        return False
+    return not _are_same(write.old, now)
+
+
+def _has_moved(write: Write) -> bool:
+    """Tell whether a dict has the same keys in another order, as after `d[key] = d.pop(key)`."""
+    before = dict.fromkeys(write.old[0])
+    kept = [key for key in before if dict.__contains__(write.subject, key)]
+    return kept != [key for key in dict.__iter__(write.subject) if key in before]
+
+
+def _is_empty_default(mapping: object, value: object) -> bool:
+    """Reading a defaultdict adds an entry. If that failed, a lookup would fail for some keys only."""
+    factory = mapping.default_factory if isinstance(mapping, defaultdict) else None
+    return factory is not None and _is_same(factory(), value)
+
+
+def _are_same(old: Any, new: Any) -> bool:
+    return len(old) == len(new) and all(map(_is_same, old, new))
+
+
+def _is_same(old: Any, new: Any) -> bool:
+    """An equal value is no change, since a hook may compute it again for a constant that is stored."""
+    if old is new:
+        return True
+    cls = type(old)
+    if type(new) is not cls and not (issubclass(cls, VALUES) and new.__class__ is old.__class__):
+        return False
+    try:
+        is_value = issubclass(cls, VALUES) or leaf_of(cls) or kinds.is_changeless(cls)
+        return bool(is_value and old == new)
+    except Exception:  # noqa: BLE001 (the app's `__eq__` may raise anything)
+        return False
+
+
+# Objects without a barrier
+
+
+def content_of(subject: Any) -> Any:
+    """Copy what `put_back` needs. True lets C restore the object's memory, and None gives up."""
+    if isinstance(subject, OrderedDict):
+        return [part for item in OrderedDict.items(subject) for part in item]
+    if isinstance(subject, set):
+        return gc.get_referents(set(subject))
+    if isinstance(subject, list):
+        return list.copy(subject)
+    if isinstance(subject, deque):
+        return [*deque.__iter__(subject)]
+    if type(subject) is CellType:
+        return gc.get_referents(subject)
+    if type(subject) is count:
+        return True if SMALL_COUNT.fullmatch(repr(subject)) else None
+    return None if hasattr(type(subject), "__next__") else bytes(memoryview(subject))
+
+
+def has_changed(subject: Any, content: Any) -> bool:
+    """Compare an object whose memory has changed with its former content."""
+    if content is None or content is True or type(content) is bytes:
+        return True
+    if isinstance(subject, set):
+        return not (len(subject) == len(content) and set.issuperset(subject, content))
+    return not _are_same(content, content_of(subject))
+
+
+def put_back(subject: Any, content: Any) -> None:
+    """Restore what `content_of` has copied. No iterator but a count can go back."""
+    if content is None:
+        return
+    if isinstance(subject, OrderedDict):
+        OrderedDict.clear(subject)
+        for key, value in zip(content[::2], content[1::2], strict=True):
+            OrderedDict.__setitem__(subject, key, value)
+    elif isinstance(subject, set):
+        set.clear(subject)
+        set.update(subject, content)
+    elif isinstance(subject, list | deque):
+        base: Any = list if isinstance(subject, list) else deque
+        base.clear(subject)
+        base.extend(subject, content)
+    elif type(subject) is CellType and content:
+        subject.cell_contents = content[0]
+    elif type(subject) is CellType:
+        del subject.cell_contents
+    elif isinstance(subject, bytearray):
+        subject[:] = content
+    elif isinstance(subject, array):
+        subject[:] = array(subject.typecode, content)
+    else:
+        memoryview(subject).cast("B")[:] = content

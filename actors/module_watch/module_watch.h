@@ -1,0 +1,152 @@
+/* The barriers around the objects that an app's modules hold. __init__.py states the rule that they enforce.
+ *
+ * A *section* is a stretch of time in which the machine runs the app's code: a transaction, an upcaster, or the hooks of a
+ * message. Each write of a section is logged before it happens, and is undone when the section ends.
+ *
+ * Functions that return int return 0 with a Python exception set.
+ */
+#pragma once
+#include "undo_log.h"
+
+/* The low bits of `number` in an object's entry. The other bits number the module member that has led to the object. */
+enum watch_flags {
+    IS_LISTED = 1,    /* App(scratch=...) covers it */
+    IS_CACHED = 2,    /* a function has cached it, and may drop it */
+    IS_NAMESPACE = 4, /* it is the dict of a module, of a class or of an enum's member */
+    IS_CACHE = 8,     /* it is the dict in which `functools.cache` keeps results */
+    IS_IGNORED = 16,  /* it belongs to a library */
+    HAS_SAVED_CONTENT = 32,
+    HAS_SAVED_ORDER = 64,
+    IS_COMPARED = 128,
+    ORIGIN_SHIFT = 8,
+};
+
+/* What the walk does with the instances of a class, as `Plan` in walk.py. */
+enum plan { SKIP, ASK_PYTHON, ENTER, ENTER_AND_MARK };
+
+/* What a write has replaced. */
+struct module_write {
+    enum { SAVED_ENTRY, SAVED_ORDER, SAVED_SLOT, SAVED_CONTENT } kind; /* as `Saved` in changes.py */
+    int is_listed, line;
+    PyObject *subject, *key, *old, *code; /* references, or NULL. `code` and `line` locate a write that is not listed */
+    size_t offset;                        /* of a slot */
+};
+
+/* An object without a barrier. Its memory is compared before and after each section. */
+struct compared {
+    PyObject *object;
+    PyObject *bytes;   /* a copy of that memory */
+    PyObject *content; /* what Python needs to restore the object */
+    size_t size;       /* of the memory behind its header; 0 if its items are compared instead */
+    int is_cached;
+    int was_changed;   /* before the running `unchecked` block began */
+};
+
+struct module_watch {
+    PyObject_HEAD
+    /* The value of a dict's entry is the set of its listed keys, or NULL. */
+    struct object_map lasting, cached;
+    struct object_map plans;   /* by class */
+    struct object_map classes; /* by the dict of each class */
+    size_t cached_max;         /* beyond this count, the results that caches have dropped are let go */
+    struct module_write *writes;
+    size_t count, capacity;
+    struct compared *compared;
+    size_t compared_count;
+    PyObject *arrays;   /* a list of NumPy's arrays, which are read-only during a section */
+    const void *thread; /* the address of `active_log` in the thread that runs the machine */
+    int is_open;        /* a section is running */
+    int is_busy;        /* the watch itself is writing */
+    int pauses;         /* how many `unchecked` blocks are running */
+    int has_chores;     /* even a section without writes needs the slow steps */
+    int has_unlisted;   /* one of the writes is not listed */
+    int marks_constants;
+};
+
+/* The watch of the build that was loaded last, or that ran last. Borrowed, or NULL. */
+extern struct module_watch *current_watch;
+extern PyTypeObject *module_watch_type;
+
+/* sections.c. A transaction takes these steps, and `watch` is NULL for a build that is not watched. */
+
+int open_slowly(struct module_watch *watch);
+int check_slowly(struct module_watch *watch);
+void close_slowly(struct module_watch *watch);
+
+static inline int open_section(struct module_watch *watch)
+{
+    if (!watch)
+        return 1;
+    watch->thread = &active_log;
+    if (watch != current_watch || watch->count || watch->has_chores)
+        return open_slowly(watch);
+    watch->is_open = 1;
+    return 1;
+}
+
+/* Fail if the section leaves a change that is not listed. */
+static inline int check_section(struct module_watch *watch) { return !watch || !(watch->count || watch->has_chores) || check_slowly(watch); }
+
+/* Undo the section's changes. A raised exception stays set. */
+static inline void close_section(struct module_watch *watch)
+{
+    if (!watch)
+        return;
+    if (watch->count || watch->has_chores)
+        close_slowly(watch);
+    watch->is_open = watch->pauses = 0;
+}
+
+/* Call a method that watch.py defines, outside of the handler's checks and unseen by the barriers. Steals `new_arguments`,
+ * which is NULL after an error. */
+PyObject *ask_watch(struct module_watch *watch, const char *method, PyObject *new_arguments);
+int add_module_watch(PyObject *module);
+
+/* Whether the running handler belongs to a build whose modules are watched. */
+static inline int is_section_open(void) { return current_watch && current_watch->is_open && current_watch->thread == &active_log; }
+
+/* walk.c */
+
+/* The entry of a watched object, valid until the next object is added; or NULL. */
+struct mapped *watched_entry(const struct module_watch *watch, PyObject *object);
+/* Whether the modules of the current build hold this object. A release asks that outside of any section. */
+static inline int is_of_current_build(PyObject *object) { return current_watch && watched_entry(current_watch, object); }
+/* Whether the running handler's modules hold this object. */
+static inline int is_of_modules(PyObject *object) { return is_section_open() && watched_entry(current_watch, object); }
+/* Watch these values and their parts under `number`. Returns a list of the objects that Python has to take apart. */
+PyObject *watch_values(struct module_watch *watch, PyObject *values, size_t number);
+/* Watch a value that a function or a property has cached in a watched dict. */
+int watch_cached(struct module_watch *watch, PyObject *value, size_t number);
+int watch_cache_entry(struct module_watch *watch, PyObject *key, PyObject *entry, size_t number);
+/* Keep an object out of the state, if a copy of it would not equal it. */
+int mark_if_unique(struct module_watch *watch, PyObject *value);
+
+/* barriers.c */
+
+extern PyGetSetDef watched_attributes[];
+/* A filter by the address of a class: 0 if no watched object of that class has slots. */
+extern uint8_t has_watched_slots[251];
+
+static inline int is_watched_container(PyObject *value) { return Py_TYPE(value)->tp_getset == watched_attributes; }
+static inline PyTypeObject *unwatched_class_of(PyObject *value) { return is_watched_container(value) ? Py_TYPE(value)->tp_base : Py_TYPE(value); }
+static inline uint8_t *slot_filter_of(PyTypeObject *class) { return &has_watched_slots[(uintptr_t)class % sizeof has_watched_slots]; }
+
+void add_dict_barrier(PyObject *dict);
+void add_container_barrier(PyObject *container);
+int before_container_write(PyObject *container);
+/* For the code or the defaults of a function, which are not in its __dict__. */
+int before_function_write(PyObject *function, PyObject *name);
+int note_slot_write(PyObject *object, size_t offset);
+int add_module_barriers(PyObject *module);
+
+/* writes.c */
+
+/* Each saves what a write is about to replace. `write` has the subject, and says who writes. */
+int save_entry(struct module_watch *watch, struct module_write write, PyObject *key, int is_new);
+int save_attribute(struct module_watch *watch, struct module_write write, PyObject *name);
+int save_order(struct module_watch *watch, struct module_write write);
+int save_slot(struct module_watch *watch, struct module_write write, size_t offset);
+int save_content(struct module_watch *watch, struct module_write write);
+/* Undo all writes, newest first. No exception may be set. */
+int undo_writes(struct module_watch *watch);
+void release_write(struct module_write *write);

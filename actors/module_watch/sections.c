@@ -1,0 +1,559 @@
+/* The steps of a section that has something to do, and the base class of `ModuleWatch` in watch.py; see module_watch.h. */
+#include "module_watch.h"
+
+#include "transaction.h"
+
+/* How many more cached objects than twice the last count make the watch let go of the dropped ones. */
+enum { CACHED_SLACK = 256 };
+
+struct module_watch *current_watch;
+PyTypeObject *module_watch_type;
+
+PyObject *ask_watch(struct module_watch *watch, const char *method, PyObject *new_arguments)
+{
+    PyObject *new_method = new_arguments ? PyObject_GetAttrString((PyObject *)watch, method) : NULL;
+    if (!new_method) {
+        Py_XDECREF(new_arguments);
+        return NULL;
+    }
+    struct undo_log *log = active_log;
+    active_log = NULL;
+    watch->is_busy++;
+    PyObject *new_result = call_unintercepted(new_method, new_arguments, NULL);
+    watch->is_busy--;
+    active_log = log;
+    Py_DECREF(new_method);
+    return new_result;
+}
+
+static int tell_watch(struct module_watch *watch, const char *method, PyObject *new_arguments)
+{
+    PyObject *new_none = ask_watch(watch, method, new_arguments);
+    Py_XDECREF(new_none);
+    return new_none != NULL;
+}
+
+/* Compared objects */
+
+/* The memory stays valid until Python code runs. */
+static const void *memory_of(const struct compared *compared, size_t *bytes)
+{
+    PyObject *object = compared->object;
+    Py_buffer buffer;
+    *bytes = compared->size;
+    if (compared->size)
+        return object + 1;
+    if (PyList_Check(object)) {
+        *bytes = (size_t)Py_SIZE(object) * sizeof(PyObject *);
+        return ((PyListObject *)object)->ob_item;
+    }
+    if (PySet_Check(object)) {
+        *bytes = ((size_t)((PySetObject *)object)->mask + 1) * sizeof(setentry);
+        return ((PySetObject *)object)->table;
+    }
+    if (PyObject_GetBuffer(object, &buffer, PyBUF_SIMPLE) < 0) {
+        PyErr_Clear();
+        return NULL;
+    }
+    const void *memory = buffer.buf;
+    *bytes = (size_t)buffer.len;
+    PyBuffer_Release(&buffer);
+    return memory;
+}
+
+static int differs(const struct compared *compared)
+{
+    size_t bytes;
+    const void *memory = memory_of(compared, &bytes);
+    return bytes != (size_t)Py_SIZE(compared->bytes) || (bytes && memcmp(memory, PyBytes_AS_STRING(compared->bytes), bytes));
+}
+
+/* Take the object's present content for the one that handlers have to leave. */
+static int accept_content(struct module_watch *watch, size_t at)
+{
+    PyObject *new_content = ask_watch(watch, "content_of", PyTuple_Pack(1, watch->compared[at].object));
+    if (!new_content)
+        return 0;
+    size_t bytes;
+    const void *memory = memory_of(&watch->compared[at], &bytes);
+    PyObject *new_bytes = PyBytes_FromStringAndSize(memory, (Py_ssize_t)bytes);
+    if (!new_bytes) {
+        Py_DECREF(new_content);
+        return 0;
+    }
+    Py_XSETREF(watch->compared[at].bytes, new_bytes);
+    Py_XSETREF(watch->compared[at].content, new_content);
+    return 1;
+}
+
+/* For what a test or an `unchecked` block has changed. */
+static int accept_changes(struct module_watch *watch)
+{
+    for (size_t at = 0; at < watch->compared_count; at++)
+        if (!watch->compared[at].was_changed && differs(&watch->compared[at]) && !accept_content(watch, at))
+            return 0;
+    return 1;
+}
+
+static int restore_compared(struct module_watch *watch)
+{
+    for (size_t at = 0; at < watch->compared_count; at++) {
+        struct compared *compared = &watch->compared[at];
+        compared->was_changed = 0;
+        if (!differs(compared))
+            continue;
+        if (compared->content == Py_True) /* its memory holds only numbers */
+            memcpy(compared->object + 1, PyBytes_AS_STRING(compared->bytes), compared->size);
+        else if (!tell_watch(watch, "put_back", PyTuple_Pack(2, compared->object, compared->content)) || !accept_content(watch, at))
+            return 0;
+    }
+    return 1;
+}
+
+static void release_compared(struct compared *compared)
+{
+    Py_CLEAR(compared->bytes);
+    Py_CLEAR(compared->content);
+    Py_CLEAR(compared->object);
+}
+
+/* NumPy's arrays */
+
+/* The beginning of `PyArrayObject`, which is the same in NumPy 1 and 2. */
+struct array {
+    PyObject_HEAD
+    char *data;
+    int dimensions_count;
+    void *dimensions, *strides, *base, *type;
+    int flags;
+};
+
+static void allow_array_writes(const struct module_watch *watch, int allows)
+{
+    enum { IS_WRITEABLE = 0x400 };
+    for (Py_ssize_t at = 0; watch->arrays && at < Py_SIZE(watch->arrays); at++) {
+        struct array *array = (struct array *)PyList_GET_ITEM(watch->arrays, at);
+        array->flags = allows ? array->flags | IS_WRITEABLE : array->flags & ~IS_WRITEABLE;
+    }
+}
+
+/* The steps */
+
+/* Forget all cached results, and watch again those that their caches still have. */
+static int renew_cached(struct module_watch *watch)
+{
+    size_t kept = 0;
+    watch->is_busy++;
+    for (size_t at = 0; at < watch->compared_count; at++) {
+        struct compared compared = watch->compared[at];
+        watch->compared[at] = (struct compared){0};
+        if (compared.is_cached)
+            release_compared(&compared);
+        else
+            watch->compared[kept++] = compared;
+    }
+    watch->compared_count = kept;
+    struct object_map former = watch->cached;
+    watch->cached = (struct object_map){0};
+    free_objects(&former);
+    watch->is_busy--;
+    int done = tell_watch(watch, "renew_cached", PyTuple_New(0));
+    watch->cached_max = 2 * watch->cached.count + CACHED_SLACK;
+    return done;
+}
+
+/* The machine may have run the app's code outside of any section, as when it restored a snapshot. Those writes end here. */
+static int make_current(struct module_watch *watch)
+{
+    struct module_watch *former = current_watch;
+    current_watch = watch;
+    watch->thread = &active_log;
+    if (former && former != watch && !former->is_open && !undo_writes(former))
+        return 0;
+    return watch->is_open || undo_writes(watch);
+}
+
+int open_slowly(struct module_watch *watch)
+{
+    if (!make_current(watch) || !accept_changes(watch))
+        return 0;
+    if (watch->cached.count > watch->cached_max && !renew_cached(watch))
+        return 0;
+    watch->has_chores = watch->compared_count || Py_SIZE(watch->arrays);
+    allow_array_writes(watch, 0);
+    watch->is_open = 1;
+    return 1;
+}
+
+/* A listed memo that hands out one object for each key will hand out another in the next section. */
+static int mark_memoized(struct module_watch *watch, struct module_write write)
+{
+    PyObject *value;
+    if (!write.is_listed || !PyDict_Check(write.subject))
+        return 1;
+    if (write.kind == SAVED_ENTRY)
+        return !(value = PyDict_GetItem(write.subject, write.key)) || mark_if_unique(watch, value);
+    for (Py_ssize_t at = 0; write.kind == SAVED_CONTENT && PyDict_Next(write.subject, &at, NULL, &value);)
+        if (!mark_if_unique(watch, value))
+            return 0;
+    return 1;
+}
+
+static PyObject *describe_write(const struct module_write *write)
+{
+    PyObject *new_key = write->kind == SAVED_SLOT ? PyLong_FromSize_t(write->offset) : Py_NewRef(write->key ? write->key : Py_None);
+    PyObject *new_old = write->old ? PyTuple_Pack(1, write->old) : PyTuple_New(0);
+    PyObject *now = write->kind == SAVED_SLOT ? *(PyObject **)((char *)write->subject + write->offset) : NULL;
+    PyObject *new_now = now ? PyTuple_Pack(1, now) : PyTuple_New(0);
+    return Py_BuildValue("iONNNOi", write->kind, write->subject, new_key, new_old, new_now, write->code ? write->code : Py_None, write->line);
+}
+
+int check_slowly(struct module_watch *watch)
+{
+    for (size_t at = 0; watch->marks_constants && at < watch->count; at++)
+        if (!mark_memoized(watch, watch->writes[at]))
+            return 0;
+    size_t first = 0;
+    while (first < watch->compared_count && !differs(&watch->compared[first]))
+        first++;
+    if (!watch->has_unlisted && first == watch->compared_count)
+        return 1;
+    PyObject *new_writes = PyList_New(0), *new_compared = PyList_New(0);
+    for (size_t at = 0; new_writes && at < watch->count; at++)
+        if (!watch->writes[at].is_listed)
+            append_or_clear(&new_writes, describe_write(&watch->writes[at]));
+    for (size_t at = first; new_compared && at < watch->compared_count; at++)
+        if (differs(&watch->compared[at]))
+            append_or_clear(&new_compared, PyTuple_Pack(2, watch->compared[at].object, watch->compared[at].content));
+    return tell_watch(watch, "judge", Py_BuildValue("NN", new_writes, new_compared));
+}
+
+void close_slowly(struct module_watch *watch)
+{
+    if (!watch->is_open)
+        return;
+    PyObject *new_raised = PyErr_GetRaisedException();
+    int may_have_spoiled_imports = watch->has_unlisted;
+    allow_array_writes(watch, 1);
+    int done = undo_writes(watch) && restore_compared(watch);
+    if (done && may_have_spoiled_imports)
+        done = tell_watch(watch, "forget_imports", PyTuple_New(0));
+    if (!done && PyErr_ExceptionMatches(PyExc_MemoryError))
+        Py_FatalError("no memory to restore the app's modules");
+    if (!done) /* an interrupt, which is possible only in a test */
+        PyErr_WriteUnraisable((PyObject *)watch);
+    PyErr_SetRaisedException(new_raised);
+}
+
+/* For Python: the methods */
+
+static PyObject *none_if(int done) { return done ? Py_NewRef(Py_None) : NULL; }
+
+static PyObject *activate(PyObject *self, PyObject *Py_UNUSED(unused)) { return none_if(make_current((struct module_watch *)self)); }
+
+static PyObject *add_values(PyObject *self, PyObject *arguments)
+{
+    PyObject *values;
+    Py_ssize_t number;
+    if (!PyArg_ParseTuple(arguments, "O!n", &PyList_Type, &values, &number))
+        return NULL;
+    return watch_values((struct module_watch *)self, values, (size_t)number);
+}
+
+static PyObject *add_alone(PyObject *self, PyObject *arguments)
+{
+    struct module_watch *watch = (struct module_watch *)self;
+    PyObject *object, *class = NULL;
+    Py_ssize_t number;
+    if (!PyArg_ParseTuple(arguments, "On|O!", &object, &number, &PyType_Type, &class))
+        return NULL;
+    struct mapped *entry = watched_entry(watch, object);
+    if (entry) {
+        entry->number |= (size_t)number & (IS_LISTED | IS_NAMESPACE | IS_CACHE);
+    } else {
+        if (!(entry = map_object(number & IS_CACHED ? &watch->cached : &watch->lasting, object, 0, NULL)))
+            return NULL;
+        entry->number = (size_t)number;
+    }
+    if (PyDict_Check(object) && !(number & IS_IGNORED))
+        add_dict_barrier(object);
+    if (class && !(entry = map_object(&watch->classes, object, 0, NULL)))
+        return NULL;
+    if (class)
+        Py_XSETREF(entry->value, Py_NewRef(class));
+    Py_RETURN_NONE;
+}
+
+static PyObject *number_of(PyObject *self, PyObject *object)
+{
+    const struct mapped *entry = watched_entry((struct module_watch *)self, object);
+    return entry ? PyLong_FromSize_t(entry->number) : Py_NewRef(Py_None);
+}
+
+static PyObject *list_key(PyObject *self, PyObject *arguments)
+{
+    PyObject *dict, *key;
+    if (!PyArg_ParseTuple(arguments, "O!U", &PyDict_Type, &dict, &key))
+        return NULL;
+    struct mapped *entry = watched_entry((struct module_watch *)self, dict);
+    if (entry && !entry->value && !(entry->value = PySet_New(NULL)))
+        return NULL;
+    return none_if(!entry || PySet_Add(entry->value, key) == 0);
+}
+
+static PyObject *add_results(PyObject *self, PyObject *dict)
+{
+    struct module_watch *watch = (struct module_watch *)self;
+    const struct mapped *entry = PyDict_Check(dict) ? watched_entry(watch, dict) : NULL;
+    if (!entry)
+        return PyErr_Format(PyExc_TypeError, "it takes the watched dict of a cache");
+    size_t number = entry->number;
+    PyObject *key, *value;
+    for (Py_ssize_t at = 0; PyDict_Next(dict, &at, &key, &value);)
+        if (!watch_cache_entry(watch, key, value, number))
+            return NULL;
+    Py_RETURN_NONE;
+}
+
+static PyObject *add_compared(PyObject *self, PyObject *arguments)
+{
+    struct module_watch *watch = (struct module_watch *)self;
+    PyObject *object;
+    Py_ssize_t size;
+    if (!PyArg_ParseTuple(arguments, "On", &object, &size))
+        return NULL;
+    struct mapped *entry = watched_entry(watch, object);
+    if (!entry || entry->number & IS_COMPARED)
+        Py_RETURN_NONE;
+    entry->number |= IS_COMPARED;
+    int is_cached = entry->number & IS_CACHED;
+    struct compared *all = realloc(watch->compared, (watch->compared_count + 1) * sizeof *all);
+    if (!all)
+        return PyErr_NoMemory();
+    watch->compared = all;
+    size_t behind_header = size ? (size_t)size - sizeof(PyObject) : 0;
+    all[watch->compared_count] = (struct compared){.object = Py_NewRef(object), .size = behind_header, .is_cached = is_cached};
+    if (!accept_content(watch, watch->compared_count)) {
+        release_compared(&watch->compared[watch->compared_count]);
+        return NULL;
+    }
+    watch->compared_count++;
+    watch->has_chores = 1;
+    Py_RETURN_NONE;
+}
+
+static PyObject *add_array(PyObject *self, PyObject *array)
+{
+    struct module_watch *watch = (struct module_watch *)self;
+    if (Py_TYPE(array)->tp_basicsize < (Py_ssize_t)sizeof(struct array))
+        return PyErr_Format(PyExc_TypeError, "it takes a writeable array of NumPy");
+    if (PyList_Append(watch->arrays, array) < 0)
+        return NULL;
+    watch->has_chores = 1;
+    allow_array_writes(watch, !watch->is_open || watch->pauses);
+    Py_RETURN_NONE;
+}
+
+static PyObject *call_quietly(PyObject *self, PyObject *arguments)
+{
+    const char *method;
+    PyObject *argument;
+    if (!PyArg_ParseTuple(arguments, "sO", &method, &argument))
+        return NULL;
+    return ask_watch((struct module_watch *)self, method, PyTuple_Pack(1, argument));
+}
+
+static PyObject *attach(PyObject *self, PyObject *object)
+{
+    struct transaction *transaction = (struct transaction *)object;
+    if (Py_TYPE(object) != transaction_type)
+        return PyErr_Format(PyExc_TypeError, "it takes a Transaction");
+    PyObject *new_owned = PyTuple_Pack(2, transaction->owned, self);
+    if (!new_owned)
+        return NULL;
+    Py_SETREF(transaction->owned, new_owned);
+    transaction->modules = (struct module_watch *)self;
+    Py_RETURN_NONE;
+}
+
+static PyObject *check_now(PyObject *self, PyObject *Py_UNUSED(unused)) { return none_if(check_section((struct module_watch *)self)); }
+
+static PyObject *run_section(PyObject *self, PyObject *const *arguments, Py_ssize_t count)
+{
+    struct module_watch *watch = (struct module_watch *)self;
+    if (count < 1)
+        return PyErr_Format(PyExc_TypeError, "it takes a function");
+    if (active_log || is_section_open())
+        return PyObject_Vectorcall(arguments[0], arguments + 1, (size_t)count - 1, NULL);
+    if (!open_section(watch))
+        return NULL;
+    Py_INCREF(self);
+    PyObject *new_result = PyObject_Vectorcall(arguments[0], arguments + 1, (size_t)count - 1, NULL);
+    if (new_result && !check_section(watch))
+        Py_CLEAR(new_result);
+    close_section(watch);
+    Py_DECREF(self);
+    return new_result;
+}
+
+/* For Python: the functions */
+
+static PyObject *get_current(PyObject *Py_UNUSED(module), PyObject *Py_UNUSED(unused))
+{
+    return Py_NewRef(current_watch && current_watch->thread == &active_log ? (PyObject *)current_watch : Py_None);
+}
+
+static PyObject *mark_named(PyObject *Py_UNUSED(module), PyObject *arguments)
+{
+    PyObject *constants;
+    int are_named = 1;
+    if (!PyArg_ParseTuple(arguments, "O!|p", &PyList_Type, &constants, &are_named))
+        return NULL;
+    for (Py_ssize_t at = 0; at < Py_SIZE(constants); at++) {
+        PyObject *constant = PyList_GET_ITEM(constants, at);
+        if (PyType_IS_GC(Py_TYPE(constant)) && !is_actors(owner_number(constant)))
+            set_owner(constant, are_named ? CONSTANT : 0);
+    }
+    Py_RETURN_NONE;
+}
+
+static PyObject *pause_watch(PyObject *Py_UNUSED(module), PyObject *begins)
+{
+    struct module_watch *watch = current_watch;
+    if (!is_section_open() || (begins != Py_True && !watch->pauses))
+        Py_RETURN_NONE;
+    for (size_t at = 0; !watch->pauses && at < watch->compared_count; at++)
+        watch->compared[at].was_changed = differs(&watch->compared[at]);
+    watch->pauses += begins == Py_True ? 1 : -1;
+    allow_array_writes(watch, watch->pauses);
+    return none_if(watch->pauses || accept_changes(watch));
+}
+
+/* The class */
+
+static PyObject *watch_new(PyTypeObject *class, PyObject *Py_UNUSED(arguments), PyObject *Py_UNUSED(names))
+{
+    struct module_watch *self = (struct module_watch *)class->tp_alloc(class, 0);
+    if (!self)
+        return NULL;
+    self->cached_max = CACHED_SLACK;
+    if (!(self->arrays = PyList_New(0)))
+        Py_CLEAR(self);
+    return (PyObject *)self;
+}
+
+static int traverse_map(const struct object_map *map, visitproc visit, void *arg)
+{
+    for (size_t at = 0; at < map->count; at++) {
+        Py_VISIT(map->all[at].object);
+        Py_VISIT(map->all[at].value);
+    }
+    return 0;
+}
+
+/* The App holds its watch, and the modules hold the App. So the collector frees all three with their build. */
+static int watch_traverse(PyObject *self, visitproc visit, void *arg)
+{
+    struct module_watch *watch = (struct module_watch *)self;
+    const struct object_map *maps[] = {&watch->lasting, &watch->cached, &watch->plans, &watch->classes};
+    for (size_t at = 0; at < Py_ARRAY_LENGTH(maps); at++) {
+        int status = traverse_map(maps[at], visit, arg);
+        if (status)
+            return status;
+    }
+    for (size_t at = 0; at < watch->count; at++) {
+        Py_VISIT(watch->writes[at].subject);
+        Py_VISIT(watch->writes[at].key);
+        Py_VISIT(watch->writes[at].old);
+    }
+    for (size_t at = 0; at < watch->compared_count; at++) {
+        Py_VISIT(watch->compared[at].object);
+        Py_VISIT(watch->compared[at].content);
+    }
+    Py_VISIT(watch->arrays);
+    Py_VISIT(Py_TYPE(self));
+    return 0;
+}
+
+/* It runs before the collector empties the modules' dicts, which must not look like writes. */
+static void watch_finalize(PyObject *self)
+{
+    if (current_watch == (struct module_watch *)self)
+        current_watch = NULL;
+}
+
+static int watch_clear(PyObject *self)
+{
+    struct module_watch *watch = (struct module_watch *)self;
+    watch_finalize(self);
+    while (watch->count)
+        release_write(&watch->writes[--watch->count]);
+    while (watch->compared_count)
+        release_compared(&watch->compared[--watch->compared_count]);
+    free_objects(&watch->cached);
+    free_objects(&watch->lasting);
+    free_objects(&watch->classes);
+    free_objects(&watch->plans);
+    return 0;
+}
+
+static void watch_end(PyObject *self)
+{
+    struct module_watch *watch = (struct module_watch *)self;
+    PyTypeObject *class = Py_TYPE(self);
+    PyObject_GC_UnTrack(self);
+    watch_clear(self);
+    Py_XDECREF(watch->arrays);
+    free(watch->writes);
+    free(watch->compared);
+    class->tp_free(self);
+    Py_DECREF(class);
+}
+
+int add_module_watch(PyObject *module)
+{
+    static PyMethodDef methods[] = {
+        {"activate", activate, METH_NOARGS, "Make it the watch that sees this thread's writes."},
+        {"add_values", add_values, METH_VARARGS, "(list, number): watch them and their parts. Returns the objects that it cannot take apart."},
+        {"add_alone", add_alone, METH_VARARGS, "(object, number[, the class whose dict it is]): watch it without its parts."},
+        {"add_results", add_results, METH_O, "(dict of a cache): watch the results in it."},
+        {"add_compared", add_compared, METH_VARARGS, "(watched object, its size or 0): compare it around each section."},
+        {"add_array", add_array, METH_O, "(array of NumPy): make it read-only during each section."},
+        {"list_key", list_key, METH_VARARGS, "(watched dict, name): let sections change that entry."},
+        {"number_of", number_of, METH_O, "(object): its origin and its flags; None if it is not watched."},
+        {"call_quietly", call_quietly, METH_VARARGS, "(name of a method, argument): call it outside of a handler's checks."},
+        {"attach", attach, METH_O, "(Transaction): make each of its transactions a section."},
+        {"check", check_now, METH_NOARGS, "Raise if the running section has left a change that is not listed."},
+        {"run", (PyCFunction)(void (*)(void))run_section, METH_FASTCALL, "(function, *arguments): call it as a section."},
+        {NULL, NULL, 0, NULL},
+    };
+    static PyMemberDef members[] = {
+        {"marks_constants", Py_T_INT, offsetof(struct module_watch, marks_constants), 0, "Whether the state may hold undeclared objects."},
+        {"has_unlisted", Py_T_INT, offsetof(struct module_watch, has_unlisted), Py_READONLY, "Whether the section has made such a write."},
+        {"is_open", Py_T_INT, offsetof(struct module_watch, is_open), Py_READONLY, "Whether a section is running."},
+        {NULL, 0, 0, 0, NULL},
+    };
+    static PyType_Slot parts[] = {
+        {Py_tp_doc, "The objects that the modules of one build hold, and the writes to them."},
+        {Py_tp_new, watch_new},
+        {Py_tp_traverse, watch_traverse},
+        {Py_tp_clear, watch_clear},
+        {Py_tp_finalize, watch_finalize},
+        {Py_tp_dealloc, watch_end},
+        {Py_tp_methods, methods},
+        {Py_tp_members, members},
+        {0, NULL},
+    };
+    static PyType_Spec spec = {"leftfold.actors._native.WatchedObjects", sizeof(struct module_watch), 0,
+                               Py_TPFLAGS_DEFAULT | Py_TPFLAGS_BASETYPE | Py_TPFLAGS_HAVE_GC, parts};
+    static PyMethodDef functions[] = {
+        {"current_watch", get_current, METH_NOARGS, "The watch that sees this thread's writes, or None."},
+        {"mark_named", mark_named, METH_VARARGS, "(list[, bool]): have the state refer to these objects by name, or no longer."},
+        {"pause_watch", pause_watch, METH_O, "(bool): begin or end a block whose writes to the modules stay."},
+        {NULL, NULL, 0, NULL},
+    };
+    module_watch_type = (PyTypeObject *)PyType_FromSpec(&spec);
+    if (!module_watch_type || PyModule_AddType(module, module_watch_type) < 0)
+        return 0;
+    return PyModule_AddFunctions(module, functions) == 0 && add_module_barriers(module);
+}

@@ -1,0 +1,363 @@
+"""Finds the objects that an app's modules hold, and puts each under a watch.
+
+The walk enters the app's modules, classes and functions, and the objects of libraries that these hold.
+It skips a library's own globals, which depend on what the process has run before. No code of the app
+runs. Each object gets the name of the first module member that leads to it, its *origin*, and listed
+members come first. walk.c enters the containers and the plain objects.
+"""
+
+# pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
+# pyright: reportUnknownVariableType=false
+
+import builtins
+import dataclasses
+import gc
+import sys
+import threading
+from array import array
+from collections import OrderedDict, deque
+from collections.abc import Callable, Collection, Iterable, Iterator
+from dis import opmap
+from enum import Enum, IntEnum
+from functools import partial
+from types import (
+    BuiltinFunctionType,
+    CellType,
+    CodeType,
+    FunctionType,
+    MappingProxyType,
+    MemberDescriptorType,
+    MethodType,
+    MethodWrapperType,
+    ModuleType,
+    SimpleNamespace,
+)
+from typing import Any
+
+from .. import _native
+from ..determinism.caching import CACHE_PACKAGES
+from ..graphs import kinds
+from ..graphs.leaves import leaf_of
+from .barriers import MUTATORS, OBSERVERS, OWN
+
+LISTED, CACHED, NAMESPACE, CACHE, IGNORED = 1, 2, 4, 8, 16
+ORIGIN_SHIFT = 8
+"""These six are `watch_flags` in module_watch.h."""
+
+SKIPPED_PACKAGES = OBSERVERS | {
+    *(OWN, "typing", "typing_extensions", "dataclasses", "attr", "pydantic", "pydantic_core"),
+    *("re", "pathlib", "threading", "random", "unittest", "pytest", "_pytest"),
+    *("numpy", "pandas", "scipy"),
+}
+"""The packages whose objects are not watched. They only describe classes, fill caches when they are read,
+or keep half of their state in compiled code. A generator of `random` has a check of its own."""
+HOLDERS = (dict, frozendict, tuple, frozenset, MappingProxyType, SimpleNamespace, CellType)
+WRAPPERS = (MethodType, staticmethod, classmethod, property, partial)
+CODE = (FunctionType, BuiltinFunctionType, MethodWrapperType, _native.Method, kinds.CACHE)
+WITHOUT_BARRIER = (OrderedDict, list, set, deque, bytearray, array)
+"""An instance is compared around each section, unless it is a plain list, set or deque."""
+STORE_DEREF, IMPORT_NAME = opmap["STORE_DEREF"], opmap["IMPORT_NAME"]
+
+type Member = tuple[str, object]
+
+
+class Plan(IntEnum):
+    """What walk.c does with the instances of a class, as `enum plan`."""
+
+    SKIP = 0
+    ASK_PYTHON = 1
+    ENTER = 2
+    ENTER_AND_MARK = 3
+    """They equal only themselves, so an actor can store one only by its name."""
+
+
+class Walk:
+    """The walk of one App's modules. It goes on when a handler imports a module or caches a result."""
+
+    def __init__(
+        self,
+        watch: _native.WatchedObjects,
+        listed: Collection[str],
+        is_watched: Callable[[str], bool],
+        declared: Collection[type],
+    ) -> None:
+        """`is_watched` takes the name of a module. `declared` has the classes that fields declare."""
+        self._watch = watch
+        self._listed = listed
+        self._prefixes = tuple(f"{name}." for name in listed)
+        self._is_watched = is_watched
+        self._declared = declared
+        self._origins: list[str] = []
+        self._namespaces = set[int]()
+        self._libraries = set[str]()
+        self._caches: list[object] = []
+        self._listed_keys: list[tuple[dict[str, object], str]] = []
+        # An error should name `rates.KNOWN`, and not a function that leads to it.
+        self._scopes = deque[Member]()
+        self._listed_members = deque[Member]()
+        self._data = deque[Member]()
+        self._code = deque[Member]()
+        for shared in sys.modules, vars(builtins):
+            watch.add_alone(shared, IGNORED)
+
+    def add_modules(self, namespaces: Iterable[dict[str, Any]]) -> None:
+        """Watch the modules that have these globals, and all that they lead to."""
+        for namespace in namespaces:
+            self._enter_globals(namespace)
+        self._take_members()
+
+    def add_cached(self, values: list[object], number: int) -> None:
+        """Go on with the parts of a cached result that walk.c could not take apart."""
+        self._enter_all(values, number)
+        self._take_members()
+
+    def add_cached_results(self) -> None:
+        """Watch what the caches hold now, after the watch has forgotten all cached results."""
+        for entries in self._caches:
+            self._watch.add_results(entries)
+
+    def name_of(self, subject: object, key: object) -> str:
+        """Name a watched object as `App(scratch=...)` takes it. `key` is the one that was written."""
+        number = self._watch.number_of(subject)
+        assert number is not None
+        origin = self._origins[number >> ORIGIN_SHIFT]
+        is_scope = id(subject) in self._namespaces and type(key) is str
+        return f"{origin}.{key}" if is_scope else origin
+
+    # Modules and classes
+
+    def _new_number(self, origin: str) -> int:
+        self._origins.append(origin)
+        flags = LISTED if self._is_listed(origin) else 0
+        return (len(self._origins) - 1) << ORIGIN_SHIFT | flags
+
+    def _is_listed(self, name: str) -> bool:
+        return f"{name}.".startswith(self._prefixes)
+
+    def _take_members(self) -> None:
+        while queue := self._scopes or self._listed_members or self._data or self._code:
+            name, value = queue.popleft()
+            number = self._new_number(name)
+            self._enter_all(self._watch.add_values([value], number), number)
+        while self._listed_keys:
+            self._watch.list_key(*self._listed_keys.pop())
+
+    def _enter_globals(self, namespace: dict[str, Any]) -> None:
+        name = namespace.get("__name__")
+        if type(name) is str and self._is_watched(name):
+            self._enter_namespace(name, namespace)
+
+    def _enter_class(self, cls: type) -> None:
+        (namespace,) = gc.get_referents(type.__dict__["__dict__"].__get__(cls))
+        module = namespace.get("__module__")
+        if type(module) is str and self._is_watched(module):
+            name = f"{module}.{cls.__qualname__}"
+            self._enter_namespace(name, namespace, cls)
+            self._scopes += ((name, each) for each in (*cls.__bases__, type(cls)))
+            self._code += ((f"{name}.{field}", each) for field, each in _defaults_in(namespace))
+
+    def _enter_namespace(self, prefix: str, namespace: dict[str, Any], *cls: type) -> None:
+        if id(namespace) in self._namespaces:
+            return
+        self._namespaces.add(id(namespace))
+        self._watch.add_alone(namespace, self._new_number(prefix) | NAMESPACE, *cls)
+        for name in self._listed:
+            if name.startswith(f"{prefix}."):
+                self._list_path(name, namespace, name.removeprefix(f"{prefix}."))
+        for key, value in [*namespace.items()]:
+            kind = type(value)
+            if type(key) is not str or kind is str or kind is int:
+                continue
+            is_code = issubclass(kind, (*CODE, *WRAPPERS))
+            if _is_special(key) and not is_code:
+                continue
+            name = f"{prefix}.{key}"
+            if issubclass(kind, type | ModuleType):
+                self._scopes.append((name, value))
+            elif self._is_listed(name):
+                self._listed_members.append((name, value))
+            else:
+                (self._code if is_code else self._data).append((name, value))
+
+    def _list_path(self, name: str, attributes: dict[str, Any], path: str) -> None:
+        """List a member that may not exist yet, or an attribute of one, as in `rates.TABLE.memo`."""
+        key, _, rest = path.partition(".")
+        value = attributes.get(key)
+        if not rest:
+            self._listed_keys.append((attributes, key))
+            self._listed_members.append((name, value))
+        elif not issubclass(type(value), type | ModuleType):
+            slots = _slots_of(value)
+            self._list_path(name, slots or _native.attributes_of(value), rest)
+
+    # Objects
+
+    def plan_for(self, cls: type) -> Plan:
+        """Decide what to do with the instances of a class, and give its slots their barrier."""
+        if issubclass(cls, (type, ModuleType, threading.local, *CODE)) or _is_array(cls):
+            return Plan.ASK_PYTHON
+        if kinds.is_compiled(cls):
+            if issubclass(cls, WITHOUT_BARRIER) or _is_iterator(cls):
+                return Plan.ASK_PYTHON
+            return Plan.ENTER if issubclass(cls, (*HOLDERS, *WRAPPERS)) else Plan.SKIP
+        module = str(cls.__module__)
+        is_own = self._is_watched(module)
+        if issubclass(cls, Enum):
+            return Plan.ASK_PYTHON if is_own else Plan.SKIP
+        is_skipped = not is_own and module.partition(".")[0] in SKIPPED_PACKAGES
+        if is_skipped or issubclass(cls, BaseException) or leaf_of(cls):
+            return Plan.SKIP
+        if not is_own:
+            self._ignore_globals_of(module)
+        _watch_slots(cls)
+        if issubclass(cls, WITHOUT_BARRIER):
+            return Plan.ASK_PYTHON
+        is_stored = is_own and cls not in self._declared and not hasattr(cls, "__actor__")
+        is_unique = is_stored and cls.__eq__ is object.__eq__ and not kinds.why_not_plain(cls)
+        return Plan.ENTER_AND_MARK if is_unique else Plan.ENTER
+
+    def _ignore_globals_of(self, library: str) -> None:
+        """Django's `settings` fills itself when it is read, and is Django's although the app imports it."""
+        if library not in self._libraries:
+            self._libraries.add(library)
+            for value in [*_native.attributes_of(sys.modules.get(library)).values()]:
+                if gc.is_tracked(value) and not issubclass(type(value), (type, *CODE)):
+                    self._watch.add_alone(value, IGNORED)
+
+    def _enter_all(self, values: list[object], number: int) -> None:
+        while values:
+            parts = [part for value in values for part in self._enter(value, number)]
+            values = self._watch.add_values(parts, number)
+
+    def _enter(self, value: Any, number: int) -> Iterable[object]:
+        """Give an object the barrier that it needs, and return its parts."""
+        cls = type(value)
+        if cls is FunctionType:
+            return self._enter_function(value, number)
+        if issubclass(cls, type):
+            self._enter_class(value)
+        elif issubclass(cls, ModuleType):
+            self._enter_globals(_native.attributes_of(value))
+        elif cls is _native.Method:
+            return value.function, value.__wrapped__
+        elif cls is kinds.CACHE:
+            return self._enter_cache(value, number)
+        elif issubclass(cls, Enum):
+            attributes = _native.attributes_of(value)
+            self._watch.add_alone(attributes, number | NAMESPACE)
+            return [*attributes.values()]
+        elif issubclass(cls, threading.local):
+            return [threading.local.__getattribute__(value, "__dict__")]
+        elif _is_array(cls):
+            self._enter_array(value, number)
+        else:
+            return self._enter_without_barrier(value, number)
+        return ()
+
+    def _enter_function(self, function: FunctionType, number: int) -> Iterable[object]:
+        module = str(function.__globals__.get("__name__"))  # `wraps` copies `__module__`.
+        code, cells = function.__code__, function.__closure__ or ()
+        is_own = self._is_watched(module)
+        if not is_own and module.partition(".")[0] not in CACHE_PACKAGES:
+            inner = (each for each in gc.get_referents(*cells) if type(each) is FunctionType)
+            return vars(function).get("__wrapped__"), *inner
+        if not code.co_filename.startswith("<attrs"):  # Its globals are a copy of its module's.
+            self._enter_globals(function.__globals__)
+        for inner in _codes_in(code):
+            instructions = inner.co_code[::2]
+            if cells and STORE_DEREF in instructions:
+                self._compare(cells, number)
+            if is_own and IMPORT_NAME in instructions:  # Other code may have imported it already.
+                self._scopes += ((name, sys.modules.get(name)) for name in inner.co_names)
+        return vars(function), function.__defaults__, function.__kwdefaults__, cells
+
+    def _compare(self, values: Iterable[object], number: int) -> None:
+        values = [*values]
+        self._enter_all(self._watch.add_values(values, number), number)
+        for value in values:
+            self._watch.add_compared(value, _compared_size(value))
+
+    def _enter_cache(self, function: Any, number: int) -> Iterable[object]:
+        """Only the garbage collector sees its dict of entries: the last dict, apart from its `__dict__`."""
+        dicts = (each for each in reversed(gc.get_referents(function)) if type(each) is dict)
+        entries = next(each for each in dicts if each is not vars(function))
+        if not number & CACHED:
+            self._caches.append(entries)
+        self._watch.add_alone(entries, number | CACHE)
+        self._watch.add_results(entries)
+        return [function.__wrapped__]
+
+    def _enter_array(self, value: Any, number: int) -> None:
+        if not value.flags.writeable:
+            return
+        is_plain_memory = value.flags.c_contiguous and value.dtype.kind in "biufc" and value.size
+        if number & LISTED and is_plain_memory:
+            self._watch.add_compared(value, 0)
+        elif number & CACHED:  # There may be too many to switch for each section.
+            value.flags.writeable = False
+        else:
+            self._watch.add_array(value)
+
+    def _enter_without_barrier(self, value: Any, number: int) -> Iterable[object]:
+        cls = type(value)
+        if cls in (BuiltinFunctionType, MethodWrapperType):
+            owner = value.__self__
+            # As `note = LOG.append`, which the container's new class comes too late for.
+            bases = (base for base in MUTATORS if issubclass(type(owner), base))
+            if any(value.__name__ in MUTATORS[base] for base in bases):
+                self._compare([owner], number)
+            return [owner]
+        self._watch.add_compared(value, _compared_size(value))
+        if _is_iterator(cls):  # It may only advance another one.
+            return [each for each in gc.get_referents(value) if _is_iterator(type(each))]
+        self._watch.add_alone(value, number)
+        return _native.attributes_of(value), *gc.get_referents(value)
+
+
+def _is_special(name: str) -> bool:
+    return len(name) > 2 and name[0] == name[-1] == "_"
+
+
+def _is_array(cls: type) -> bool:
+    return any(each.__name__ == "ndarray" and each.__module__ == "numpy" for each in cls.__mro__)
+
+
+def _is_iterator(cls: type) -> bool:
+    """A file is left alone, since logging writes to one."""
+    return kinds.is_compiled(cls) and hasattr(cls, "__next__") and not hasattr(cls, "fileno")
+
+
+def _compared_size(value: Any) -> int:
+    """Return how much of an object's own memory shows its changes; 0 if its items do."""
+    if issubclass(type(value), list | set | bytearray | array):
+        return 0
+    base = next(filter(kinds.is_compiled, type(value).__mro__))
+    return value.__sizeof__() if base.__itemsize__ else base.__basicsize__
+
+
+def _codes_in(code: CodeType) -> Iterator[CodeType]:
+    yield code
+    for constant in code.co_consts:
+        if type(constant) is CodeType:
+            yield from _codes_in(constant)
+
+
+def _defaults_in(namespace: dict[str, Any]) -> Iterator[Member]:
+    """Yield the defaults and the factories of a record's fields, which its class keeps to itself."""
+    for field in namespace.get("__attrs_attrs__", ()):
+        yield field.name, getattr(field.default, "factory", field.default)
+    for table in "__dataclass_fields__", "__pydantic_fields__":
+        for name, field in namespace.get(table, {}).items():
+            has_factory = field.default_factory not in (None, dataclasses.MISSING)
+            yield name, field.default_factory if has_factory else field.default
+
+
+def _slots_of(value: object) -> dict[str, object]:
+    slots = (name for name in kinds.slot_owners(type(value)) if hasattr(value, name))
+    return {name: getattr(value, name) for name in slots}
+
+
+def _watch_slots(cls: type) -> None:
+    for name, owner in kinds.slot_owners(cls).items():
+        slot = vars(owner)[name]
+        _native.watch_slot(cls, slot if type(slot) is MemberDescriptorType else None)

@@ -1,0 +1,181 @@
+"""The watch over the modules of one App. __init__.py states its rule.
+
+A watch starts when a machine first needs the App, so clients and workers notice nothing. It sees the
+writes of one thread, and only while it is the *current* watch: that of the build which was loaded last,
+or which ran last. The garbage collector frees it with its build.
+"""
+
+import sys
+from collections.abc import Callable, Iterable
+from functools import cache
+from importlib import _bootstrap  # pyright: ignore[reportAttributeAccessIssue]
+from types import ModuleType
+from typing import Any
+
+from .. import _native
+from ..graphs.names import Names
+from ..protocol.failure import ModuleChanged
+from ..protocol.file_paths import file_name
+from ..transaction.cached_results import call_on_return
+from ..transaction.shapes import Shapes
+from . import changes
+from .barriers import OWN, prepare_barriers
+from .changes import Write, has_changed, lasting_writes
+from .walk import LISTED, Walk
+
+NAMES_SHOWN_MAX = 20
+
+
+class ModuleWatch(_native.WatchedObjects):
+    """The objects that the modules of one App hold. sections.c calls the methods in the last part."""
+
+    def __init__(
+        self,
+        names: Names,
+        namespace: dict[str, Any],
+        shapes: Callable[[], Shapes],
+        packages: Iterable[str],
+        scratch: Iterable[str],
+    ) -> None:
+        """`namespace` has the globals of the module that creates the App."""
+        self._names = names
+        self._namespace = namespace
+        self._shapes = shapes
+        self._scratch = tuple(scratch)
+        self._packages = frozenset(packages) - {str(namespace.get("__name__")).partition(".")[0]}
+        self._libraries = self._packages.intersection(self._scratch)
+        """The packages of the build that are left alone, as any library is."""
+        self._are_watched: dict[str, bool] = {}
+        self._walk: Walk | None = None
+        self._spoiled_imports: list[ModuleType] = []
+        self.noted: dict[str, str] | None = None
+        """None, unless a check wants to hear of all changes. Then they fail nothing, and this has the
+        first line of each, by its name."""
+
+    def __deepcopy__(self, _memo: object) -> ModuleWatch:
+        return self  # A handler may copy its context, which leads here.
+
+    def start(self) -> None:
+        """Make this the current watch, and find the objects if that has not been done."""
+        if self._walk is None:
+            prepare_barriers()
+            _follow_imports()
+            shapes = self._shapes()
+            self.marks_constants = shapes.has_open_places
+            if shapes.has_open_places:
+                _native.mark_named(self._names.add_paths(self._libraries))
+            self._walk = Walk(self, self._scratch, self.is_watched, shapes.classes)
+            self.call_quietly("add_modules", [self._namespace, *map(vars, self._own_modules())])
+        self.activate()
+
+    def is_watched(self, module: str) -> bool:
+        """Tell by its name whether a module is under the rule. Those of leftfold's own apps are not."""
+        if module not in self._are_watched:
+            package = module.partition(".")[0]
+            is_exempt = package == OWN or package in self._libraries
+            self._are_watched[module] = not is_exempt and self._names.is_own(ModuleType(module))
+        return self._are_watched[module]
+
+    def _own_modules(self) -> list[ModuleType]:
+        """List the modules that the actors lead to, and all that are loaded from the same packages."""
+        named = self._names.modules
+        packages = {name.partition(".")[0] for name in named} - {OWN} | self._packages
+        others = {
+            name: module
+            for name, module in sys.modules.copy().items()
+            if name.partition(".")[0] in packages and issubclass(type(module), ModuleType)
+        }
+        return [*named.values(), *(others[name] for name in sorted(others.keys() - named.keys()))]
+
+    def _error_for(self, found: dict[str, str]) -> ModuleChanged:
+        names = [*found][:NAMES_SHOWN_MAX]
+        places = ", ".join(f"{name} (at {found[name]})" if found[name] else name for name in names)
+        text = (
+            f"it has changed {places}, and every handler must find the modules as their import left "
+            "them: keep what changes in a field of an actor, and store a copy.deepcopy of a constant "
+            f"that is to change. If this is a memo or a buffer, write {scratch_option(names)}, and the "
+            "change is undone instead"
+        )
+        if libraries := self._packages.intersection(name.partition(".")[0] for name in names):
+            text += (
+                f". For a library, write {scratch_option(sorted(libraries))}, which ends its watch"
+            )
+        return ModuleChanged(text)
+
+    # What C calls
+
+    @property
+    def _started_walk(self) -> Walk:
+        assert self._walk is not None
+        return self._walk
+
+    def add_modules(self, namespaces: list[dict[str, Any]]) -> None:
+        """Watch the modules that have these globals."""
+        self._started_walk.add_modules(namespaces)
+
+    def plan_for(self, cls: type) -> int:
+        """See `Walk.plan_for`."""
+        return self._started_walk.plan_for(cls)
+
+    def enter_all(self, values: list[object], number: int) -> None:
+        """See `Walk.add_cached`."""
+        self._started_walk.add_cached(values, number)
+
+    def renew_cached(self) -> None:
+        """See `Walk.add_cached_results`."""
+        self._started_walk.add_cached_results()
+
+    content_of = staticmethod(changes.content_of)
+    put_back = staticmethod(changes.put_back)
+
+    def judge(self, writes: list[tuple[Any, ...]], compared: list[tuple[object, object]]) -> None:
+        """Raise ModuleChanged if a section leaves a change that is not listed. `compared` has the objects
+        without a barrier whose memory has changed, each with its former content."""
+        name_of = self._started_walk.name_of
+        found: dict[str, str] = {}
+        for write in lasting_writes(map(Write._make, writes)):
+            line = f"{file_name(write.code.co_filename)}:{write.line}" if write.code else ""
+            found.setdefault(name_of(write.subject, write.key), line)
+        for subject, content in compared:
+            can_be_undone = content is not None and (self.number_of(subject) or 0) & LISTED
+            if not can_be_undone and has_changed(subject, content):
+                found.setdefault(name_of(subject, None), "")
+        if self.noted is not None:
+            self.noted = found | self.noted
+        elif found:
+            raise self._error_for(found)
+
+    def add_import(self, module: ModuleType) -> None:
+        """Watch a module that a handler has just imported. If that import may have changed another
+        module, it has to run again in the next handler, as it would on a replica that has restarted."""
+        if not self.is_watched(module.__name__):
+            return
+        if self.has_unlisted:
+            self._spoiled_imports.append(module)
+        else:
+            self.add_modules([vars(module)])
+
+    def forget_imports(self) -> None:
+        """Take the modules that `add_import` has set aside out of `sys.modules` and their packages."""
+        while self._spoiled_imports:
+            name = self._spoiled_imports.pop().__name__
+            package, _, last = name.rpartition(".")
+            sys.modules.pop(name, None)
+            if package in sys.modules:
+                vars(sys.modules[package]).pop(last, None)
+
+
+def scratch_option(names: Iterable[str]) -> str:
+    """Write the option that lists these names."""
+    return f"App(scratch=[{', '.join(f'"{name}"' for name in names)}])"
+
+
+def _on_import(module: object) -> None:
+    watch = _native.current_watch()
+    if watch is not None and watch.is_open and isinstance(module, ModuleType):
+        watch.call_quietly("add_import", module)
+
+
+@cache
+def _follow_imports() -> None:
+    call_on_return(vars(_bootstrap)["_load_unlocked"].__code__, _on_import)

@@ -1,0 +1,230 @@
+/* Saves what the writes to an app's modules replace, and puts it back; see module_watch.h.
+ *
+ * An undo restores everything that a program can see, including the order of a dict or a set. Otherwise a replica that
+ * has served a query would differ from the others.
+ */
+#include "module_watch.h"
+
+#include "tracked.h"
+
+/* Sets */
+
+/* A copy that has each member in the same bucket, and so the same order and the same next `pop`. */
+static PyObject *clone_set(PySetObject *set)
+{
+    PySetObject *new_clone = (PySetObject *)PySet_New(NULL);
+    if (!new_clone)
+        return NULL;
+    size_t bytes = ((size_t)set->mask + 1) * sizeof(setentry);
+    setentry *table = set->table == set->smalltable ? new_clone->smalltable : PyMem_Malloc(bytes);
+    if (!table) {
+        Py_DECREF(new_clone);
+        return PyErr_NoMemory();
+    }
+    memcpy(table, set->table, bytes);
+    for (Py_ssize_t at = 0; at <= set->mask; at++)
+        if (table[at].key && table[at].hash != -1) /* that hash marks a removed member */
+            Py_INCREF(table[at].key);
+    new_clone->table = table;
+    new_clone->mask = set->mask;
+    new_clone->fill = set->fill;
+    new_clone->used = set->used;
+    new_clone->finger = set->finger;
+    return (PyObject *)new_clone;
+}
+
+static void move_table(PySetObject *to, const PySetObject *from, int is_small)
+{
+    memcpy(to->smalltable, from->smalltable, sizeof to->smalltable);
+    to->table = is_small ? to->smalltable : from->table;
+    to->mask = from->mask;
+    to->fill = from->fill;
+    to->used = from->used;
+    to->finger = from->finger;
+}
+
+static void swap_tables(PySetObject *set, PySetObject *other)
+{
+    PySetObject former = *set;
+    int was_small = set->table == set->smalltable;
+    move_table(set, other, other->table == other->smalltable);
+    move_table(other, &former, was_small);
+}
+
+/* Saving */
+
+void release_write(struct module_write *write)
+{
+    Py_CLEAR(write->old);
+    Py_CLEAR(write->key);
+    Py_CLEAR(write->code);
+    Py_CLEAR(write->subject);
+}
+
+/* Steals `write.old`. */
+static int append_write(struct module_watch *watch, struct module_write write)
+{
+    if (watch->count == watch->capacity) {
+        size_t capacity = watch->capacity ? 2 * watch->capacity : 16;
+        struct module_write *writes = realloc(watch->writes, capacity * sizeof *writes);
+        if (!writes) {
+            Py_XDECREF(write.old);
+            PyErr_NoMemory();
+            return 0;
+        }
+        watch->writes = writes;
+        watch->capacity = capacity;
+    }
+    Py_INCREF(write.subject);
+    Py_XINCREF(write.key);
+    Py_XINCREF(write.code);
+    watch->writes[watch->count++] = write;
+    watch->has_unlisted |= !write.is_listed;
+    return 1;
+}
+
+/* For what is saved only once in a section. */
+static int append_once(struct module_watch *watch, struct module_write write, size_t flag)
+{
+    if (!write.old || !append_write(watch, write))
+        return 0;
+    watched_entry(watch, write.subject)->number |= flag;
+    return 1;
+}
+
+int save_entry(struct module_watch *watch, struct module_write write, PyObject *key, int is_new)
+{
+    write.kind = SAVED_ENTRY;
+    write.key = key;
+    if (!is_new && PyDict_GetItemRef(write.subject, key, &write.old) < 0)
+        PyErr_Clear(); /* the write itself fails for that key's `__hash__` or `__eq__` */
+    return (!is_new && !write.old) || append_write(watch, write);
+}
+
+int save_attribute(struct module_watch *watch, struct module_write write, PyObject *name)
+{
+    write.kind = SAVED_ENTRY;
+    write.key = name;
+    write.old = PyObject_GetAttr(write.subject, name);
+    return write.old && append_write(watch, write);
+}
+
+int save_order(struct module_watch *watch, struct module_write write)
+{
+    if (watched_entry(watch, write.subject)->number & HAS_SAVED_ORDER)
+        return 1;
+    write.kind = SAVED_ORDER;
+    write.old = PyDict_Keys(write.subject);
+    return append_once(watch, write, HAS_SAVED_ORDER);
+}
+
+int save_slot(struct module_watch *watch, struct module_write write, size_t offset)
+{
+    write.kind = SAVED_SLOT;
+    write.offset = offset;
+    write.old = Py_XNewRef(*(PyObject **)((char *)write.subject + offset));
+    return append_write(watch, write);
+}
+
+int save_content(struct module_watch *watch, struct module_write write)
+{
+    PyObject *subject = write.subject;
+    write.kind = SAVED_CONTENT;
+    if (PyDict_Check(subject)) /* only an empty dict is saved whole */
+        write.old = PyTuple_New(0);
+    else if (PySet_Check(subject))
+        write.old = clone_set((PySetObject *)subject);
+    else if (PyList_Check(subject))
+        write.old = PyList_GetSlice(subject, 0, PY_SSIZE_T_MAX);
+    else
+        write.old = PySequence_List(subject);
+    return append_once(watch, write, HAS_SAVED_CONTENT);
+}
+
+/* Undoing */
+
+static int has_returned(PyObject *new_result)
+{
+    Py_XDECREF(new_result);
+    return new_result != NULL;
+}
+
+/* An added key may be an object of the state, whose hash has changed since. It is usually the newest, which needs no hash. */
+static int remove_added_key(PyObject *dict, PyObject *key)
+{
+    if (!kind_of(key) && PyDict_GET_SIZE(dict)) {
+        PyObject *new_item = PyObject_CallMethod((PyObject *)&PyDict_Type, "popitem", "(O)", dict);
+        if (!new_item)
+            return 0;
+        int is_removed = PyTuple_GET_ITEM(new_item, 0) == key;
+        int done = is_removed || PyDict_SetItem(dict, PyTuple_GET_ITEM(new_item, 0), PyTuple_GET_ITEM(new_item, 1)) == 0;
+        Py_DECREF(new_item);
+        if (is_removed || !done)
+            return done;
+    }
+    return PyDict_Pop(dict, key, NULL) >= 0;
+}
+
+static int restore_order(PyObject *dict, PyObject *keys)
+{
+    for (Py_ssize_t at = 0; at < Py_SIZE(keys); at++) {
+        PyObject *key = PyList_GET_ITEM(keys, at), *new_value;
+        int found = PyDict_Pop(dict, key, &new_value);
+        int done = found == 0 || (found > 0 && PyDict_SetItem(dict, key, new_value) == 0);
+        Py_XDECREF(new_value);
+        if (!done)
+            return 0;
+    }
+    return 1;
+}
+
+static int restore_content(PyObject *subject, PyObject *old)
+{
+    if (PyDict_Check(subject))
+        PyDict_Clear(subject);
+    else if (PySet_Check(subject))
+        swap_tables((PySetObject *)subject, (PySetObject *)old);
+    else if (PyList_Check(subject))
+        return PyList_SetSlice(subject, 0, PY_SSIZE_T_MAX, old) == 0;
+    else
+        return has_returned(PyObject_CallMethod((PyObject *)deque_type, "clear", "(O)", subject)) &&
+               has_returned(PyObject_CallMethod((PyObject *)deque_type, "extend", "OO", subject, old));
+    return 1;
+}
+
+static int undo_write(const struct module_watch *watch, struct module_write *write)
+{
+    PyObject *subject = write->subject;
+    const struct mapped *class = find_object(&watch->classes, subject, 0, NULL);
+    if (class) /* Python caches what it has looked up in a class */
+        PyType_Modified((PyTypeObject *)class->value);
+    switch (write->kind) {
+    case SAVED_ENTRY:
+        if (PyFunction_Check(subject))
+            return PyObject_SetAttr(subject, write->key, write->old) == 0;
+        return write->old ? PyDict_SetItem(subject, write->key, write->old) == 0 : remove_added_key(subject, write->key);
+    case SAVED_ORDER:
+        return restore_order(subject, write->old);
+    case SAVED_SLOT:
+        Py_XSETREF(*(PyObject **)((char *)subject + write->offset), Py_XNewRef(write->old));
+        return 1;
+    default:
+        return restore_content(subject, write->old);
+    }
+}
+
+int undo_writes(struct module_watch *watch)
+{
+    int done = 1;
+    watch->is_busy++;
+    while (done && watch->count) {
+        struct module_write write = watch->writes[--watch->count];
+        watched_entry(watch, write.subject)->number &= ~(size_t)(HAS_SAVED_CONTENT | HAS_SAVED_ORDER);
+        /* A key whose `__hash__` or `__eq__` raises must not stop the replica. */
+        done = undo_write(watch, &write) || ignore_wrong_value();
+        release_write(&write);
+    }
+    watch->is_busy--;
+    watch->has_unlisted = 0;
+    return done;
+}
