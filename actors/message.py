@@ -233,7 +233,7 @@ def make_message(
 
 @all_at_once()
 def _mark_model(cls: Any, id: int | None, names: tuple[str, ...], version: int, oldest: int) -> Any:
-    """A model of pydantic's stays the class that it is (fields/models.py)."""
+    """Mark a pydantic model as a message. It stays the class that it is (fields/models.py)."""
     if is_message(cls):
         raise DefinitionError(f"{cls.__qualname__} is an event or an effect already")
     _check_inherits_no_message(cls)
@@ -279,7 +279,7 @@ def _are_equal(message: object, other: object) -> Any:
 
 
 def _hash(message: object) -> int:
-    """A handler can see the hash, so it is the one that attrs computes."""
+    """Hash a message exactly as attrs would, since a handler can see the hash."""
     cls = type(message)
     of_class = hash(f"<attrs generated hash {cls.__module__}.{cls.__qualname__}>")
     return hash((of_class, *_compared_values(message)))

@@ -146,7 +146,8 @@ def _log(report: ErrorReport) -> None:
 
 @lru_cache(CLASSES_MAX)
 def _stand_in_class(module: str, name: str) -> type[Exception]:
-    """A class is a reference cycle, and logic never frees one that has survived its collections."""
+    """Return a stand-in for an exception class. It is cached: a class is a reference cycle, and
+    logic never frees one that has survived its collections."""
     return type(name, (Exception,), {"__module__": module})
 
 

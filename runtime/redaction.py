@@ -3,7 +3,8 @@
 import re
 
 USER_INFO = re.compile(r"(?<=://)[^\s/]*@|(?<=://)[^\s/:]*:(?!\d*[/,])[^\s]*@")
-"""The second form has a slash in its password, which is invalid but does occur."""
+"""Matches the user and password in a URL. The second form has a slash in its password, which is
+invalid but does occur."""
 PARAMETER = re.compile(
     r"((?:password|passwd|pwd|secret|token|api_?key|signature)=)('[^']*'|[^\s&'\"]+)", re.IGNORECASE
 )

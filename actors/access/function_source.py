@@ -58,7 +58,8 @@ def variables_of(function: FunctionType) -> Mapping[str, object]:
 
 
 def _source_of(function: FunctionType) -> str:
-    """The loader comes first: a build from the log has the file names of code that has changed."""
+    """Return the source of a function's module. Its loader is asked first: a build from the log has
+    the file names of code that has changed since."""
     file, names = function.__code__.co_filename, function.__globals__
     if not file.startswith("<"):
         with suppress(AttributeError, ImportError, KeyError):

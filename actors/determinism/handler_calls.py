@@ -107,7 +107,7 @@ IO_PACKAGES = frozenset({"tempfile", "subprocess", "urllib"})
 TRIAL_MODE = CHECKED_CALLS | _native.LOGGED_SOURCES
 """Outside of a transaction, the log answers nothing, so this mode refuses every source."""
 MODULE_GENERATOR = vars(random)["_inst"]
-"""The functions of `random` are its methods."""
+"""The generator whose methods are the functions of the module `random`."""
 ACTORS = __name__.removesuffix("determinism.handler_calls")
 MACHINE = f"{ACTORS}machine.", f"{ACTORS}releases.", f"{ACTORS}checks.warnings."
 """The packages whose frames are below those of the app's code."""
@@ -235,7 +235,8 @@ def _draw_from_numpy(event: str, _details: tuple[Any, ...]) -> None:
 
 
 def _is_of_context(frame: FrameType) -> bool:
-    """The context of a test has a generator for its UUIDs."""
+    """Whether the frame runs a context's own code. The context of a test has a generator for its
+    UUIDs."""
     module = str(frame.f_globals.get("__name__")).removeprefix(ACTORS)
     return module in ("context", "machine.transaction_context")
 

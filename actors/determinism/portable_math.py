@@ -124,7 +124,8 @@ def _log(number: int, scale: int, bits: int) -> int:
 
 
 def _log_of(x: float, bits: int = BITS + 53) -> int:
-    """The default precision is enough for the floats next to 1."""
+    """Return the natural logarithm in fixed point. The default precision is enough for the floats
+    next to 1."""
     numerator, denominator = x.as_integer_ratio()
     return _log(numerator, denominator.bit_length() - 1, bits)
 

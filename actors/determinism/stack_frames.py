@@ -25,7 +25,8 @@ _app_packages: set[str] = set()
 
 
 def note_app_packages(actors: Iterable[type]) -> None:
-    """The packages of these classes are no libraries, wherever they are installed."""
+    """Record the packages of these classes as the app's own, and not libraries, wherever they are
+    installed."""
     _app_packages.update(cls.__module__.partition(".")[0] for cls in actors)
 
 

@@ -34,7 +34,8 @@ class CombinedLookup:
 
 
 def _repeatable(filters: dict[str, Any]) -> dict[str, Any]:
-    """`__in` may be given a generator."""
+    """Return the filters with each iterator turned into a list, since `__in` may be given a
+    generator."""
     return {
         name: [*cast(Iterator[Any], value)] if isinstance(value, Iterator) else value
         for name, value in filters.items()

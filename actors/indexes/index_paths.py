@@ -58,8 +58,9 @@ class Path:
         return total
 
     def is_usable(self, order: Order) -> bool:
-        """An index with a collection has each actor once only among the entries of one item, and
-        knows nothing of the order of whole collections."""
+        """Whether this path can deliver actors in this order. An index with a collection has each
+        actor once only among the entries of one item, and knows nothing of the order of whole
+        collections."""
         at = self.declared.collection_at
         return at is None or (at < self.fixed_count and self.declared.names[at] not in order.fields)
 

@@ -164,7 +164,7 @@ class IndexedField:
 
 
 def indexed_field(cls: type, name: str, info: inspect.Type) -> IndexedField:
-    """Raises DefinitionError for a type that no index takes."""
+    """Describe a field for an index. Raises DefinitionError for a type that no index takes."""
     where = f"{cls.__qualname__}.{name}"
     match _without_none(info):
         case [inspect.VarTupleType(item_type=item)] if not _allows_none(item):

@@ -48,7 +48,7 @@ class KeyOrder(NamedTuple):
     """Whether the keys are integers, among which any number can be ranked."""
 
     def rank(self, key: Any) -> bytes:
-        """Raises TypeError for another type of key."""
+        """Return the bytes by which a key sorts. Raises TypeError for another type of key."""
         if self.parts is not None:
             if rank := _native.rank_first_parts(self.parts, key):
                 return rank

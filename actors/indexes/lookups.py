@@ -186,7 +186,8 @@ class Lookup:
     # Arguments
 
     def order(self, order_by: OrderBy) -> Order:
-        """Ties are ordered by key, in the direction of the last field."""
+        """Parse a lookup's `order_by`. Ties are ordered by key, in the direction of the last
+        field."""
         if order_by is None:
             return self._by_key
         is_several = self.is_planned and not isinstance(order_by, str)
@@ -486,7 +487,8 @@ class Lookup:
         return path.has_whole(order, may_mix=self.is_paged)
 
     def _smallest(self, paths: Sequence[Path]) -> tuple[int, Path | None]:
-        """A size above the limit stands for any larger one."""
+        """Return the size of the smallest of these paths, and that path. A size above the limit
+        stands for any larger one."""
         beyond = min(self.scan_max, COUNT_MAX) + 1
         if len(paths) > 1 and beyond > FEW:
             # Counting a large range takes long, and is needless if another path is small.

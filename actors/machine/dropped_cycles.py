@@ -37,11 +37,12 @@ class DroppedCycles:
     _owned_after_slice: int = 0
 
     def note_start(self) -> None:
-        """The process has loaded its state, which is no growth."""
+        """Note that the process has loaded its state, which does not count as growth."""
         self.due_at = max(self.due_at, 2 * _native.count_owned())
 
     def search_if_due(self, *, holds_copy: bool = False) -> None:
-        """A release's copy of the state is no growth either."""
+        """Search for dropped cycles if the state has grown enough. A release's copy of the state
+        does not count as growth."""
         due_at = 2 * self.due_at if holds_copy else self.due_at
         if not self.is_searching and _native.count_owned() >= due_at:
             self.search()
@@ -79,7 +80,8 @@ class DroppedCycles:
                     yield
 
     def _actors_of(self, id: int) -> Table[bytes, object]:
-        """A release or a restore may have replaced them since the last slice."""
+        """Look up the current actors of a type. A release or a restore may have replaced them since
+        the last slice."""
         return self.current_machine().state.actors.get(id) or Table()
 
     def _sweeping(self) -> Iterator[None]:

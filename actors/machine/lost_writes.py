@@ -137,7 +137,8 @@ def _is_plain_object(value: object) -> bool:
 
 
 def _referents(value: object) -> list[object]:
-    """The collector may pass over the __dict__ of an object, to which its writes are logged."""
+    """Return the objects that a value refers to. This adds a plain object's __dict__, to which its
+    writes are logged, since the collector may pass over it."""
     found = gc.get_referents(value)
     return [*found, _native.attributes_of(value)] if _native.is_plain_object(value) else found
 

@@ -47,7 +47,8 @@ def admits(
 
 
 def _lists(guard: Guard, actor: ActorType, instances: Instances, key: bytes, caller: str) -> bool:
-    """A missing actor is created until the rollback, so the function sees the defaults."""
+    """Whether the guard lists this caller. A missing actor is created until the rollback, so the
+    function sees the defaults."""
     if not guard.takes_actor:
         return guard.lists(None, caller)
     is_missing = key not in instances

@@ -129,7 +129,8 @@ def _mark(state: State, index: int, oldest_ns: int) -> Mark:
 
 
 def _expire_reasons(state: State, mark: Mark) -> None:
-    """A handler's reason for refusing an imported message may quote it, or the state."""
+    """Erase the reasons of the dead letters up to the mark. A handler's reason for refusing an
+    imported message may quote the message, or the state."""
     for name, last in mark.set_aside.items():
         if (source := state.streams.sources.get(name)) is not None:
             letters = source.dead_letters

@@ -76,7 +76,8 @@ def _names_callers(app: App, id: int) -> bool:
 
 
 def _identifies_active_build(state: State, stamp: int) -> bool:
-    """A frame has room for few stamps, so a replaced or rolled-back build may have the same one."""
+    """Whether the stamp can only be that of the active build. A frame has room for few stamps, so a
+    replaced or rolled-back build may have the same one."""
     active = _name_in(state.build)
     earlier = map(_name_in, (state.previous_build, state.previous_code))
     replaced = {*earlier, state.withdrawn_build} - {active, ""}

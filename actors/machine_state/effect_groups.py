@@ -97,8 +97,9 @@ def is_declared(group: str) -> bool:
 
 
 def _text_of_field(body: bytes, field: str) -> str:
-    """A short string or an integer stands for itself, and any other value has a digest. Empty for an
-    effect that was stored before its class had this field."""
+    """Return the text that stands for a field's value in an encoded effect. A short string or an
+    integer stands for itself, and any other value has a digest. Empty for an effect that was stored
+    before its class had this field."""
     try:
         encoded = bytes(_field_decoder(field)(body).value)
     except UNREADABLE:

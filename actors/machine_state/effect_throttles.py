@@ -93,7 +93,8 @@ class Pause:
         return Pause(self.message_id, self.name, until_ns, max(least, grown), ramp=ramp)
 
     def ramp_after_refusal(self) -> Ramp:
-        """A refusal may come early in a step, when the previous step says more about the limit."""
+        """Return the ramp with which to resume after a refusal. A refusal may come early in a step,
+        when the previous step says more about the limit."""
         before = 0 if self.ramp is UNSET else self.ramp.accepted
         return Ramp(accepted=max(0, before - 1, self.used - 1))
 

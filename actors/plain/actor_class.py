@@ -132,7 +132,8 @@ class ActorClass(ABCMeta):
     if not TYPE_CHECKING:  # Type checkers would lose the constructor's parameters.
 
         def __call__(cls, /, *arguments: object, **named: object) -> Any:
-            """A unit test may make an actor in this way. The machine uses `__construct__`."""
+            """Make an actor outside the state, as a unit test may. The machine uses
+            `__construct__`."""
             if _native.fails_lost_calls():
                 name = cls.__qualname__
                 raise ContextMisuse(
@@ -155,7 +156,8 @@ class ActorClass(ABCMeta):
 
 
 def _fields(cls: type, found: list[Any]) -> list[Any]:
-    """A field without a default may follow one that has one, and is then passed by keyword."""
+    """Transform the fields of an actor class. A field without a default may follow one that has
+    one, and is then passed by keyword."""
     fields = with_own_defaults(cls, inheritance.with_mixin_fields(cls, found, RESERVED))
     has_default = [field.default is not attrs.NOTHING for field in fields]
     return [
@@ -202,7 +204,8 @@ def _key_hint(written: Any) -> Any:
 
 
 def _methods(cls: type, names: tuple[str, ...], key: type | None) -> Iterable[Method]:
-    """An inherited method gets a message of this class, and an override inherits the decorator."""
+    """Collect the methods of an actor class. An inherited method gets a message of this class, and
+    an override inherits the decorator."""
     functions: dict[str, FunctionType] = {}
     marks: dict[str, Mark] = {}
     marks_by_base: dict[str, dict[type, Mark]] = {}

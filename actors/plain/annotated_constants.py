@@ -70,7 +70,7 @@ def _looks_constant(name: str, hint: object, value: object) -> bool:
 
 
 def _is_final(hint: object) -> bool:
-    """The annotation may be a string."""
+    """Whether an annotation, which may be a string, is `Final`."""
     if isinstance(hint, str):
         return hint.partition("[")[0].rpartition(".")[2] == "Final"
     return hint is Final or get_origin(hint) is Final

@@ -61,7 +61,8 @@ def reached_from(roots: Iterable[object], skipped: Container[object] = ()) -> li
 
 
 def _is_dead_end(thing: object) -> bool:
-    """A class is entered even if it is opaque, as it was for the builds in existing logs."""
+    """Whether the search for mentions stops at this object. A class is entered even if it is
+    opaque, as it was for the builds in existing logs."""
     cls = type(thing)
     if cls.__module__ == PLACEHOLDERS:
         return True
@@ -98,7 +99,8 @@ def _package(thing: object) -> str:
 
 
 def is_library(thing: object, packages: set[str]) -> bool:
-    """An installed application has its own package; any other may have modules next to it."""
+    """Whether this object comes from a library. An installed application has its own package; any
+    other may have modules next to it."""
     package = _package(thing)
     if package in packages or is_declared_own(package):
         return False

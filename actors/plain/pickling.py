@@ -12,7 +12,8 @@ from .. import _native
 
 
 def make_picklable(method: Any, cls: type | None, name: str) -> None:
-    """`cls` has the method under this name; None for a function."""
+    """Let a method's messages be pickled. `cls` has the method under this name, or is None for a
+    function."""
 
     def reduce(message: object, _protocol: int) -> tuple[Any, ...]:
         return _blank_message, (method,), *object.__reduce_ex__(message, 2)[2:]

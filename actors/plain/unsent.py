@@ -21,7 +21,8 @@ from ..protocol.file_paths import file_name
 
 
 def unsent_error(message: Any, at: Any) -> ContextMisuse:
-    """`at` is the file and the line that have built the message, or else the running handler."""
+    """Return the error for a message that was built and never sent. `at` is the file and the line
+    that have built the message, or else the running handler."""
     _, name = message.__method__
     file, line = place_of(Place(*at) if type(at) is tuple else line_naming(at, [name]))  # pyright: ignore[reportUnknownArgumentType]
     return ContextMisuse(

@@ -37,7 +37,8 @@ class BuildBody:
 
 
 def decode(kind: int, body: bytes, parts: bytes) -> BuildBody:
-    """`parts` is what the BUILD_PART entries before this one have held."""
+    """Decode the body of an entry that names a build. `parts` is what the BUILD_PART entries before
+    this one have held."""
     may_drop = may_drop_values(body)
     if logged := BuildRecord.read(body):
         sources = parts if logged.sources == IN_PARTS else logged.sources

@@ -75,7 +75,7 @@ class SessionKind(IntEnum):
 
     ORDINARY = 0
     EVICTABLE = 1
-    """A page's. OPEN's request number is a log index from before the id was first used."""
+    """A page's session. OPEN's request number is a log index from before the id was first used."""
     SERVICE = 2
     """A worker's or an operator's, which may use the reserve."""
 

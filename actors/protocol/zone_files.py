@@ -81,7 +81,8 @@ _unpacked = lru_cache(4)(ZoneFiles)
 
 
 def _tzdata_file(path: str) -> bytes:
-    """A handler may be the first to need it, which must not count as that handler's I/O."""
+    """Read a file of tzdata. A handler may be the first to need it, and that must not count as the
+    handler's I/O."""
     return _native.create_in_mode(0, lambda: _tzdata().joinpath(path).read_bytes())
 
 

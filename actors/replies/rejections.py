@@ -50,7 +50,7 @@ class FieldCodec(NamedTuple):
     in_c: _native.MessageCodec | None
 
     def encode(self, value: object, is_filtered: bool) -> msgspec.Raw:
-        """Raises if the value is not of the field's type."""
+        """Encode a value of the field. Raises if the value is not of the field's type."""
         boxed = self.box(value)
         body = self.in_c and self.in_c.encode(boxed)  # C writes no wrong value.
         if body is None:
@@ -61,7 +61,7 @@ class FieldCodec(NamedTuple):
         return msgspec.Raw(body.removeprefix(_BOX_HEAD))
 
     def decode(self, raw: msgspec.Raw) -> object:
-        """Raises in the same case."""
+        """Decode a value of the field. Raises if the value is not of the field's type."""
         return self.decode_box(_BOX_HEAD + bytes(raw)).value
 
 

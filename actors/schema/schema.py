@@ -134,7 +134,8 @@ class Description:
     classes: dict[str, Any] = Factory(dict[str, Any])
     enums: dict[str, Any] = Factory(dict[str, Any])
     named_tuples: list[type] = Factory(list[type])
-    """A schema cannot gain their classes or former names, since it is part of a build's name."""
+    """The NamedTuples that were met. The schema cannot gain their classes or former names, since it
+    is part of a build's name."""
     # The names assigned so far, by class.
     _names: dict[object, str] = Factory(dict[object, str])
 

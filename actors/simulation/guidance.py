@@ -298,7 +298,8 @@ class Guide:
         return evolve(goal, other_ways=rng.choices(ways, weights, k=rng.choice(GATHERED_WAYS)))
 
     def _relevance(self, way: list[Step], named: set[str]) -> int:
-        """A handler most likely needs a set-up of the classes that it names."""
+        """Return the weight of a way. A handler most likely needs a set-up of the classes that it
+        names."""
         return 4 if self.sets_up_one_of(way, named) else 1
 
     def sets_up_one_of(self, way: list[Step], classes: set[str]) -> bool:

@@ -70,7 +70,8 @@ CANDIDATES = 2
 JOB_STEPS = (1, 1, 2, 100)
 """Mostly a visit or two, and sometimes enough to finish."""
 REPEATS = (1, 1, 2, 3, 5, 12)
-"""Most limits are small, and the last count exceeds a limit of ten."""
+"""How often a command is repeated. Most limits are small, and the last count exceeds a limit of
+ten."""
 COPIES_MAX = 6
 COPIED_STEPS_MAX = 6
 RETRIES_MAX = 6

@@ -65,7 +65,7 @@ class FindKeys(Command[UsedKeys]):
     """A query: for each key, whether a command has run with it."""
 
     keys: bytes
-    """Concatenated."""
+    """The keys, concatenated."""
 
 
 # Presence

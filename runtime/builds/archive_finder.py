@@ -177,7 +177,8 @@ class ArchiveFinder(MetaPathFinder, InspectLoader):
         return None
 
     def _refuse_later_module(self, name: str) -> None:
-        """A module next to the offered application may be new, and so absent from this build."""
+        """Refuse to import a module that is next to the offered application: it may be new, and so
+        absent from this build."""
         top = name.partition(".")[0]
         if top == OWN or top in sys.stdlib_module_names:
             return

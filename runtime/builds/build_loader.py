@@ -227,7 +227,8 @@ class BuildLoader:
         )
 
     def _use_recorded_context(self, record: BuildRecord) -> None:
-        """A library may have changed the `decimal` context that the offered code first had."""
+        """Switch to the `decimal` context that the log has recorded for the offered code. A library
+        may have changed the one that the code first had."""
         if Build.read(record.names).is_same_as(Build.read(self.offered.names)):
             recorded = SourceArchive.unpack(record.sources).extras.decimal
             if recorded is not None and recorded != self._decimal:

@@ -171,7 +171,7 @@ def unused_functions(app: App, code: Code) -> Iterator[UnusedFunction]:
 
 
 def _statements_if_marked(file: Path) -> list[ast.stmt]:
-    """Most files need not be parsed."""
+    """Parse a file only if it may have a migration or an invariant, which most files do not."""
     with suppress(OSError):
         if re.search(rb"@[\w.]*(migration|invariant)", file.read_bytes()):
             return statements_in(file)

@@ -39,7 +39,7 @@ def other_caller(named: str | None, own: str) -> str | None:
 
 
 def encoded_caller(caller: str) -> bytes:
-    """Raises TypeError or ValueError unless this can name a caller."""
+    """Encode a caller's name. Raises TypeError or ValueError if it is not a valid one."""
     check_caller(caller)
     if len(encoded := caller.encode()) > CALLER_BYTES_MAX:
         raise ValueError(f"the name of a caller has at most {CALLER_BYTES_MAX} bytes")

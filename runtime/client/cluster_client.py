@@ -513,7 +513,7 @@ class ClusterClient:
             attach(error, [self._withdraw(request)])
 
     def _overdue(self, request: Request) -> ClientError:
-        """The deadline of a call has passed."""
+        """Return the error for a call whose deadline has passed."""
         cause = why_unserved(self.session, self._addresses)
         if request.is_query and self.session.throttle.is_active and not cause:
             return overloaded(is_query=True)
@@ -529,7 +529,7 @@ class ClusterClient:
         return unknown
 
     def _unsent_error(self) -> ClientError:
-        """The deadline of a command has passed before it was sent."""
+        """Return the error for a command whose deadline passed before it was sent."""
         cause = why_unserved(self.session, self._addresses)
         if self.session.throttle.is_active and not cause:
             return overloaded(is_query=False)

@@ -343,7 +343,8 @@ def _id_and_version(cls: type) -> tuple[int, int]:
 
 
 def _prepared(cls: type) -> type:
-    """A class may name types that were defined after it, and a client needs no App that checks it."""
+    """Resolve a class's annotations, as far as possible. A class may name types that were defined
+    after it, and a client needs no App that checks it."""
     with suppress(NameError):
         prepare_annotations(cls)
     return cls

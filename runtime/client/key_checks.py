@@ -43,7 +43,7 @@ def ids_in(answer: frames.Answer) -> Ids:
 
 
 def unknown_name(name: str) -> UnknownMessage:
-    """The cluster has never run a build with this name."""
+    """Return the error for a name that no build of the cluster has ever had."""
     return UnknownMessage(
         f"the cluster's app has no {name.removeprefix(ACTOR)}: start the replicas with the code that has it"
     )

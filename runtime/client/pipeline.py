@@ -391,8 +391,9 @@ class Pipeline(SessionCore):
         self._send_returned()
 
     def _is_lost(self, reply: frames.Reply) -> bool:
-        """The oldest request cannot be out of order, unless the reply is stale: a replica
-        that is behind may still be answering what was sent to it long ago."""
+        """Whether this reply shows that the cluster has lost earlier requests of the session. The
+        oldest request cannot be out of order, unless the reply is stale: a replica that is behind
+        may still be answering what was sent to it long ago."""
         return (
             reply.status == Status.OUT_OF_ORDER
             and reply.request == self.answered + 1

@@ -46,7 +46,7 @@ class VersionFloor:
             self._parts = b""
 
     def term_started(self) -> None:
-        """An earlier attempt may have been lost with its term."""
+        """Allow another attempt, since an earlier one may have been lost with its term."""
         self._tried = None
 
     def next_attempt(self) -> bytes | None:

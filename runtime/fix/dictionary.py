@@ -18,7 +18,7 @@ from ..errors import OperatorError
 from .wire import read_value
 
 FRAMING_TAGS = (8, 9, 10)
-"""The parser has checked and removed these."""
+"""The tags that frame a message. The parser has checked and removed them."""
 
 
 def _reads(kind: type, prefix: str = "") -> Callable[[str], bool]:
@@ -70,7 +70,7 @@ class Dictionary:
 
     @classmethod
     def read(cls, path: Path) -> Dictionary:
-        """Raises OperatorError."""
+        """Read a dictionary from its XML file. Raises OperatorError."""
         dictionary = cls()
         try:
             dictionary._load(ElementTree.parse(path).getroot())
@@ -115,7 +115,7 @@ class Dictionary:
         return part
 
     def check(self, type: str, fields: Fields) -> None:
-        """Raises Invalid."""
+        """Check a message's fields against the dictionary. Raises Invalid."""
         self._check(self.messages[type], fields, 0, None)
 
     def _check(self, part: Part, fields: Fields, at: int, delimiter: int | None) -> int:

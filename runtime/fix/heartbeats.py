@@ -26,7 +26,8 @@ class Heartbeats:
     """Whether the member has been silent since a TestRequest."""
 
     def take_due(self, now_s: float) -> Due | None:
-        """A Heartbeat or a TestRequest is returned once."""
+        """Return what is due now, if anything. A Heartbeat or a TestRequest is returned only
+        once."""
         if not self.interval_s:
             return None
         silence = (now_s - self.heard_s) / self.interval_s

@@ -98,7 +98,7 @@ class Credentials:
     certified: Collection[str] | None
 
     def present_to(self, members: Members) -> Admission:
-        """Raises Refused."""
+        """Ask the list of members to admit these credentials. Raises Refused."""
         return members.admit(self.comp_id, self.sub_id, self.password, self.certified)
 
 

@@ -58,7 +58,7 @@ class Transcript:
     _stranger_bytes: int = field(default=0, init=False)
 
     def received(self, member: str, data: bytes) -> None:
-        """`member` is empty until the connection is admitted."""
+        """Log bytes that were received. `member` is empty until the connection is admitted."""
         if not member:
             data = data[: STRANGER_BYTES - self._stranger_bytes]
             self._stranger_bytes += len(data)

@@ -235,7 +235,8 @@ def _check_repeats(fields: list[tuple[int, str]], is_administrative: bool) -> No
 
 @lru_cache(maxsize=64)
 def _read_time_s(text: str) -> float:
-    """A burst of messages has few distinct times."""
+    """Parse a timestamp into seconds. It is cached, since a burst of messages has few distinct
+    times."""
     return read_value(datetime, text).timestamp()
 
 

@@ -83,7 +83,8 @@ def _is_working(find_user: UserFinder) -> bool:
 
 
 def _user_by_tables(connection: socket.socket) -> int | None:
-    """A socket of either family may be at the other end."""
+    """Look up the user of a connection in the kernel's socket tables. A socket of either family may
+    be at the other end."""
     client, own = _endpoint(*connection.getpeername()[:2]), _endpoint(*connection.getsockname()[:2])
     client_port = f":{client[1]:04X}"
     for table in SOCKET_TABLES:

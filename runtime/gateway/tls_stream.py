@@ -47,7 +47,8 @@ class TlsStream:
         return bytes(ffi.buffer(buffer, count))
 
     def send(self, data: memoryview, /) -> int:
-        """The next call must begin with the bytes that this one leaves. Raises OSError."""
+        """Send some of the data, and return how much. The next call must begin with the bytes that
+        this one leaves. Raises OSError."""
         with ffi.from_buffer("uint8_t[]", data) as start:
             count = self.native.send(self.native, start, len(data))
         if count < 0:

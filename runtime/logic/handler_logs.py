@@ -87,7 +87,8 @@ class HandlerLogs:
         }
 
     def _divert_printing(self, name: str) -> None:
-        """Handlers may be added at any time: the first `logging.warning` adds one itself."""
+        """Divert the logging handlers that print this logger's records. Handlers may be added at
+        any time: the first `logging.warning` adds one itself."""
         logger, handlers = logging.getLogger(name), list[Any]([logging.lastResort])
         while logger is not None:
             handlers += logger.handlers

@@ -704,7 +704,8 @@ class Logic:
         self.collected_ns = monotonic_ns()
 
     def _collect_young(self) -> None:
-        """The oldest generation is left to `cycles`, since collecting it scans the whole state."""
+        """Collect the two young generations. The oldest is left to `cycles`, since collecting it
+        scans the whole state."""
         with self._timed(Activity.GARBAGE):
             self.machine.collect_garbage(1)
             self.cycle_pacer.search_if_grown(holds_copy=self.builds.preparer.holds_copy)

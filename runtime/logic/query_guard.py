@@ -206,6 +206,7 @@ class QueryGuard:
 
 
 def _may_be_large(query: memoryview) -> bool:
-    """The machine's other answers stay whole, since older clients read all of them."""
+    """Whether this query's answer may be split into parts. The machine's other answers stay whole,
+    since older clients read all of them."""
     _, _, id, *_, version = COMMAND.unpack_from(query)
     return id != SYSTEM or version in map(message_version, LARGE)

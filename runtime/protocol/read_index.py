@@ -16,4 +16,4 @@ class ReadIndex:
     token: int
     """Random for each start of the follower, so that it ignores a reply to an earlier one."""
     index: int = 0
-    """0 in a request."""
+    """The index in a reply; 0 in a request."""

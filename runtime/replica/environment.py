@@ -21,7 +21,8 @@ INSTRUMENTATION = "opentelemetry/instrumentation/auto_instrumentation"
 """`opentelemetry-instrument` puts this folder on PYTHONPATH, for its sitecustomize.py. That starts
 threads and connections, which would not survive the template's fork."""
 INSTRUMENTED = "_LEFTFOLD_INSTRUMENTED"
-"""Tells the logic process to do the work of that file itself."""
+"""The variable that tells the logic process to do the work of OpenTelemetry's sitecustomize.py
+itself."""
 RECORDING = "LEFTFOLD_RECORDING"
 """Turns the recording of metrics off (runtime/metrics/recording.py)."""
 ALLOCATION = {

@@ -56,7 +56,7 @@ class Sizes(NamedTuple):
 
 
 def sizes_of(pid: int | str) -> Sizes:
-    """Raises OSError if the process is gone."""
+    """Read a process's memory sizes. Raises OSError if the process is gone."""
     with open(f"/proc/{pid}/statm", "rb", buffering=0) as file:
         size, resident, shared, _, _, data, _ = (
             int(n) * mmap.PAGESIZE for n in file.read().split()

@@ -22,7 +22,8 @@ def make_expendable(pid: int | str = "self") -> None:
 
 
 def is_expendable(pid: int | str) -> bool:
-    """Raises OSError if the process is gone."""
+    """Whether a process is marked as the first to go when memory runs out. Raises OSError if the
+    process is gone."""
     with open(f"/proc/{pid}/oom_score_adj", "rb", buffering=0) as file:
         return int(file.read()) == int(FIRST_TO_GO)
 

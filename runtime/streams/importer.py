@@ -253,8 +253,9 @@ class Importer:
         self._lost_end = end
 
     def _check_first_post(self, first: Message) -> None:
-        """Another import may begin anywhere in its stream, but every post is owed to this cluster,
-        which may have been restored to before its first one."""
+        """Notice if the first posts of the stream have expired. Another import may begin anywhere
+        in its stream, but every post is owed to this cluster, which may have been restored to
+        before its first one."""
         ordinal = first.ordinal or numbers_of(first.position)[0]
         if ordinal > 1:
             self._pass_gap(f"The first {ordinal - 1} posts of {self.source.location} have expired")

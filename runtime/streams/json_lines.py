@@ -228,5 +228,5 @@ class JsonLines:
 
 
 def _open_to_append(path: Path) -> BinaryIO:
-    """A new file is private, since an export includes private events."""
+    """Open a file for appending. A new file is private, since an export includes private events."""
     return open(path, "a+b", 0, opener=open_private)

@@ -94,7 +94,8 @@ class LineSource:
         return not (self.path.exists() and os.path.samestat(own, self.path.stat()))
 
     def _check_unchanged(self) -> None:
-        """Another file may have been copied over this one, between two reads."""
+        """Raise ConnectionError if the bytes last read have changed. Another file may have been
+        copied over this one between two reads."""
         offset, tail = self._tail
         if os.pread(self._raw.fileno(), len(tail), offset) != tail:
             raise ConnectionError("the file was overwritten or shortened")

@@ -99,7 +99,7 @@ def _read(files: dict[Path, int]) -> Rotation:
 
 
 def _last_event(path: Path) -> SinkEnd | None:
-    """A copy may end within a line, which does not count."""
+    """Return the last event in a file. A copy may end within a line, which does not count."""
     last = b""
     for line in _lines(path):
         if line.endswith(b"\n") and not line.isspace():

@@ -25,7 +25,8 @@ its own."""
 SPIKE_FACTOR = 3
 """Times the usual latency. Between distant replicas, every request may pass the threshold."""
 USUAL_PERCENTILE = 10
-"""A long overload would raise the median."""
+"""The percentile that counts as the usual latency. It is low, since a long overload would raise the
+median."""
 
 
 class Totals(NamedTuple):

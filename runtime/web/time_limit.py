@@ -17,7 +17,7 @@ class TimeLimit:
         self._duration_s = duration_s
         self._loop = asyncio.get_running_loop()
         self._deadlines_s: dict[asyncio.Task[Any], float] = {}
-        """The earliest comes first."""
+        """Each task's deadline, the earliest first."""
         self._timer: asyncio.TimerHandle | None = None
 
     def __enter__(self) -> None:

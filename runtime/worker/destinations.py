@@ -86,7 +86,8 @@ def evident_address(host: str) -> str | None:
 
 
 def _refusal(host: str) -> PrivateAddressError:
-    """The app may show this to the customer, so it names no address of the host."""
+    """Return the error for a host that is not public. The app may show this to the customer, so it
+    names no address of the host."""
     return PrivateAddressError(
         f"{host} is not on the public internet. If it is a receiver of yours, start the worker "
         f"with --webhook-allow {host}"

@@ -156,7 +156,8 @@ class _Connector(aiohttp.TCPConnector):
     async def _resolve_host(
         self, host: str, port: int, traces: Sequence[Any] | None = None
     ) -> list[ResolveResult]:
-        """A resolver of our own would not do: aiohttp asks none about an IP address."""
+        """Resolve a host, and keep only the addresses that are allowed. A resolver of our own would
+        not do: aiohttp asks none about an IP address."""
         found = await super()._resolve_host(host, port, traces)
         if self._destinations is None:
             return found

@@ -126,7 +126,8 @@ class Trials:
         return self._process.poll() is None and time.monotonic() < self._used_s + IDLE_S
 
     async def _answer(self) -> Any:
-        """The pipe does not show the end of the process, since a function's children may inherit it."""
+        """Wait for the process's answer. The pipe does not show the end of the process, since a
+        function's children may inherit it."""
         while True:
             code = self._process.poll()
             with suppress(EOFError, OSError):

@@ -182,7 +182,8 @@ def _error_in(response: httpx.Response) -> Exception:
 
 
 def _retry_after_s(header: str) -> float:
-    """The header is a number of seconds or a date; anything else counts as 0."""
+    """Parse a Retry-After header. The header is a number of seconds or a date; anything else counts
+    as 0."""
     if header.isdecimal():
         return float(header)
     with suppress(ValueError, OverflowError):

@@ -247,7 +247,8 @@ class Bucket:
         return True
 
     def remove_unfinished(self, before_s: float) -> None:
-        """An interrupted upload is not an object: that takes a lifecycle rule of the bucket."""
+        """Do nothing: an interrupted upload is not an object, and removing it takes a lifecycle
+        rule of the bucket."""
 
     def _location(self, name: str) -> str:
         return f"{S3}{self.bucket}/{self.prefix}{name}"

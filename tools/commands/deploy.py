@@ -315,7 +315,8 @@ def _refuse_broken_app(app: str) -> None:
 
 
 def _warnings_about(app: str) -> list[str]:
-    """A deployment does not need an app that can be loaded here."""
+    """Return the warnings about the app's declarations, if it can be loaded here. A deployment does
+    not need that."""
     try:
         with contextlib.redirect_stdout(sys.stderr):
             return declaration_warnings(load_app(app))

@@ -322,7 +322,8 @@ class Session:
         self._checks.close()
 
     def _explain_long_wait(self) -> None:
-        """A check cannot tell slow code from an endless loop, so it is left to run."""
+        """Say so when a check takes long. A check cannot tell slow code from an endless loop, so it
+        is left to run."""
         check = self._next_check or (None if self._is_starting else self._last_check)
         if check is not self._waiting[0]:
             self._waiting = check, time.monotonic() + SILENT_S_MAX

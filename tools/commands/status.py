@@ -121,7 +121,8 @@ def status(
 
 
 def _observe(directory: Path, seconds: float) -> dict[str, Any]:
-    """The replica is asked only afterwards, so that the rates leave out our own requests."""
+    """Report on the replica's metrics over this many seconds. The replica is asked only afterwards,
+    so that the rates leave out our own requests."""
     before = take_reading(directory)
     time.sleep(seconds)
     return make_report(directory, before, take_reading(directory))

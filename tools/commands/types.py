@@ -21,7 +21,7 @@ from ...runtime.web.messages.web_schema import web_schema
 from ...runtime.web.script.npm_package import write_package
 
 PLAIN = {"None": "null", "bool": "boolean", "float": "number", "bytes": "Uint8Array"}
-"""Every other scalar type except int is a string."""
+"""The TypeScript types of Python's scalars. Every other scalar type except int is a string."""
 
 COMMON = script.FOLDER / "leftfold.d.ts"
 """The types before APP_PART are the same for every app."""

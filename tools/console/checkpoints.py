@@ -104,7 +104,8 @@ def _decoded_response(body: bytes) -> dict[str, Any]:
 
 
 def _with_address(work: Path, step: int, use: Callable[[str], None]) -> None:
-    """A socket's address has at most 107 bytes, and a temporary directory may have more."""
+    """Call `use` with the address of a checkpoint's socket. It goes through /proc, since a socket's
+    address has at most 107 bytes, and a temporary directory's path may have more."""
     directory = os.open(work, os.O_PATH)
     try:
         use(f"/proc/self/fd/{directory}/{step}.socket")

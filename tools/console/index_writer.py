@@ -115,7 +115,8 @@ def _insert(
     values: list[Any],
     constants: Sequence[object] = (),
 ) -> None:
-    """The statement has `{}` where the rows go, after the parameters for `constants`."""
+    """Insert many rows with few statements. The statement has `{}` where the rows go, after the
+    parameters for `constants`."""
     row, stride = f"({','.join('?' * width)})", width * ROWS_PER_INSERT
     for first in range(0, len(values), stride):
         some = values[first : first + stride]

@@ -330,7 +330,8 @@ def _result_text(step: Step) -> str | None:
 
 
 def _last_final(history: History) -> int:
-    """A stopped replica may not have recorded how far its log is committed, so all of it counts."""
+    """Return the last entry that can no longer change. A stopped replica may not have recorded how
+    far its log is committed, so all of it counts."""
     return history.committed if is_running(history.directory) else history.last
 
 

@@ -185,8 +185,8 @@ class ConsoleServer(ThreadingHTTPServer):
         }
 
     def _leave_deleted_folder(self) -> None:
-        """A release may have removed the working directory, in which a child could not run. The log
-        has the app's code too."""
+        """Leave the working directory if a release has removed it, since a child could not run
+        there. The log has the app's code too."""
         try:
             os.getcwd()
         except FileNotFoundError:

@@ -60,7 +60,7 @@ class RowFile:
         self.text = self.options.open(self.path)
 
     def rows(self, describe: Describe) -> Iterator[Row]:
-        """Raises OperatorError."""
+        """Yield the rows of the file. Raises OperatorError."""
         lines, blank_lines = self.text.lines(splits_json=True), 0
         while (first := next(lines, "")).isspace():
             blank_lines += 1

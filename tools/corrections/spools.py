@@ -23,7 +23,7 @@ class Spool:
     _buffer_bytes: int = field(default=0, init=False)
 
     def add(self, item: bytes) -> None:
-        """Raises OSError."""
+        """Append an item. Raises OSError."""
         self._buffer.append(item)
         self._buffer_bytes += len(item)
         if self._buffer_bytes > BUFFER_BYTES:

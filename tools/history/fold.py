@@ -31,7 +31,8 @@ from .start_point import restore_nearest
 
 Entry = tuple[EntryHeader, memoryview]
 CHANGING_RESULTS = ("PYTHONOPTIMIZE", "PYTHONWARNINGS", "PYTHONINTMAXSTRDIGITS", "PYTHONTZPATH")
-"""A replica does not inherit these. They remove assertions, make warnings raise, and the like."""
+"""The environment variables that a replica does not inherit. They remove assertions, make warnings
+raise, and the like."""
 
 
 def environment_of(identity: Identity) -> dict[str, str]:

@@ -17,7 +17,8 @@ from .cluster_log import choose_replica
 
 LAST = "last"
 PREFIX_MIN = 4
-"""A shorter start of a build's name is more likely a wrong index."""
+"""The shortest prefix that may stand for a build's name. A shorter one is more likely a wrong
+index."""
 
 
 def choose_log(directory: Path | None, before: str | None) -> Path:

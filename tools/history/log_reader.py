@@ -289,7 +289,8 @@ def open_segments(journal: Path) -> dict[int, OpenFile]:
 
 
 def _raise_descriptor_limit() -> None:
-    """A journal may have more segments than a shell lets a process open."""
+    """Raise the limit on open files, since a journal may have more segments than a shell lets a
+    process open."""
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
 

@@ -158,7 +158,8 @@ def _split(text: str, separator: str) -> Cells:
 
 
 def _split_quoted(text: str, separator: str) -> Cells:
-    """Raises _OpenQuote, or ValueError if there is text after a closing quote."""
+    """Split a line that has quotes into cells. Raises _OpenQuote, or ValueError if there is text
+    after a closing quote."""
     text, pattern = text.rstrip("\r\n"), _cell_pattern(separator)
     cells: Cells = []
     at = 0

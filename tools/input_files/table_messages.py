@@ -46,7 +46,7 @@ SCALARS = (
 )
 NUMBER_CHARACTERS = frozenset("0123456789.-")
 DIGITS_MAX = 18
-"""A number with more may not fit into 64 bits."""
+"""The most digits of an integer. One with more may not fit into 64 bits."""
 SHORT_KEY_MAX = KEY_BYTES_MAX // 4
 """A key with this many characters fits, whatever they are."""
 

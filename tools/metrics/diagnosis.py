@@ -77,7 +77,8 @@ def _slowest_requests(window: Window) -> str:
 
 
 def _servers(window: Window) -> Iterator[str]:
-    """The replica may look idle while its users wait for a server in front of it."""
+    """Diagnose the web servers and the FIX acceptor. The replica may look idle while its users wait
+    for a server in front of it."""
     web = [name for name in window.after.servers if name != FIX]
     fix = [name for name in window.after.servers if name == FIX]
     for title, names, remedy in (

@@ -43,7 +43,7 @@ class Frame(NamedTuple):
 
 
 Stack = tuple[Frame, ...]
-"""The outermost call comes first."""
+"""The frames of a stack, the outermost call first."""
 
 
 @frozen

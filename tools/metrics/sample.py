@@ -129,7 +129,8 @@ def take_reading(directory: Path, *, shares_servers: bool = True) -> Reading:
 
 
 def _shared_servers(directory: Path) -> dict[str, ServerReading]:
-    """A project may have a cluster.json of its own beside its data directory."""
+    """Read the servers that the replicas of `leftfold up` share. A project may have a cluster.json
+    of its own beside its data directory."""
     replica = directory.absolute()
     if not (replica.match("replica-*") and replica.with_name(CLUSTER_NAME).exists()):
         return {}

@@ -145,7 +145,8 @@ class TableChange:
             self._alter(f"ADD COLUMN {quoted(name)} {column.type.name}")
 
     def retype(self) -> None:
-        """The values are written anew, but a user's constraint may refuse NULL meanwhile."""
+        """Change the types of the retyped columns. The values are written anew, but a user's
+        constraint may refuse NULL meanwhile."""
         steps: list[str] = []
         for name, column in self.retyped.items():
             kind = column.type.name

@@ -234,7 +234,8 @@ class Mirror:
         self._claim = None
 
     def _save_record(self) -> None:
-        """A full disk does not stop a mirror. Its record then shows it as silent."""
+        """Save the mirror's record. A full disk does not stop the mirror, whose record then shows
+        it as silent."""
         self._record.written_s = time.time()
         try:
             self._record.save(self.directory)

@@ -30,7 +30,8 @@ class Locked(Obstacle):
 
 
 def lock_for_writing(session: Session, tables: Collection[str]) -> None:
-    """Readers are not affected. Raises Locked, as while somebody builds an index."""
+    """Lock the tables for writing. Readers are not affected. Raises Locked, as while somebody
+    builds an index."""
     try:
         with session.savepoint():
             _lock(session, tables, "ROW EXCLUSIVE")

@@ -18,7 +18,8 @@ from .oldest_copies import date_text
 
 RECORD_NAME = "backup.json"
 OVERDUE_PERIODS = 2.5
-"""Two backups in a row may be nearly two periods apart."""
+"""After this many periods without a backup, one is overdue. Two backups in a row may be nearly two
+periods apart."""
 
 
 @define

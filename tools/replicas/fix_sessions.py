@@ -15,7 +15,7 @@ COLUMNS = ("member", "state", "next in", "next out", "confirmed", "kept", "queue
 
 
 def print_sessions(app: App, connect: str, *, json: bool) -> None:
-    """Raises OperatorError."""
+    """Print the status of each FIX session. Raises OperatorError."""
     session: Any = session_class(app)
     statuses: list[SessionStatus] = []
     with system_client(connect) as client:

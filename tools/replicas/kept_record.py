@@ -27,7 +27,7 @@ OBSTACLES: dict[int, str] = {
 
 
 def kept_states(replica: Path) -> list[KeptState]:
-    """Oldest first. Raises OperatorError."""
+    """Return the states that were kept before releases, oldest first. Raises OperatorError."""
     try:
         return list_kept(replica)
     except OSError as error:

@@ -94,7 +94,8 @@ class OperatorClient(SystemClient):
         return super()._request(key, message, is_query, *others, **named)
 
     def print_reply(self, reply: ShowReply, *, is_compact: bool) -> None:
-        """A failure to show it must not look like the failure of a command."""
+        """Print a command's reply. A failure to show it must not look like a failure of the
+        command."""
         try:
             shown = self.query(NO_KEY, reply) if reply.message_id else Json("null")
         except (ClientError, Rejected) as error:

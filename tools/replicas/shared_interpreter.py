@@ -29,7 +29,7 @@ RESTORABLE = (
     *("PYTHONPATH", "PYTHONUNBUFFERED", "PYTHONDONTWRITEBYTECODE", "PYTHONHASHSEED"),
     *("LD_LIBRARY_PATH", "PYTHON_VERSION", "PYTHON_SHA256"),
 )
-"""The exceptions. Python's container images set the last two."""
+"""The exceptions to AT_START. Python's container images set the last two."""
 
 
 def share_interpreter() -> None:

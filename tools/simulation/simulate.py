@@ -260,7 +260,8 @@ def _warn(text: str) -> None:
 
 
 def _check_empty_state(setup: Setup) -> None:
-    """Otherwise the first step of any history would be blamed."""
+    """Check the invariants before the first command. Otherwise the first step of any history would
+    be blamed."""
     machine = steps.begin(setup, False).machine
     for broken in Invariants(machine.app, setup.invariants).broken(machine.state, machine.read):
         broken.add_note("It does not hold before the first command, when there are no actors.")

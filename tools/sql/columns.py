@@ -283,7 +283,7 @@ def _holds_only_numbers(union: info.UnionType) -> bool:
 
 
 def _has_nan(keys: Array) -> bool:
-    """A dict can have several keys that are NaN."""
+    """Whether any of these keys is NaN. A dict can have several such keys."""
     return keys.type == pa.float64() and any(map(math.isnan, keys.to_pylist()))
 
 

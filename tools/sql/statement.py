@@ -85,7 +85,8 @@ EVERYTHING = Needs(None, None)
 
 
 def analyze(database: duckdb.DuckDBPyConnection, statement: str) -> Needs:
-    """Raises OperatorError unless this is one read-only statement; duckdb.Error for bad syntax."""
+    """Find what a statement needs. Raises OperatorError unless this is one read-only statement;
+    duckdb.Error for bad syntax."""
     parsed = database.extract_statements(statement)
     if len(parsed) != 1:
         raise OperatorError(f"Give exactly one SQL statement, not {len(parsed)}.")

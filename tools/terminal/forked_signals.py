@@ -27,7 +27,8 @@ def restored_in_children(signals: Collection[signal.Signals]) -> Generator[None]
 
 
 def _block() -> None:
-    """A child may be signalled before it has run at all."""
+    """Block the handled signals across a fork, since a child may be signalled before it has run at
+    all."""
     _forking.mask = signal.pthread_sigmask(signal.SIG_BLOCK, [*_handlers]) if _handlers else None
 
 

@@ -39,7 +39,8 @@ def class_names(app: App) -> dict[int, str]:
 
 
 def row_of(app: App, names: Mapping[int, str], timer: Timer) -> EffectRow:
-    """A later build may have removed the classes of an effect that was given up."""
+    """Describe an effect for an operator. A later build may have removed the classes of an effect
+    that was given up."""
     effect, actor = decode_effect(timer.body), app.actor_types.get(timer.actor_type)
     return EffectRow(
         effect.key,

@@ -61,6 +61,7 @@ class EventClasses:
 
 
 def _has_renamed_fields(excerpt: Schema) -> bool:
-    """A renamed field is stored under its oldest name, and only its class can add the others."""
+    """Whether any record in this part of a schema has a renamed field. A renamed field is stored
+    under its oldest name, and only its class can add the others."""
     records = *excerpt["messages"].values(), *excerpt["classes"].values()
     return any(field.get("was") for record in records for field in record["fields"])

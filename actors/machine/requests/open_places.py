@@ -83,7 +83,8 @@ def step_for(label: str, value: Any) -> Step:
 
 
 def label_for(step: Step, value: Any) -> Any:
-    """Raises LookupError, whose text says what the value has instead."""
+    """Return the attribute, key or index that a step names in a value. Raises LookupError, whose
+    text says what the value has instead."""
     if isinstance(step, str):
         if step not in (names := attributes(value)):
             raise LookupError(f"has no such attribute; it has {', '.join(names) or 'none'}")

@@ -83,7 +83,8 @@ class OperatorCommands:
         return self.executor.run_imported(command, cause, is_trusted=False, is_operator=True)
 
     def correct(self, request: requests.Correct) -> Answer:
-        """The row of a file is consumed in the same step, so it is tried at most once."""
+        """Apply a correction. The row of a file is consumed in the same step, so it is tried at
+        most once."""
         if not self.app.corrections:
             return Status.FORBIDDEN, 0, FORBIDDEN_BY_THE_APP.encode()
         if request.progress is None:
@@ -176,7 +177,8 @@ def _scalar_write(instance: object, change: requests.Change) -> Write | None:
 
 
 def _checked(instance: object, change: requests.Change) -> Write:
-    """Raises Rejected."""
+    """Check one change of a correction, and return the write that it stands for. Raises
+    Rejected."""
     try:
         path = places.follow(instance, change.path)
         *way, label = [place.label for place in path]

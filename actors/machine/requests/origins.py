@@ -96,7 +96,8 @@ class Origins:
         return evolve(origin, claimed_index=self.state.index)
 
     def _trim_dead_letters(self) -> None:
-        """Thousands of sources cannot each keep the reasons that a file has too."""
+        """Drop the dead letters that a file has too, except each source's newest. Thousands of
+        sources could not each keep their reasons."""
         streams = self.state.streams
         for name, source in streams.sources.items():
             tracking = streams.tracking_of(name)

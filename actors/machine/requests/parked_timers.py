@@ -143,7 +143,8 @@ class ParkedTimers:
         return [self._row(timer, explained.get(failure, failure)) for timer, failure in items]
 
     def _row(self, timer: Timer, failure: str) -> requests.ParkedRow:
-        """A later build may have removed the classes of a dropped result."""
+        """Describe a parked timer or effect for an operator. A later build may have removed the
+        classes of a dropped result."""
         id, kind = timer.message_id, "timer"
         if id == EFFECT:
             effect = decode_effect(timer.body)

@@ -40,7 +40,7 @@ _list_hints: dict[int, tuple[inspect.Type, Any]] = {}
 """The cache of `list_hint_of`, by the id of a type, since a type is not hashable. Holding the type
 keeps its id from being reused."""
 _is_record = lru_cache(HINTS_MAX)(is_record)
-"""Asking the class takes longer than reading or writing its field."""
+"""A cached `is_record`. Asking the class takes longer than reading or writing its field."""
 
 
 class NoSuchPlace(LookupError):

@@ -25,7 +25,8 @@ def read(state: State, _: ReadRestore) -> RestoreState:
 
 
 def set_purpose(state: State, request: SetPurpose) -> RestoreState:
-    """An answer may be repeated. A wrong cluster must not become a copy, or stop being one, by a slip."""
+    """Record whether a restored cluster is a copy or a replacement. The same answer may be given
+    again, but a slip must not make a cluster a copy, or stop it being one."""
     restore = state.restore
     assert restore is not None, "other clusters do not know this request"
     if request.purpose == "replacement" and request.promotes:

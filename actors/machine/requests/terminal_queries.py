@@ -144,7 +144,8 @@ class TerminalQueries:
         return requests.PreparedCorrection(actor.id, key, edits.in_order(), edits.rows)
 
     def _key(self, actor: ActorType, text: str) -> bytes:
-        """A key in quotes is JSON, unless the quotes are part of an actor's key."""
+        """Encode a key as an operator has typed it. A key in quotes is JSON, unless the quotes are
+        part of an actor's key."""
         key = key_of(actor, text)
         instances = self.state.actors[actor.id]
         if actor.key is not str or unquoted(text) == text or text.encode() not in instances:
@@ -174,7 +175,8 @@ class TerminalQueries:
         }
 
     def actor_named(self, name: str, functions: Collection[str]) -> ActorType:
-        """Raises Rejected, and then suggests a class or one of these functions."""
+        """Return the actor type with this name. Otherwise raise Rejected, and suggest a class or
+        one of these functions."""
         actors = self._actors()
         if name not in actors:
             kind = "class or function" if functions else "class"

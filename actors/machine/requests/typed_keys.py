@@ -31,7 +31,8 @@ def key_from_text(actor: ActorType, text: str) -> Key:
 
 
 def _one_spelling(kind: TextKey, text: str) -> str:
-    """A tuple may be typed with any spacing, and an enum by its name."""
+    """Return the canonical text of a key. A tuple may be typed with any spacing, and an enum by its
+    name."""
     try:
         plain = text if isinstance(kind.hint, EnumType) else decode_exactly(text)
         (key,) = from_plain([plain], cast(Any, list)[kind.hint], is_typed=True)

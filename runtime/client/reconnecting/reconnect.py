@@ -129,7 +129,7 @@ class Addresses:
 
     @property
     def none_left(self) -> bool:
-        """Every address was banned."""
+        """Whether every address has been banned."""
         return not self.known
 
     def next(self, now_s: float) -> tuple[Address, float]:
@@ -304,7 +304,7 @@ class Addresses:
         return cold is not None and now_s < cold.until_s
 
     def _trim(self) -> None:
-        """Hints may name any number of addresses; the tables about them are bounded (I10)."""
+        """Bound the tables about addresses (I10), since hints may name any number of addresses."""
         self._failed.intersection_update(self.known)
         tables: list[dict[Any, Any]] = [self.reasons, self._cold, self._advertised, self._reached]
         for table in tables:

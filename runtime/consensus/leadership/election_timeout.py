@@ -69,12 +69,14 @@ class ElectionTimeout:
             self.raft.retune(evolve(self.raft.config, election_ticks=ticks))
 
     def _round_trip_ms(self) -> float:
-        """The farthest voter counts, since it is needed as soon as a nearer one fails."""
+        """Return the round trip to the farthest voter, which is needed as soon as a nearer one
+        fails."""
         voters = self.raft.membership.electors
         return max(map(self.network.round_trip_ns, voters), default=0) / NS_PER_MS
 
     def _sync_ms(self) -> float:
-        """An election may need the slowest disk. Until then, that disk must not delay noticing a
+        """Return the time of a sync: the voters' median, or the longest while there is no leader.
+        An election may need the slowest disk. Until then, that disk must not delay noticing a
         failure, which may be its own."""
         syncs_ns = [self.network.sync_ns(id) for id in self.raft.membership.electors] or [0]
         sync_ns = median_low(syncs_ns) if self.raft.leader_id else max(syncs_ns)

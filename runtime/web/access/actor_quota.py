@@ -55,7 +55,8 @@ class ActorQuota:
         self._charged = None
 
     def _knows(self, actor_type: int, key: bytes) -> bool:
-        """The hash alone is not enough, since a caller can choose keys that collide."""
+        """Whether this actor is known to exist. The hash alone is not enough, since a caller can
+        choose keys that collide."""
         return self._known.get(actor_hash(actor_type, key)) == (actor_type, key)
 
     def _remember(self, actor_type: int, key: bytes) -> None:
@@ -163,8 +164,9 @@ class ActorQuota:
                 _overdraw(quota, message_id, count)
 
     def _charge_for_targets(self, report: Creations) -> None:
-        """A report also has the commands of other web servers and of back ends. So no more targets
-        count than this web server has let pass for free."""
+        """Charge callers for the actors that their commands have created by addressing them. A
+        report also has the commands of other web servers and of back ends. So no more targets count
+        than this web server has let pass for free."""
         for caller, message_id, count in report.targets:
             if (quota := self.quotas.find(caller)) is None:
                 continue

@@ -54,7 +54,7 @@ class LoginMemory:
     limits: WebLimits
     _users: OrderedDict[bytes, Verified] = field(factory=OrderedDict[bytes, Verified], init=False)
     _guests: OrderedDict[bytes, Verified] = field(factory=OrderedDict[bytes, Verified], init=False)
-    """The oldest come first, as in `_users`."""
+    """The guests' logins, oldest first, as in `_users`."""
     _checks: dict[bytes, SharedCheck] = field(factory=dict[bytes, SharedCheck], init=False)
     """The checks in progress. At least one request waits for each."""
 

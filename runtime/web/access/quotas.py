@@ -36,7 +36,8 @@ class Quota:
     prepaid_targets: Counter[int] = field(factory=Counter[int], init=False)
     """How many targets of each message id have been charged, but not yet reported as created."""
     _recent: list[bytes] = field(factory=list[bytes], init=False)
-    """A deque would cost each page 500 bytes more."""
+    """The sessions that were used recently. It is a list, since a deque would cost each page 500
+    bytes more."""
 
     def take_session(self, session: bytes, now_s: float) -> bool:
         """Whether a page may use this session. One that reconnects does not count again."""

@@ -54,7 +54,7 @@ class UserReserve:
 
     @property
     def refuses_lasting_sessions(self) -> bool:
-        """Other sessions can be evicted."""
+        """Whether guests are refused sessions that cannot be evicted."""
         return "sessions" in self._scarce
 
     def refuses_window(self, unanswered: int) -> bool:

@@ -311,7 +311,8 @@ class ClusterLink:
 
 
 def _without_hint(refused: bytes) -> bytes:
-    """Pages get refusals too, and a hint may name a replica's address or data directory."""
+    """Remove the hint from a REFUSED frame. Pages get refusals too, and a hint may name a replica's
+    address or data directory."""
     _, kind, tag = HEADER.unpack_from(refused)
     size = frames.REFUSED.size
     return HEADER.pack(size, kind, tag) + refused[HEADER.size : size]

@@ -124,7 +124,8 @@ class HttpCall(GateRequest[Awaitable[Answered]]):
         self._is_probe = False
 
     async def run(self) -> Answered:
-        """Raises Problem, Rejected, and the exceptions of `ClusterCalls.user_command`."""
+        """Wait for a turn, and run the call. Raises Problem, Rejected, and the exceptions of
+        `ClusterCalls.user_command`."""
         await self._parts.overload.wait_for_turn(self.user)
         self._has_turn = True
         try:

@@ -121,7 +121,7 @@ class Listener:
     _pause: asyncio.TimerHandle | None = field(default=None, init=False)
 
     def start(self) -> None:
-        """Raises OSError."""
+        """Start listening. Raises OSError."""
         self.bound.setblocking(False)
         # Connections inherit this, so that the kernel notices a peer that has vanished.
         self.bound.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)

@@ -331,7 +331,8 @@ def _check_method(request: Request, allowed: tuple[str, ...]) -> None:
 
 
 def _redirect_to_directory(request: Request) -> Response:
-    """The location is relative, so it stays correct behind a proxy that removes a prefix."""
+    """Redirect to the same path with a trailing slash. The location is relative, so it stays
+    correct behind a proxy that removes a prefix."""
     _, _, name = request.path.rpartition("/")
     query = f"?{request.query_string}" if request.query_string else ""
     headers = {"Location": f"./{name}/{query}"}

@@ -232,7 +232,8 @@ def refusal_of_stream(request: Request, problem: Problem) -> Response:
 
 
 def _last_id(request: Request) -> str:
-    """The header is the newer of the two: an EventSource reconnects with its first URL."""
+    """Return the id of the last event that the client has, from its header or else from the URL.
+    The header is the newer of the two: an EventSource reconnects with its first URL."""
     *_, parameter = parse_qs(request.query_string).get("after", [""])
     return request.headers.get("Last-Event-ID") or parameter
 

@@ -63,7 +63,8 @@ class Replies:
         return True
 
     def warn_again(self) -> None:
-        """Another build or cluster may have other reasons for the same messages."""
+        """Warn again about unreadable messages, since another build or cluster may have other
+        reasons for them."""
         self._unreadable.clear()
 
     async def check_build(self, index: int) -> None:

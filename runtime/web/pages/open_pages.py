@@ -90,7 +90,8 @@ class OpenPages:
         self._detach(page.address, page)
 
     def _detach(self, address: bytes, page: BrowserConnection) -> None:
-        """The gateway has room for only so many routes, and would keep this one as long as the link."""
+        """Release an address, and have the gateway drop its route. The gateway has room for only so
+        many routes, and would keep this one as long as the link."""
         _release(self.by_address, address, page)
         if address not in self.by_address:
             self.link.send(frames.detach(address), is_answered=False)

@@ -15,7 +15,7 @@ MANIFEST = Path(__file__).with_name("package.json")
 
 
 def write_package(path: Path) -> None:
-    """Raises OperatorError."""
+    """Write the npm package to this path. Raises OperatorError."""
     patterns: list[str] = json.loads(MANIFEST.read_bytes())["files"]
     files = sorted(file for pattern in patterns for file in MANIFEST.parent.glob(pattern))
     packed = io.BytesIO()

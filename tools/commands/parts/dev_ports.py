@@ -28,7 +28,7 @@ class WantedPort:
     """The option with which the user chooses another port."""
 
     def listen(self) -> socket.socket:
-        """Raises OperatorError."""
+        """Open a listening socket on the port. Raises OperatorError."""
         try:
             return server_socket(self.host, self.number)
         except OSError as error:

@@ -38,7 +38,8 @@ def past_of(directory: Path) -> Past:
 
 
 def _read_past(directory: Path) -> Past:
-    """The log is read last, since that takes long."""
+    """Read what the replica's files say about its past. The log is read last, since that takes
+    long."""
     snapshots, journal = directory / "snapshots", directory / "journal"
     if snapshots.exists() and list_snapshots(snapshots):
         return FULL_PAST

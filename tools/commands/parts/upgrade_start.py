@@ -64,7 +64,8 @@ def _import_as_replica(name: str, file: SettingsFile, hash_seed: int) -> None:
 
 
 def _check_web_server(app: App, settings: dict[str, Setting]) -> list[str]:
-    """A replica is not ready without it. A login may need secrets that this shell lacks."""
+    """Check that the web server would start, since a replica is not ready without it. A login may
+    need secrets that this shell lacks."""
     try:
         import_module("leftfold.runtime.web.process")
     except ModuleNotFoundError as error:

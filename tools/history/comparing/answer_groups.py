@@ -68,7 +68,7 @@ class AnswerGroups:
         return True
 
     def by_size(self) -> list[AnswerGroup]:
-        """The largest first."""
+        """Return the groups, the largest first."""
         return sorted(self._groups.values(), key=lambda group: -group.count)
 
     def lines(self) -> Iterator[str]:
@@ -83,7 +83,8 @@ class AnswerGroups:
 
 
 def _comparable(output: Line) -> Line:
-    """A post is compared as a call, and not by its encoding."""
+    """Return the part of an output that is compared. A post is compared as a call, and not by its
+    encoding."""
     return {"post": output["post"]} if "post" in output else output
 
 
@@ -125,6 +126,7 @@ def _value(value: object) -> str:
 
 
 def _shortened(text: str) -> str:
-    """The end stays, since that of a command names its actor."""
+    """Shorten a text in the middle. The end stays, since the end of a command's text names its
+    actor."""
     half = TEXT_MAX // 2
     return text if len(text) <= TEXT_MAX else f"{text[:half]}…{text[-half:]}"
