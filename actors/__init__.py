@@ -189,12 +189,13 @@ _NAMES = {
     "table": "Table",
     "versions": "Fields upcast",
 }
-"""By the module that defines them."""
+"""The public names, by the module that defines them."""
 
 
 class _LazyPackage(ModuleType):
-    """This package, until the first use of a name above imports them all. A supervisor needs only a
-    few small modules of it, and the rest would double the time of its imports."""
+    """The class of this package until the first use of a name in `__all__`, which imports them all.
+    A supervisor needs only a few small modules of the package, and the rest would double its import
+    time."""
 
     def __getattr__(self, name: str) -> object:
         if name not in __all__:

@@ -101,7 +101,7 @@ def migration(
 
     def decorate(function: Any) -> Any:
         method = _as_command(function, was, "a @migration")
-        # By the time of an upgrade, its file may hold other code.
+        # Keep the source now: by the time of an upgrade, the file may hold other code.
         method.message.__migration__ = MigrationMark(
             source_of(inspect.unwrap(function)),
             again,

@@ -82,7 +82,8 @@ FUNCTIONS: tuple[tuple[object, str, Hazard], ...] = (
 )
 """Built-in functions that raise no audit event."""
 PURE_WITH = {"localtime": 1, "gmtime": 1, "ctime": 1, "asctime": 1, "strftime": 2}
-"""These are pure when given this many arguments. All replicas have the same time zone."""
+"""The functions that are pure when given this many arguments. All replicas have the same time
+zone."""
 EVENTS = (
     ("Thread.start", THREADS),
     ("open os.listdir os.scandir", READING),
@@ -100,7 +101,7 @@ FLOAT_FUNCTIONS = (
 )
 
 CACHED_FUNCTIONS = frozenset({("tempfile", "_gettempdir"), ("uuid", "getnode")})
-"""Functions that are also exempt, because the process caches their first result."""
+"""Functions that are exempt from the check, because the process caches their first result."""
 HOOKS = ("__post_init__", "__attrs_post_init__")
 IO_PACKAGES = frozenset({"tempfile", "subprocess", "urllib"})
 """These packages make different calls on first use than later, so all of them count as I/O."""
@@ -200,7 +201,8 @@ def _portable(original: Callable[..., float], /, *arguments: Any) -> float:
 
 
 def _version_of_sum(wanted: int) -> int:
-    """Like `_portable`, `sum` leaves imports alone."""
+    """Return the Python version whose `sum` applies. During an import it is the running one:
+    `_portable` leaves imports alone too."""
     return sum_of(RUNNING) if _import_locks and any(map(is_import, _frames())) else wanted
 
 
@@ -220,7 +222,8 @@ def _checked(
 
 
 def _draw(original: Any, /, *arguments: Any) -> Any:
-    """For the module's generator, and for one that the running command has not seeded."""
+    """Check a draw from the generator of the module `random`, or from one that the running command
+    has not seeded, and then make it."""
     call = f"{original.__name__}()"
     if original.__self__ is MODULE_GENERATOR:
         _check(RANDOMNESS, call)
@@ -325,7 +328,7 @@ def _check(source: Hazard, call: str) -> None:
 
 
 def _special_remedy(source: Hazard, frames: list[FrameType]) -> str:
-    """For the places in which the source's own remedy is no help."""
+    """Return a remedy for the situations in which the source's own is no help, or ""."""
     if any(frame.f_code.co_name in HOOKS for frame in frames):
         return HOOK_REMEDY
     if source is CLOCK and any(package_of(frame) == "uuid" for frame in frames):

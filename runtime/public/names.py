@@ -43,7 +43,7 @@ SECTIONS = {
     "leftfold.sql": {"SQL": "run_sql export_sql SqlLimits Result Column OperatorError"},
     "leftfold.actors.float_functions": {"Portable floats": "power exp log"},
 }
-"""By module, and then by section of the API page, in the order of that page."""
+"""The public names, by module and then by section of the API page, in the order of that page."""
 
 SOURCE_MODULES = ("leftfold.actors", "leftfold.runtime.client", "leftfold.actors.testing")
 """Where `leftfold` finds its names, in search order. An application needs only the first."""

@@ -278,7 +278,8 @@ def _series(
     if every is None:
         take()
         return
-    remove_abandoned(SCRATCH)  # It is not encrypted, and this replica may take no other backup.
+    # A scratch copy is not encrypted, and this replica may take no other backup.
+    remove_abandoned(SCRATCH)
     schedule = Schedule(directory, store, parse_period(every), take, warn, retention)
     if warning := retention.warning(schedule.every_s):
         warn(warning)
@@ -320,7 +321,8 @@ def add_backup(
         with unpacked(str(tar), scratch / "copy") as (copy, _):
             (scratch / "restored").mkdir()
             copied = open_history(copy)
-            copied.acknowledged = history.acknowledged  # It covers the newest commands.
+            # The acknowledged digest covers the newest commands.
+            copied.acknowledged = history.acknowledged
             restore_history(copied, manifest.last, scratch / "restored")
         failure, state_digest = _verify(scratch / "restored")
         # Round up, because backup names truncate to milliseconds.

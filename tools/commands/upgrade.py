@@ -39,7 +39,8 @@ UNKNOWN = str(Build())
 COMMIT_TIMEOUT_S = 30.0
 POLL_S = 0.1
 PREPARE_POLL_MIN_S, PREPARE_POLL_MAX_S = 0.005, 0.5
-"""A small state is ready at once, and each request is a line in the audit log."""
+"""The bounds of the interval at which a preparation is polled. It starts short, since a small state
+is ready at once, and grows, since each request is a line in the audit log."""
 STALLED_S = 30.0
 """After this long without progress in a preparation, the state is converted while clients wait."""
 STAGES = {
@@ -289,7 +290,7 @@ def _prepare(
             except OperatorError:
                 leader, members = find_leader(addresses)
                 if members["term"] == before["term"]:
-                    break  # It will refuse the switch too and say why.
+                    break  # This leader will refuse the switch too, and say why.
             if members.get("is_over"):
                 break
             if members.get("forecast") and not has_consent:
@@ -310,12 +311,13 @@ def _has_other_build(members: dict[str, Any], before: dict[str, Any]) -> bool:
 
 
 def _code_and_data(members: dict[str, Any]) -> tuple[str, str]:
-    """A build keeps its name when only its data files change."""
+    """Return the name of the active build, and the name that also covers its data files. The first
+    stays the same when only data files change."""
     return members["build"], members.get("build_data", "")
 
 
 def _preparing(members: dict[str, Any]) -> list[dict[str, Any]]:
-    """How far each replica is."""
+    """Return each replica's progress in preparing its state."""
     return [
         {"id": member["id"], **member["preparation"]}
         for member in members["members"]
@@ -324,7 +326,8 @@ def _preparing(members: dict[str, Any]) -> list[dict[str, Any]]:
 
 
 def _wait_until_applied(leader: Address, index: int) -> None:
-    """Once the entry is committed there is no deadline, since its time grows with the state."""
+    """Wait until the leader has applied the entry. Once the entry is committed there is no
+    deadline, since applying it takes longer the larger the state is."""
     deadline = time.monotonic() + COMMIT_TIMEOUT_S
     while (status := ask(leader, CONTROL_STATUS))["applied"] < index:
         if time.monotonic() > deadline and status["log"]["commit"] < index:

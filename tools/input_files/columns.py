@@ -76,9 +76,10 @@ class Batch(NamedTuple):
 
     lines: Sequence[int]
     rows: Sequence[Cells]
-    """As the file has them."""
+    """The rows as the file has them."""
     columns: dict[int, Sequence[str | None]]
-    """Those that have a kind, rewritten, by their positions. Refused columns are missing."""
+    """The rewritten columns, by their positions. Columns without a kind, and refused columns, are
+    missing."""
 
 
 @define
@@ -87,12 +88,13 @@ class ColumnReader:
 
     table: Table
     kinds: dict[int, CellKind]
-    """By position. Any other column is left out, and must be empty unless it has a name."""
+    """The kind of each column, by position. Any other column is left out, and must be empty unless
+    it has a name."""
     options: TableOptions
     key_at: int | None = None
-    """A key is no amount."""
+    """The position of the key's column, which is never read as an amount."""
     refusals: dict[int, TableError] = field(factory=dict[int, TableError], init=False)
-    """By position, why a column cannot be read."""
+    """Why each refused column cannot be read, by position."""
     _units: dict[int, str] = field(factory=dict[int, str], init=False)
     _bare_numbers: dict[int, str] = field(factory=dict[int, str], init=False)
     """By position, the first number other than zero that had no unit."""

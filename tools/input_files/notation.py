@@ -24,7 +24,8 @@ DIGITS = {
     ".": re.compile(r"(\d*|[1-9]\d{0,2}([ ',])\d{3}(?:\2\d{3})*)(?:\.(\d*))?", re.ASCII),
     ",": re.compile(r"(\d*|[1-9]\d{0,2}([ '.])\d{3}(?:\2\d{3})*)(?:,(\d*))?", re.ASCII),
 }
-"""By the decimal sign: the whole part, the separator of its thousands, and the decimals."""
+"""The pattern for each decimal sign. Its groups are the whole part, the separator of thousands, and
+the decimals."""
 AMBIGUOUS = re.compile(r"[-+]?[1-9]\d{0,2}[.,]\d{3}", re.ASCII)
 """One separator followed by three digits: 1.234 is 1234 in Berlin, and 1234/1000 in Boston."""
 AMOUNT = re.compile(r"([^\d.,]{0,16})([.,]?\d(?:[\d ',.]*\d)?)([^\d.,]{0,16})", re.ASCII)
@@ -34,7 +35,7 @@ UNIT = re.compile(r"[A-Z]{1,3}\$|[A-Z]{3}|[^-+() ]")
 ACCOUNTING_ZERO = re.compile(r"(\S+?) *[-\u2013\u2014]|[-\u2013\u2014] *(\S+)")
 """The accounting format of spreadsheets shows zero as a dash beside the currency."""
 SIGNS = {("", ""): "", ("+", ""): "", ("-", ""): "-", ("", "-"): "-", ("(", ")"): "-"}
-"""By what is left on both sides of the digits without the unit."""
+"""The sign of an amount, by what is left on both sides of its digits without the unit."""
 CLOCK = re.compile(
     r"(\d{1,2}):(\d{2})(?::(\d{2})(?:[.,:](\d{1,9}))?)?(?: ?([ap])\.?m\.?)?",
     re.ASCII | re.IGNORECASE,
@@ -85,7 +86,7 @@ class Amount(NamedTuple):
     """A number as accountants write it."""
 
     number: str
-    """Its digits as they were, after a minus sign if it is negative."""
+    """The digits as they were written, after a minus sign if the amount is negative."""
     unit: str
     """A currency sign or code, a percent sign, or nothing."""
 

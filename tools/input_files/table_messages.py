@@ -89,7 +89,7 @@ class TableMessages:
     route: Route
     key_column: str
     named_columns: dict[str, str] = field(factory=dict[str, str])
-    """By argument, the columns that have other names."""
+    """The column of each argument whose column has another name."""
     rows: int = field(default=0, init=False)
     examples: list[tuple[int, str]] = field(factory=list[tuple[int, str]], init=False)
     """The first messages, with their lines."""
@@ -259,7 +259,7 @@ class TableMessages:
     # The rows
 
     def _messages(self, batch: Batch, arguments: Callable[..., object]) -> list[bytes]:
-        """None are made once a column is refused."""
+        """Convert a batch of rows to messages. None are made once a column is refused."""
         self._has_unusual_cells = False
         keys = [None] * len(batch.lines)
         if self._key_at in batch.columns:

@@ -35,7 +35,8 @@ CORRECTED: Answer = OK, SYSTEM, encode_body(Done(True))
 SCALARS = PLAIN | {Decimal}
 
 Write = tuple[list[Any], Any, Any]
-"""The labels on the way to a place, its own label, and its new value."""
+"""One write of a correction: the labels on the way to a location, its own label, and its new
+value."""
 
 
 def check_action(attribution: requests.Attribution, action: str) -> None:
@@ -53,7 +54,8 @@ class OperatorCommands:
     executor: Executor
 
     def ask_as(self, request: requests.AskAs) -> Answer:
-        """Only what a client may send, and only if its guard admits the caller."""
+        """Run a command for a named caller, if a client may send it and its guard admits the
+        caller."""
         command = by_id(request.command, self.state.ids)
         target = self.executor.commands.get(command.message_id)
         return _refusal(target and target.route, command) or self.executor.run_imported(
@@ -115,7 +117,8 @@ class OperatorCommands:
         return source
 
     def _correct(self, request: requests.Correct) -> Answer:
-        """All places are compared and all values decoded before the first is written."""
+        """Apply a correction. All locations are compared and all values decoded before the first is
+        written."""
         actor = self.app.actor_types.get(request.type_id)
         if actor is None or actor.is_keyless or request.key not in self.state.actors[actor.id]:
             return Status.NO_SUCH_ACTOR, 0, b"this actor does not exist"

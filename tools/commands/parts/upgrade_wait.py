@@ -44,7 +44,8 @@ def wait_for_build(cluster: Target, build: Build, timeout_s: float) -> str:
         while True:
             try:
                 # A replica that is still starting has not recorded its address yet.
-                with redirect_stderr(StringIO()):  # It would name that address each time.
+                # The warning would name that address at each attempt.
+                with redirect_stderr(StringIO()):
                     addresses = cluster.addresses()
                 _, members = find_leader(addresses)
             except OperatorError as error:
