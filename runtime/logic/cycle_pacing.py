@@ -8,9 +8,10 @@ A few dropped objects can hold any number of bytes, so counting objects is not e
 
 So a search always begins before the leader refuses commands for lack of memory.
 
-The resident size is cheap to read, but it includes the holes that the last search has left. If it
-alone started searches, each would begin a little later than the one before, and the process would grow
-without end. So a high resident size only leads to the slower measurement of the memory in use.
+Measuring the memory in use takes time in proportion to the heap, so two cheap signs say when to do it.
+One is that the resident size has grown. That alone would come too late, since new garbage first fills
+the holes that the last search has left, and each search would begin a little later than the one before.
+The other is that there are enough new objects, if they weigh as much as those that were last measured.
 """
 
 from collections.abc import Callable
@@ -20,7 +21,6 @@ from attrs import define, field
 from ...actors import _native
 from ...actors.machine.dropped_cycles import DroppedCycles
 from ...shm import monotonic_ns
-from ..protocol.memory_slots import MEASURING_TIME_SHARE
 from ..replica.config import MIB
 from ..replica.memory_use import own_resident_bytes
 from ..replica.running_command import LOGIC_BYTES_MAX
@@ -28,11 +28,12 @@ from ..replica.running_command import LOGIC_BYTES_MAX
 GROWTH_BYTES_MIN = 64 * MIB
 """The least growth that is worth a search, while memory has room."""
 GROWTH_SHARE_MIN = 100
-"""However little room is left, a search waits for a growth of 1/N."""
+"""However little room is left, a search or a measurement waits for a growth of 1/N."""
+ENOUGH_GROWTH_SHARE = 0.9
+"""A measurement that almost reaches the mark starts the search, and saves another measurement."""
 NEARLY_FULL_SHARE = 0.9
 SEARCHING_TIME_SHARE = 10
 """Searches that no growth has caused take at most 1/N of the time."""
-MEASURING_PAUSE_NS_MAX = 60_000_000_000
 
 
 @define(eq=False)
@@ -55,32 +56,36 @@ class CyclePacer:
     _rest_until_ns: int = field(default=0, init=False)
     _resident_after_slice: int = field(default=0, init=False)
     _measured_resident: int = field(default=0, init=False)
-    _measured_at_ns: int = field(default=0, init=False)
-    _least_pause_ns: int = field(default=0, init=False)
-    """The time between two measurements while the resident size grows."""
-    _pause_ns: int = field(default=0, init=False)
-    """The time between two measurements while it does not. Each needless one doubles it."""
+    """The resident size at the last measurement."""
+    _live_objects: int = field(default=0, init=False)
+    """How many objects the graphs had after the last search."""
+    _object_bytes: float = field(default=0, init=False)
+    """By how much the memory in use had grown for each new object, at the last measurement."""
 
     def note_start(self) -> None:
         """Count the state that the process has loaded as live, and not as growth."""
         self.cycles.note_start()
-        self._live_bytes = self._live_bytes or self.resident_bytes()
+        if not self._live_bytes:
+            self._live_bytes, self._live_objects = self.resident_bytes(), _native.count_owned()
 
     def search_if_grown(self, *, holds_copy: bool) -> None:
         """Start a search if memory has grown enough. A release's copy of the state is no growth."""
         if self.cycles.is_searching or not _native.count_owned():
             return
-        due_bytes = self._due_bytes(2 * self._live_bytes if holds_copy else self._live_bytes)
-        resident = self.resident_bytes()
+        base_bytes = 2 * self._live_bytes if holds_copy else self._live_bytes
+        growth_bytes = self._allowed_growth_bytes(base_bytes)
+        due_bytes, resident = base_bytes + growth_bytes, self.resident_bytes()
         if resident < due_bytes:
             return
-        pause_ns = self._least_pause_ns if resident > self._measured_resident else self._pause_ns
-        if self.clock_ns() < self._measured_at_ns + pause_ns:
+        new_objects = _native.count_owned() - self._live_objects
+        has_grown = resident - self._measured_resident >= resident // GROWTH_SHARE_MIN
+        if not has_grown and self._live_bytes + new_objects * self._object_bytes < due_bytes:
             return
-        if self._measure_bytes_in_use() >= due_bytes:
+        in_use_bytes = self._measure_bytes_in_use()
+        if new_objects > 0:
+            self._object_bytes = max(0, in_use_bytes - self._live_bytes) / new_objects
+        if in_use_bytes >= base_bytes + ENOUGH_GROWTH_SHARE * growth_bytes:
             self.cycles.search()
-        else:
-            self._pause_ns = min(2 * self._pause_ns + self._least_pause_ns, MEASURING_PAUSE_NS_MAX)
 
     def search_if_nearly_full(self, applied_index: int) -> None:
         """Start a search if memory is nearly full, and an entry may have dropped cycles."""
@@ -101,28 +106,23 @@ class CyclePacer:
             self._resident_after_slice = resident
         self.cycles.work(grown_bytes=max(0, resident - self._resident_after_slice))
         self._resident_after_slice = self.resident_bytes()
-        self._searching_ns += self.clock_ns() - began_ns
         if not self.cycles.is_searching:
-            self._end_search()
+            self._live_bytes = self._measure_bytes_in_use()
+            self._live_objects = _native.count_owned()
+        ended_ns = self.clock_ns()
+        self._searching_ns += ended_ns - began_ns
+        if not self.cycles.is_searching:
+            self._rest_until_ns = ended_ns + SEARCHING_TIME_SHARE * self._searching_ns
+            self._searching_ns = self._resident_after_slice = 0
 
-    def _end_search(self) -> None:
-        self._live_bytes = self._measure_bytes_in_use()
-        self._pause_ns = self._least_pause_ns
-        rest_ns = SEARCHING_TIME_SHARE * self._searching_ns + self._least_pause_ns
-        self._rest_until_ns = self.clock_ns() + rest_ns
-        self._searching_ns = self._resident_after_slice = 0
-
-    def _due_bytes(self, live_bytes: int) -> int:
-        """Compute the memory in use at which the next search begins."""
+    def _allowed_growth_bytes(self, live_bytes: int) -> int:
+        """Compute by how much the memory in use may grow before the next search."""
         growth_bytes = max(GROWTH_BYTES_MIN, live_bytes)
         if bytes_max := self.words[LOGIC_BYTES_MAX]:
             growth_bytes = min(growth_bytes, (bytes_max - live_bytes) // 2)
-        return live_bytes + max(growth_bytes, live_bytes // GROWTH_SHARE_MIN)
+        return max(growth_bytes, live_bytes // GROWTH_SHARE_MIN)
 
     def _measure_bytes_in_use(self) -> int:
-        began_ns = self.clock_ns()
         reusable_bytes = self.measure_reusable_bytes()
         self._measured_resident = self.resident_bytes()
-        self._measured_at_ns = self.clock_ns()
-        self._least_pause_ns = MEASURING_TIME_SHARE * (self._measured_at_ns - began_ns)
         return max(0, self._measured_resident - reusable_bytes)

@@ -11,8 +11,6 @@ from struct import Struct
 from .slots import HEADER, HEADER_BYTES, MEMORY
 
 ASK_MEMORY = HEADER.pack(HEADER_BYTES, MEMORY, 0)
-MEASURING_TIME_SHARE = 50
-"""Logic spends at most 1/N of its time measuring."""
 _ANSWER = Struct("<IHHQQ")
 
 

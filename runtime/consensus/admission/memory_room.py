@@ -32,7 +32,7 @@ from attrs import define, field
 
 from ....actors.limits import Limits
 from ....shm import Counters, Producer
-from ...protocol.memory_slots import ASK_MEMORY, MEASURING_TIME_SHARE
+from ...protocol.memory_slots import ASK_MEMORY
 from ...replica.memory_use import GIB, MemoryGauge, Usage, usage_text
 from ...replica.running_command import (
     EVENT_BYTES,
@@ -55,6 +55,8 @@ CAUGHT_UP_NS = 1_000_000_000
 """A refusal lasts until an exporter has kept up for this long. Otherwise each of its batches would
 end one, and its backlog would take the step that is meant for trying the holes."""
 ASK_SOON_NS, ASK_RARELY_NS = 400_000_000, 60_000_000_000
+ASK_TIME_SHARE = 50
+"""Logic spends at most 1/N of its time measuring."""
 BURST_COMMANDS, BURST_BYTES = 200_000, 2 * GIB
 """About the most that logic applies, or allocates, between two housekeepings."""
 FILL_BYTES_PER_NS = 10
@@ -215,7 +217,7 @@ class MemoryRoom:
 
     def measured(self, reusable_bytes: int, took_ns: int) -> None:
         """Take logic's answer, which the next poll uses."""
-        self._reusable_bytes, self._pause_ns = reusable_bytes, MEASURING_TIME_SHARE * took_ns
+        self._reusable_bytes, self._pause_ns = reusable_bytes, ASK_TIME_SHARE * took_ns
 
     def _note_events(self, grown_bytes: int) -> None:
         """New events that have not made logic grow have filled holes. They can fill all of them before

@@ -13,13 +13,15 @@ MILLISECOND_NS = 1_000_000
 
 
 class Process:
-    """A logic process whose allocator never returns memory. All sizes are in MiB."""
+    """A logic process whose allocator never returns memory. Sizes are in MiB, one for each object."""
 
     def __init__(self, live, limit=0):
         self.live, self.garbage, self.resident = live, 0, live
         self.now_ns = self.index = self.searches = self.measurements = 0
         self.is_searching = False
         self.words = {LOGIC_BYTES_MAX: limit * MIB}
+        self.has_graphs = True
+        cycle_pacing._native.count_owned = lambda: self.has_graphs * (self.live + self.garbage)
         self.pacer = CyclePacer(
             self, self.words, self.measure, lambda: self.resident * MIB, lambda: self.now_ns
         )
@@ -57,10 +59,8 @@ class Process:
 
 
 @pytest.fixture(autouse=True)
-def graphs(monkeypatch):
-    graphs = SimpleNamespace(count_owned=lambda: 1)
-    monkeypatch.setattr(cycle_pacing, "_native", graphs)
-    return graphs
+def counted_by_the_test(monkeypatch):
+    monkeypatch.setattr(cycle_pacing, "_native", SimpleNamespace())
 
 
 def test_under_steady_garbage_the_process_stops_growing():
@@ -69,8 +69,8 @@ def test_under_steady_garbage_the_process_stops_growing():
         process.apply(adds=2, drops=2)
         sizes.append(process.resident)
 
-    assert sizes[5_000] == sizes[-1] < 3 * 200
-    assert process.searches <= 200
+    assert sizes[500] == sizes[-1] <= 402
+    assert process.searches <= 200 and process.measurements <= 2 * process.searches
 
 
 @pytest.mark.parametrize("live", [100, 600, 850, 950])
@@ -82,6 +82,17 @@ def test_garbage_is_freed_before_it_reaches_the_limit(live):
     assert process.searches and process.resident < 1_000
 
 
+def test_garbage_that_fills_holes_is_freed_before_the_process_grows():
+    process = Process(live=100, limit=1_000)
+    for _ in range(850):
+        process.apply(adds=1)
+    process.apply(drops=350)
+    for _ in range(2_000):
+        process.apply(adds=20, drops=20)
+
+    assert process.resident < 1_000 and process.garbage <= 220
+
+
 def test_a_growing_state_is_searched_once_for_each_doubling():
     process = Process(live=100)
     for _ in range(1_500):
@@ -90,14 +101,14 @@ def test_a_growing_state_is_searched_once_for_each_doubling():
     assert process.searches == 4
 
 
-def test_holes_that_nothing_fills_are_measured_ever_more_rarely():
+def test_holes_that_nothing_fills_are_not_measured_again():
     process = Process(live=1_000)
     process.apply(drops=900)
     process.search()
     for _ in range(4_000):
         process.apply()
 
-    assert process.searches == 1 and process.measurements < 15
+    assert process.searches == 1 and process.measurements == 1
 
 
 def test_cycles_that_are_dropped_during_a_refusal_are_freed_without_any_further_entry():
@@ -120,9 +131,9 @@ def test_the_copy_of_a_release_is_no_growth():
     assert not process.searches
 
 
-def test_a_state_without_graphs_is_never_searched(graphs):
-    graphs.count_owned = lambda: 0
+def test_a_state_without_graphs_is_never_searched():
     process = Process(live=100, limit=100)
+    process.has_graphs = False
     process.apply(adds=500)
 
     assert not process.searches and not process.measurements
