@@ -208,7 +208,7 @@ class Generator:
         if history:
             strict = steps.begin(self.setup, upgrades, StrictTrial)
             for position, step in enumerate(history):
-                strict.watch_hidden_state(position in unchecked)
+                strict.watch_finalizers(position in unchecked)
                 steps.run(step, strict, self.setup)
             strict.check_invariants()
 

@@ -135,8 +135,8 @@ class StrictTrial(Trial):
 
     _checks_strictly = True
 
-    def watch_hidden_state(self, is_watched: bool) -> None:
-        """Switch the slowest check, which only a step that does something new needs."""
+    def watch_finalizers(self, is_watched: bool) -> None:
+        """Switch the collection after each entry, which only a step that does something new needs."""
         self._is_watched = is_watched
 
 

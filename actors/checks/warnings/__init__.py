@@ -2,7 +2,6 @@
 
 declaration_warnings.py  declared types that do not mean what they appear to
 broken_guards.py         `allow` functions that raise
-hidden_state.py          state outside the fields
 missed_runs.py           schedules that make up many runs at once
 shared_counts.py         timers, actors and sessions beyond half of their limit
 unanswered_effects.py    for tests: effects that are given up because time has passed
