@@ -49,7 +49,8 @@ from .checks.notices.limit_warnings import (
 from .clock.instants import datetime_of, duration_ns, instant_ns
 from .clock.read_time import ReadTime
 from .clock.schedules import mark_of, new_schedule
-from .codec.integers import FormOf, encode_64_bits, encode_only_fields, encode_zoneless, usual_form
+from .codec.extended_codec import FormOf, encoded_in_c
+from .codec.integers import encode_64_bits, encode_only_fields, encode_zoneless, usual_form
 from .codec.message_codec import codec_for
 from .codec.message_sizes import outside_bytes_max
 from .codec.records import may_hold_open_records
@@ -840,10 +841,15 @@ class Context:
             raise ContextMisuse(f"{actor.name} has no @{kind} method that takes {name}")
         self._check_constraints(message)
         is_exact = self._rules.mistaken_values_refused and self._is_exact(message)
-        body = encode_zoneless(message) if is_exact else self._encode_body(message)
+        exact_body = (
+            encode_zoneless(message)
+            if is_exact
+            else encoded_in_c(message, self._form_of, converts=self._rules.outgoing_values_declared)
+        )
+        body = exact_body or self._encode_body(message)
         bytes_max = outside_bytes_max(self._rules)
         self._check_size(message, body, bytes_max)
-        if is_exact:
+        if exact_body:
             return route, body
         try:
             decoded = route.decode(body)
@@ -940,6 +946,8 @@ class Context:
         may_hold_more = converts and may_hold_open_records(type(message))
         if shape is not None and not may_hold_more and shape.fits(message):
             return encode_zoneless(message)
+        if body := encoded_in_c(message, self._form_of, converts=converts):
+            return body
         body = self._encode_body(message)
         try:
             decoded = self._app._decoders[id](body)  # pyright: ignore[reportPrivateUsage]

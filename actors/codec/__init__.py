@@ -6,6 +6,8 @@ message_codec.py   decides which classes C can encode and decode itself; message
 message_base.c     the base of all message classes, with fast construction; message_base.h reuses instances
 message_sizes.py   which size limit applies, and the words that refuse a request
 typed_values.c     the part of that for decimals, enums, dates, UUIDs and nested records
+extension_values.c the part for models, `Any` and local datetimes; extension_values.h declares it
+extended_codec.py  gives C a second try at the messages that hold those
 msgpack_reader.h   reads msgpack from C
 msgpack_writer.h   writes msgpack from C
 key_runs.h         packs the keys of a job

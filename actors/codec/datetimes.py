@@ -55,6 +55,7 @@ BEYOND_RFC_3339 = re.compile(
 ZoneParts = str | int | tuple[int, str] | None
 _Parts = tuple[int, int, int, int, int, int, int, ZoneParts, int]
 _encode = msgspec.msgpack.Encoder().encode
+_decode_extension = msgspec.msgpack.Decoder(msgspec.msgpack.Ext).decode
 _decode_parts = msgspec.msgpack.Decoder(_Parts).decode
 
 
@@ -196,10 +197,9 @@ def rfc_3339(moment: datetime) -> str:
 
 def as_marked_timestamp(moment: datetime) -> bytes:
     """An offset that no zone has today needs the extension, which older cluster versions refuse."""
-    moment = at_fixed_offset(moment)
-    steps, rest = divmod(cast(timedelta, moment.utcoffset()), OFFSET_STEP)
+    steps, rest = divmod(moment.utcoffset() or timedelta(0), OFFSET_STEP)
     if rest or steps not in OFFSET_STEPS or not steps:
-        return exactly(moment)
+        return exactly(at_fixed_offset(moment))
     nanoseconds = 1_000 * moment.microsecond + OFFSET_STEPS.index(steps)
     return MARKED.pack(MARK, nanoseconds, (moment - EPOCH) // SECOND)
 
@@ -226,6 +226,15 @@ def unmarked(body: bytes, starts: list[int], form: Form) -> bytes:
         end = start + MARKED.size
     result += body[end:]
     return bytes(result)
+
+
+def read_local(data: bytes) -> datetime | None:
+    """Read a marked timestamp or the extension, for C. Return None for anything else."""
+    if data.startswith(MARK):
+        return _read_marked(data, 0)
+    extension = _decode_extension(data)
+    moment = read_exactly(memoryview(extension.data)) if extension.code == EXTENSION else None
+    return moment if moment and moment.tzinfo else None
 
 
 def _read_marked(body: bytes, start: int) -> datetime:

@@ -27,6 +27,7 @@ from ..table import Table, dict_hint
 from . import datetimes
 from .containers import is_collection, is_encoded_deque
 from .declared_types import may_hold_datetimes
+from .extended_codec import FormOf, decoding_in_c, encoding_in_c
 from .extensions import BY_CODE, Typed, encodable, restored
 from .former_names import Renamer, current_name, oldest_name, renamer_for
 from .model_texts import is_model_text
@@ -112,8 +113,6 @@ encode_64_bits: Callable[[object], bytes] = msgspec.msgpack.Encoder(enc_hook=_fr
 
 
 Encode = Callable[[object], bytes]
-FormOf = Callable[[type], datetimes.Form | None]
-"""Chooses the form of the local datetimes in a value of a class; None makes them UTC."""
 
 
 def usual_form(cls: type) -> datetimes.Form | None:
@@ -168,8 +167,8 @@ def encode_zoneless(value: object) -> bytes:
 def encoder(message: type, form_of: FormOf) -> Encode:
     """`encode` for the messages of one class."""
     if not may_hold_datetimes(message):
-        return encode_zoneless
-    return lambda value: encode(value, form_of)
+        return encoding_in_c(message, form_of, encode_zoneless)
+    return encoding_in_c(message, form_of, lambda value: encode(value, form_of))
 
 
 @lru_cache(CLASSES_MAX)
@@ -299,7 +298,7 @@ def decoder(cls: type[T]) -> Callable[[bytes], T]:
     decode = decode_zoneless if is_message and not may_hold_datetimes(cls) else decode_with_zones
     renamer = renamer_for(cls)
     if renamer is None:
-        return decode
+        return decoding_in_c(cls, decode)
 
     def decode_under_any_name(body: bytes) -> T:
         body = bytes(body)  # A memoryview cannot be searched.
@@ -307,7 +306,7 @@ def decoder(cls: type[T]) -> Callable[[bytes], T]:
             body = _encode_exactly(renamer.renamed(decode_any(body), current_name))
         return decode(body)
 
-    return decode_under_any_name
+    return decoding_in_c(cls, decode_under_any_name)
 
 
 def _decode_extended(body: bytes, cls: type[T], error: msgspec.ValidationError) -> T:

@@ -6,6 +6,7 @@
 #include <structmember.h>
 
 #include "default_marks.h"
+#include "extension_values.h"
 #include "message_base.h"
 #include "msgpack_reader.h"
 #include "msgpack_writer.h"
@@ -217,6 +218,11 @@ int codec_check(const struct message_codec *codec, PyObject *actor)
 
 /* The class */
 
+static int is_table_and_function(PyObject *pair)
+{
+    return PyTuple_Check(pair) && PyTuple_GET_SIZE(pair) == 2 && PyDict_Check(PyTuple_GET_ITEM(pair, 0));
+}
+
 static int set_form(struct message_codec *codec, size_t at, PyObject *description)
 {
     struct typed_field *field = &codec->typed[at];
@@ -224,6 +230,8 @@ static int set_form(struct message_codec *codec, size_t at, PyObject *descriptio
     if (!PyArg_Parse(description, "(bO!OO)", &form, &PyType_Type, &field->type, &field->read, &field->write))
         return 0;
     if (!PyTuple_Check(description) || !form || form > FORM_LIST || (form == FORM_ENUM && !PyDict_Check(field->read)) ||
+        (form == FORM_ANY && !(is_table_and_function(field->read) && is_table_and_function(field->write))) ||
+        (form == FORM_MODEL && !PyLong_Check(field->write)) ||
         (form >= FORM_RECORD &&
          (Py_TYPE(field->read) != message_codec_type || ((struct message_codec *)field->read)->type != field->type))) {
         PyErr_SetString(PyExc_TypeError, "a form is its number, its class, what reads it and what writes it");
@@ -355,6 +363,68 @@ static PyObject *encode_declared(PyObject *self, PyObject *message)
     return body_of(self, message, AS_DECLARED);
 }
 
+/* Python raises the error of a wrong value again, with more to say. Any other error, such as an interrupt, stays. */
+static PyObject *declined(void)
+{
+    if (PyErr_Occurred() && (!PyErr_ExceptionMatches(PyExc_Exception) || PyErr_ExceptionMatches(PyExc_MemoryError)))
+        return NULL;
+    PyErr_Clear();
+    Py_RETURN_NONE;
+}
+
+/* A codec without slots stands for its only part here, which is a model that is a message itself. */
+static size_t write_whole(const struct message_codec *codec, PyObject *message, uint8_t *text, size_t capacity, enum integers integers)
+{
+    if (!codec->is_in_dict)
+        return Py_TYPE(message) == codec->type ? codec_encode_within(codec, message, text, capacity, integers) : 0;
+    uint8_t *at = text;
+    return codec->count == 1 && write_field_value(&at, text + capacity, codec, 0, message, integers) ? (size_t)(at - text) : 0;
+}
+
+static PyObject *encode_with(PyObject *self, PyObject *const *arguments, Py_ssize_t count)
+{
+    enum { LARGE_BYTES = 1 << 20 }; /* only the pages that are written cost anything */
+    if (count != 3)
+        return PyErr_Format(PyExc_TypeError, "it takes a message, a form and whether to convert");
+    const struct message_codec *codec = (struct message_codec *)self;
+    enum integers integers = arguments[2] == Py_True ? AS_DECLARED : AS_GIVEN;
+    PyObject *former_function = local_time_function;
+    local_time_function = arguments[1] == Py_None ? NULL : arguments[1];
+    uint8_t small[CODEC_REPLY_BYTES], *large = NULL;
+    size_t length = write_whole(codec, arguments[0], small, sizeof small, integers);
+    if (!length && !PyErr_Occurred() && (large = PyMem_Malloc(LARGE_BYTES)))
+        length = write_whole(codec, arguments[0], large, LARGE_BYTES, integers);
+    local_time_function = former_function;
+    PyObject *body = length ? bytes_from(large ? large : small, length) : declined();
+    PyMem_Free(large);
+    return body;
+}
+
+static PyObject *read_whole(const struct message_codec *codec, struct reader *reader)
+{
+    if (!codec->is_in_dict)
+        return read_message(codec, reader, 1);
+    PyObject *message = codec->count == 1 ? read_field(codec, &codec->fields[0], reader) : NULL;
+    if (reader->at != reader->end)
+        Py_CLEAR(message);
+    return message;
+}
+
+static PyObject *decode_with(PyObject *self, PyObject *const *arguments, Py_ssize_t count)
+{
+    if (count != 2)
+        return PyErr_Format(PyExc_TypeError, "it takes a body and a function");
+    Py_buffer view;
+    if (PyObject_GetBuffer(arguments[0], &view, PyBUF_SIMPLE) < 0)
+        return declined();
+    PyObject *former_function = local_time_function;
+    local_time_function = arguments[1] == Py_None ? NULL : arguments[1];
+    PyObject *message = read_whole((struct message_codec *)self, &(struct reader){view.buf, (const uint8_t *)view.buf + view.len});
+    local_time_function = former_function;
+    PyBuffer_Release(&view);
+    return message ? message : declined();
+}
+
 static PyObject *check(PyObject *self, PyObject *actor)
 {
     struct message_codec *codec = (struct message_codec *)self;
@@ -369,7 +439,7 @@ static int has_containers(const struct message_codec *codec)
 {
     for (size_t at = 0; at < codec->count; at++) {
         const struct codec_field *field = &codec->fields[at];
-        if (field->lists || field->form > FORM_RECORD ||
+        if (field->lists || field->form == FORM_ANY || field->form > FORM_RECORD ||
             (field->form == FORM_RECORD && has_containers((struct message_codec *)codec->typed[at].read)))
             return 1;
     }
@@ -416,6 +486,10 @@ static PyMethodDef methods[] = {
     {"decode_all", decode_all, METH_O, "The instances in this array; None: it is left to msgspec."},
     {"encode", encode, METH_O, "The body of a message; None: it is left to msgspec."},
     {"encode_declared", encode_declared, METH_O, "As `encode`, but an integer becomes the declared float or Decimal."},
+    {"encode_with", (PyCFunction)(void (*)(void))encode_with, METH_FASTCALL,
+     "(message, the form of its local datetimes or None, as declared): as `encode`, for a message of any usual size."},
+    {"decode_with", (PyCFunction)(void (*)(void))decode_with, METH_FASTCALL,
+     "(body, the function that reads a local datetime or None): as `decode`."},
     {"check", check, METH_O, "Raise if a field of this actor holds what a snapshot cannot keep."},
     {NULL, NULL, 0, NULL},
 };

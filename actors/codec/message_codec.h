@@ -13,10 +13,12 @@ enum { CODEC_FIELDS_MAX = 15, CODEC_TEXT_BYTES = 512, CODEC_REPLY_BYTES = 16384 
 enum { HOLDS_NONE = 1, HOLDS_BOOL = 2, HOLDS_INT = 4, HOLDS_FLOAT = 8, HOLDS_STR = 16, HOLDS_BYTES = 32 };
 
 /* How a class that is not plain is read and written (typed_values.c). msgspec does that for a TEXT or a MOMENT.
+ * extension_values.c has ANY and MODEL.
  * From RECORD on, a form has a codec of its own. That of a container has its parts as fields: the key and the value of a
  * DICT, each position of a TUPLE, and the item of a SEQUENCE, which is a tuple of any length, or of an optional LIST. */
 enum form {
-    FORM_PLAIN, FORM_DECIMAL, FORM_ENUM, FORM_TEXT, FORM_MOMENT, FORM_RECORD, FORM_DICT, FORM_TUPLE, FORM_SEQUENCE, FORM_LIST,
+    FORM_PLAIN, FORM_DECIMAL, FORM_ENUM, FORM_TEXT, FORM_MOMENT, FORM_ANY,
+    FORM_RECORD, FORM_MODEL, FORM_DICT, FORM_TUPLE, FORM_SEQUENCE, FORM_LIST,
 };
 
 /* How to write an integer in a field for a float or a Decimal: as msgspec does, or as the value that it is decoded to. */

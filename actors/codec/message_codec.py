@@ -2,7 +2,7 @@
 msgspec.
 
 Their fields hold int, bool, float, str, bytes or None; or a Decimal, an enum, a literal, a date, a UUID
-or a record of such fields; or lists, tuples and dicts of these. No code of the app runs when a message
+`Any`, or a record or a model of such fields; or lists, tuples and dicts of these. No code of the app runs when a message
 is decoded. msgspec still defines the bytes: the order of the fields is taken from what it writes, and
 it gets every message that is unusual in any way.
 """
@@ -21,9 +21,18 @@ import msgspec
 
 from .. import _native
 from ..table import dict_hint
+from .extensions import KINDS as TYPED_KINDS
 from .field_types import BY_NAME
 from .former_names import former_names_of
-from .records import CLASSES_MAX, field_names, is_model, is_record, slots_of
+from .records import (
+    CLASSES_MAX,
+    field_names,
+    holds_any,
+    holds_models,
+    is_model,
+    is_record,
+    slots_of,
+)
 
 KINDS: Final[dict[type, int]] = {NoneType: 1, bool: 2, int: 4, float: 8, str: 16, bytes: 32}
 TABLE_DEPTH_MAX = 3
@@ -38,8 +47,10 @@ MOMENT: Any = BY_NAME["datetime"].cls  # freezegun replaces the name `datetime`.
 MOMENTS = (MOMENT, Annotated[MOMENT, msgspec.Meta(tz=True)])
 LEAVES: tuple[Any, ...] = (*MOMENTS, *(BY_NAME[name].cls for name in ("date", "timedelta", "UUID")))
 LIBRARY_HASHES = (Enum.__hash__, BY_NAME["UUID"].cls.__hash__)
+UNTYPED_TEXTS = {name: cls for cls, name in TYPED_KINDS.items() if cls in (*LEAVES, Decimal)}
+"""The classes that C takes under `Any`, besides those of JSON, by their names in a `Typed`."""
 
-Form = IntEnum("Form", "DECIMAL ENUM TEXT MOMENT RECORD DICT TUPLE SEQUENCE LIST")
+Form = IntEnum("Form", "DECIMAL ENUM TEXT MOMENT ANY RECORD MODEL DICT TUPLE SEQUENCE LIST")
 Typed = tuple[int, type, object, object]
 """A form, and the rest of a `struct typed_field`: the class, what reads it and what writes it."""
 Places = tuple[dict[str, tuple[Any, ...]], dict[str, Typed]]
@@ -52,6 +63,13 @@ def codec_for(cls: type) -> _native.MessageCodec | None:
     if cls is NoneType or is_model(cls) or not is_bare(cls):
         return None
     return _codec(cls, get_type_hints(cls, include_extras=True))
+
+
+def model_codec(cls: type) -> _native.MessageCodec | None:
+    """Return the codec of a model that is a message itself. It has no slots, so the loops in C cannot
+    use it, and only `encode_with` and `decode_with` work."""
+    form = _container_form(tuple, (cls,), (cls,))
+    return cast(Any, form and form[2])
 
 
 def _codec(
@@ -93,6 +111,7 @@ def _places(
     for name in [name for name in hints if not holds[name]]:
         item, lists = _without_lists(hints[name])
         hint, is_optional = _without_none(item)
+        is_optional |= hint is Any
         try:
             form = _form_of(hint, outer)
         except Exception:  # noqa: BLE001 (such as a type that is not defined yet; C is optional)
@@ -100,7 +119,8 @@ def _places(
         if form is None:
             return None
         default = [None] if is_optional and name in defaults and defaults[name] is None else []
-        forms[name], holds[name] = form, (KINDS[NoneType] * is_optional, lists, *default)
+        kinds = sum(KINDS.values()) if hint is Any else KINDS[NoneType] * is_optional
+        forms[name], holds[name] = form, (kinds, lists, *default)
     return holds, forms
 
 
@@ -151,6 +171,11 @@ def _form_of(hint: Any, outer: tuple[type, ...]) -> Typed | None:
     """None if the values of this type are left to msgspec."""
     if hint is Decimal:
         return Form.DECIMAL, hint, None, None
+    if hint in (Any, dict, list) and holds_any(outer[0]):
+        return _untyped_form(hint, outer)
+    if is_model(hint):
+        is_taken = holds_models(outer[0]) and hint not in outer[1:]
+        return _model_form(hint, outer) if is_taken else None
     if hint in LEAVES:
         form, cls = (Form.MOMENT, MOMENT) if hint in MOMENTS else (Form.TEXT, hint)
         return form, cls, msgspec.msgpack.Decoder(hint).decode, msgspec.msgpack.Encoder().encode
@@ -172,6 +197,35 @@ def _form_of(hint: Any, outer: tuple[type, ...]) -> Typed | None:
         codec = _codec(hint, get_type_hints(hint, include_extras=True), outer)
         return codec and (Form.RECORD, hint, codec, None)
     return _container_form(get_origin(hint), get_args(hint), outer)
+
+
+def _untyped_form(hint: Any, outer: tuple[type, ...]) -> Typed | None:
+    """Describe `Any` or a bare container. Python takes a bare dict that has other keys than text."""
+    if hint is not Any:
+        return _container_form(hint, (str, Any) if hint is dict else (Any,), outer)
+    names = {cls: name for name, cls in UNTYPED_TEXTS.items()}
+    return Form.ANY, object, (UNTYPED_TEXTS, msgspec.convert), (names, msgspec.to_builtins)
+
+
+def _model_form(cls: Any, outer: tuple[type, ...]) -> Typed | None:
+    """Describe a model that fields/models.py has adapted, unless it has more than its fields."""
+    names, written = field_names(cls), _oldest_names(cls)
+    has_code = hasattr(cls, "__del__") or cls.__getattribute__ is not object.__getattribute__
+    if has_code or cls.__private_attributes__ or len(cls.__dataclass_fields__) > FIELDS_MAX:
+        return None
+    if any(len(written.get(name, name).encode()) > NAME_BYTES_MAX for name in names):
+        return None
+    hints = get_type_hints(cls, include_extras=True)
+    places = _places({name: _without_constraints(hints[name]) for name in names}, {}, (*outer, cls))
+    if places is None or not all(_is_dict_entry(cls, name) for name in names):
+        return None
+    holds, forms = places
+    codec = _native.MessageCodec(
+        cls, tuple((name, *holds[name]) for name in names), forms, True, written
+    )
+    described = enumerate(cls.model_fields.values())
+    optional = sum(1 << number for number, field in described if not field.is_required())
+    return Form.MODEL, cls, codec, optional
 
 
 def _container_form(cls: Any, parts: tuple[Any, ...], outer: tuple[type, ...]) -> Typed | None:

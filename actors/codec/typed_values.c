@@ -3,6 +3,7 @@
  * Only an instance of exactly the declared class is written, and only the form that msgspec writes is read. No code of
  * the app runs here, so whatever is declined can go to msgspec afterwards as if nothing had happened.
  */
+#include "extension_values.h"
 #include "local_times.h"
 #include "msgpack_reader.h"
 #include "msgpack_writer.h"
@@ -23,7 +24,7 @@ static struct numeral {
     uint8_t length, text[NUMERAL_BYTES_MAX];
 } numerals[NUMERALS];
 
-int prepare_typed_values(void) { return (name_value = PyUnicode_InternFromString("_value_")) != NULL; }
+int prepare_typed_values(void) { return (name_value = PyUnicode_InternFromString("_value_")) && prepare_extension_values(); }
 
 /* Decimals */
 
@@ -63,7 +64,7 @@ static void keep_numeral(PyObject *decimal, const uint8_t *text, size_t length)
 /* Reading */
 
 /* One that may be extreme is left to Python, which may refuse it (schema/extreme_numbers.py). */
-static int is_numeral(const uint8_t *text, uint64_t length)
+int is_numeral(const uint8_t *text, uint64_t length)
 {
     enum { USUAL_BYTES_MAX = 64 };
     int has_small_exponent = length > 3 && text[length - 3] == 'E' && memchr("+-", text[length - 2], 2);
@@ -73,7 +74,7 @@ static int is_numeral(const uint8_t *text, uint64_t length)
     return length <= USUAL_BYTES_MAX;
 }
 
-static PyObject *decimal_from(PyTypeObject *type, const uint8_t *text, uint64_t length)
+PyObject *decimal_from(PyTypeObject *type, const uint8_t *text, uint64_t length)
 {
     PyObject *new_text = PyUnicode_FromStringAndSize((const char *)text, (Py_ssize_t)length);
     PyObject *new_arguments = new_text ? PyTuple_Pack(1, new_text) : NULL;
@@ -167,6 +168,10 @@ PyObject *read_typed(struct reader *reader, enum form form, const struct typed_f
         return read_member(reader, *start, field->read);
     case FORM_RECORD:
         return read_record(reader, *start, (const struct message_codec *)field->read);
+    case FORM_ANY:
+        return read_untyped(reader, *start, field, 0);
+    case FORM_MODEL:
+        return read_model(reader, *start, field);
     case FORM_DICT:
         return read_dict(reader, *start, (const struct message_codec *)field->read);
     case FORM_TUPLE:
@@ -175,7 +180,9 @@ PyObject *read_typed(struct reader *reader, enum form form, const struct typed_f
         return read_items(reader, *start, form, (const struct message_codec *)field->read);
     case FORM_MOMENT: /* a timestamp has 4, 8 or 12 bytes after its type */
         length = *start == 0xd6 ? 5 : *start == 0xd7 ? 9 : *start == 0xc7 ? 14 : 0;
-        text = length ? next(reader, (size_t)length) : NULL;
+        if (!length || (*start == 0xc7 && reader->at < reader->end && *reader->at != 12))
+            return read_local_time(reader, *start, field);
+        text = next(reader, (size_t)length);
         break;
     default:
         text = next_str(reader, *start, &length);
@@ -265,6 +272,8 @@ int write_other(uint8_t **at, const uint8_t *end, const struct message_codec *co
 {
     const struct codec_field *field = &codec->fields[number];
     unsigned int kind = kind_of(value);
+    if (field->form == FORM_ANY)
+        return write_typed(at, end, FORM_ANY, &codec->typed[number], value, integers);
     if (!kind && field->form && is_tracked(value) && shape_of(value)->type == codec->typed[number].type)
         return write_typed(at, end, field->form, &codec->typed[number], value, integers);
     if (kind == HOLDS_INT && (field->holds & HOLDS_FLOAT || field->form == FORM_DECIMAL))
@@ -273,7 +282,7 @@ int write_other(uint8_t **at, const uint8_t *end, const struct message_codec *co
     return fits && write_of_kind(at, end, value, kind);
 }
 
-static int write_decimal(uint8_t **at, const uint8_t *end, PyObject *decimal)
+int write_decimal(uint8_t **at, const uint8_t *end, PyObject *decimal)
 {
     const struct numeral *numeral = numeral_of(decimal);
     if (numeral->decimal == decimal)
@@ -289,12 +298,14 @@ static int write_decimal(uint8_t **at, const uint8_t *end, PyObject *decimal)
     return done;
 }
 
-/* NULL: it is not in UTC, or an exception is set. */
-static PyObject *timestamp_of(PyObject *moment, PyObject *write)
+/* NULL: it is declined, or an exception is set. */
+static PyObject *bytes_of_moment(PyObject *moment, const struct typed_field *field)
 {
     if (moment == last_moment)
         return Py_NewRef(last_timestamp);
-    PyObject *new_timestamp = is_in_utc(moment) ? PyObject_Vectorcall(write, &moment, 1, NULL) : NULL;
+    if (!is_in_utc(moment))
+        return bytes_of_local_time(field, moment);
+    PyObject *new_timestamp = PyObject_Vectorcall(field->write, &moment, 1, NULL);
     if (new_timestamp) {
         PyObject *former_moment = last_moment, *former_timestamp = last_timestamp;
         last_moment = Py_NewRef(moment);
@@ -314,6 +325,10 @@ int write_typed(uint8_t **at, const uint8_t *end, enum form form, const struct t
     const struct message_codec *parts = (const struct message_codec *)field->read;
     if (form == FORM_RECORD) {
         done = write_record(at, end, parts, value, integers);
+    } else if (form == FORM_ANY) {
+        done = write_untyped(at, end, field, value, 0);
+    } else if (form == FORM_MODEL) {
+        done = write_model(at, end, field, value, integers);
     } else if (form == FORM_DICT) {
         done = write_dict(at, end, parts, value, integers);
     } else if (form == FORM_TUPLE || form == FORM_SEQUENCE) {
@@ -326,11 +341,11 @@ int write_typed(uint8_t **at, const uint8_t *end, enum form form, const struct t
         new_part = PyObject_GetAttr(value, name_value);
         done = write_value(at, end, new_part);
     } else {
-        new_part = form == FORM_MOMENT ? timestamp_of(value, field->write) : PyObject_Vectorcall(field->write, &value, 1, NULL);
+        new_part = form == FORM_MOMENT ? bytes_of_moment(value, field) : PyObject_Vectorcall(field->write, &value, 1, NULL);
         done = new_part && PyBytes_CheckExact(new_part) &&
                write_run(at, end, (const uint8_t *)PyBytes_AsString(new_part), (size_t)Py_SIZE(new_part));
     }
-    if (!done)
+    if (!done && !local_time_function)
         PyErr_Clear(); /* msgspec raises this error again */
     Py_XDECREF(new_part);
     Py_DECREF(value);

@@ -18,7 +18,14 @@ from ..app_modules.class_scope import signature_of
 from ..codec.containers import NamedTupleType, TypedDictType, is_named_tuple
 from ..codec.field_types import has_only_scalars
 from ..codec.json_input import type_info
-from ..codec.records import CLASSES_MAX, HOOKS, field_names, is_pydantic, is_pydantic_field
+from ..codec.records import (
+    CLASSES_MAX,
+    HOOKS,
+    field_names,
+    is_model,
+    is_pydantic,
+    is_pydantic_field,
+)
 from .constraints import all_members
 from .default_values import DefaultValue
 
@@ -117,6 +124,14 @@ def needs_constructors(hint: Any) -> bool:
         return _has_own_code(hint)
     classes = (class_of(member.info) for member in all_members(type_info(hint)))
     return any(_has_own_code(cls) for cls in classes if cls is not None)
+
+
+def runs_code_when_decoded(hint: Any) -> bool:
+    """Tell whether the app's code may change a decoded value, other than by a model's default."""
+    if not needs_constructors(hint):
+        return False
+    classes = (class_of(member.info) for member in all_members(type_info(hint)))
+    return any(_has_own_code(cls) for cls in classes if cls is not None and not is_model(cls))
 
 
 def _has_own_code(cls: Any) -> bool:

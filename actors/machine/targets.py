@@ -15,6 +15,7 @@ from .. import _native
 from ..access import OWNER, USERS, Guard
 from ..actor import Method
 from ..app import App
+from ..codec.extended_codec import decoding_in_c
 from ..codec.message_codec import codec_for, state_codec, table_paths
 from ..determinism.handler_calls import TRIAL_MODE
 from ..errors import Rejected
@@ -146,7 +147,7 @@ class Targets:
         """Wrap the decoder of a request that comes from outside the cluster."""
         if self._rules.unknown_values_refused:
             decode = known_values_only(route, decode, self._removed)
-        return from_clients(route, decode)
+        return decoding_in_c(route.message, from_clients(route, decode))
 
     def for_corrections(self, app: App) -> dict[int, Target]:
         """Return the target of an operator's corrections for each actor type."""

@@ -22,7 +22,7 @@ from ..codec.json_input import alternatives, item_types, type_info
 from ..codec.records import CLASSES_MAX, copy_as, is_record
 from ..codec.unions import UNTOUCHED, expanded
 from ..fields.constraints import all_members
-from ..fields.constructors import EMPTY_FACTORIES, needs_constructors
+from ..fields.constructors import EMPTY_FACTORIES, runs_code_when_decoded
 from ..message import is_boxed
 from ..protocol.entry_rules import RUNNING_ENTRY
 
@@ -52,7 +52,7 @@ def without_subclasses(message: object) -> object:
 @lru_cache(CLASSES_MAX)
 def may_gain_fields(message: type) -> bool:
     """Whether decoding a message of this class may put something undeclared into it."""
-    if needs_constructors(message):
+    if runs_code_when_decoded(message):
         return True
     return not has_only_scalars(message) and any(
         _has_nested_default(field)

@@ -12,8 +12,17 @@ from numbers import Number
 
 from msgspec import inspect
 
+from ..codec.extended_codec import encoded_in_c, encoding_in_c
 from ..codec.field_types import has_only_scalars
-from ..codec.integers import Encode, decoder, encode, encode_zoneless, output_form, sender_encoder
+from ..codec.integers import (
+    Encode,
+    decoder,
+    encode,
+    encode_zoneless,
+    output_form,
+    request_form,
+    sender_encoder,
+)
 from ..codec.json_input import type_info
 from ..codec.records import CLASSES_MAX
 from ..codec.subclasses import refuse_subclasses
@@ -48,7 +57,8 @@ def request_encoder(cls: type) -> Encode:
     if may_lose_attributes(cls):
         return _encode_without_losses
     if "__record_types__" in vars(cls) or may_be_mistaken(cls):
-        return unless_exact(cls, sender_encoder(cls), _encode_checked_request)
+        encode_any = unless_exact(cls, sender_encoder(cls), _encode_checked_request)
+        return encoding_in_c(cls, request_form, encode_any)
     return sender_encoder(cls)
 
 
@@ -101,6 +111,8 @@ def refuse_mistaken(message: object, body: bytes, error: type[TypeError] = TypeE
 
 def refuse_unreadable(box: object) -> None:
     """Raise TypeError if a reply whose class has no shape would not arrive, or would be mistaken."""
+    if encoded_in_c(box, output_form):
+        return
     try:
         decoded: object = _decoder_of(type(box))(encode(box, output_form))
     except ValueError as error:

@@ -7,6 +7,7 @@ from types import SimpleNamespace
 from unittest import mock
 
 from leftfold.actors import _native, context
+from leftfold.actors.codec import extended_codec
 from leftfold.actors.fields.default_values import DefaultValue
 from leftfold.actors.fields.text_keys import TextKey
 from leftfold.actors.indexes import criteria, lookups
@@ -53,6 +54,7 @@ SWITCHES = {
         (module, "codec_for", _declined)
         for module in (context, dispatch, targets, transaction_executor)
     ],
+    "extended codecs": [(extended_codec, "extended_codec", _declined)],
     "events and timers": [
         (TransactionContext, name, getattr(context.Context, name)) for name in ("emit", "set_timer")
     ],

@@ -1,0 +1,65 @@
+"""Gives C a second try at the messages that hold models, `Any` or datetimes.
+
+The loops in C decline a message that is large, that has a local datetime, or that is itself a model. For
+these three types, the checks in Python would then cost many times as much as the encoding. So their
+encoders and decoders begin here. C takes only the declared classes and ordinary numbers, so what it reads
+or writes needs no further check. Python gets whatever C declines, and names what is wrong with it.
+"""
+
+from collections.abc import Callable
+from functools import lru_cache
+from typing import Any
+
+from .. import _native
+from ..protocol.entry_rules import RUNNING_ENTRY
+from .datetimes import Form, read_local
+from .declared_types import may_hold_datetimes
+from .message_codec import codec_for, model_codec
+from .records import CLASSES_MAX, holds_any, holds_models, is_model
+
+FormOf = Callable[[type], Form | None]
+"""Chooses the form of the local datetimes in a value of a class; None makes them UTC."""
+
+
+@lru_cache(CLASSES_MAX)
+def extended_codec(cls: Any) -> _native.MessageCodec | None:
+    """Return the codec of a message class, if it has one and holds any of these types."""
+    if not isinstance(cls, type) or "__message_id__" not in vars(cls):
+        return None
+    try:
+        if not (holds_models(cls) or holds_any(cls) or may_hold_datetimes(cls)):
+            return None
+        return model_codec(cls) if is_model(cls) else codec_for(cls)
+    except NameError:  # A field's type is not defined yet.
+        return None
+
+
+def encoded_in_c(message: object, form_of: FormOf, *, converts: bool = False) -> bytes | None:
+    """Encode a message, or return None. With `converts`, an integer becomes the declared float or
+    Decimal."""
+    cls = type(message)
+    codec = extended_codec(cls)
+    return codec and codec.encode_with(message, form_of(cls), converts)
+
+
+def encoding_in_c(
+    cls: type, form_of: FormOf, otherwise: Callable[[object], bytes]
+) -> Callable[[object], bytes]:
+    """Put C in front of an encoder for the messages of one class."""
+    if (codec := extended_codec(cls)) is None:
+        return otherwise
+    encode_with = codec.encode_with
+    return lambda message: encode_with(message, form_of(cls), False) or otherwise(message)
+
+
+def decoding_in_c(cls: type, otherwise: Callable[[bytes], Any]) -> Callable[[bytes], Any]:
+    """Put C in front of a decoder for the messages of one class."""
+    if (codec := extended_codec(cls)) is None:
+        return otherwise
+    decode_with = codec.decode_with
+
+    def decode(body: bytes) -> Any:
+        message = decode_with(body, read_local if RUNNING_ENTRY.keeps_zones else None)
+        return otherwise(body) if message is None else message
+
+    return decode
