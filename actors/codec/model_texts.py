@@ -1,7 +1,7 @@
 """`SecretStr` and the URLs of pydantic, which a model in a message may hold.
 
 To msgspec each is a custom type, a subclass of `ModelText`, which fields/models.py puts in the place of the
-annotation. Everything else sees a kind of `str`.
+annotation. Everything else sees a kind of `str`. fields/tuple_enums.py reads its enums in the same way.
 """
 
 from functools import cache, partial
@@ -27,7 +27,7 @@ class ModelText(metaclass=_AcceptsTexts):
     """Stands for one of those classes. It has no instances."""
 
     cls: ClassVar[type]
-    info: ClassVar[inspect.StrType]
+    info: ClassVar[inspect.Type]
     build: ClassVar[Any]
     """Makes an instance from what was decoded without types. Raises ValueError."""
 
@@ -38,7 +38,7 @@ def is_model_text(hint: object) -> bool:
 
 
 @cache
-def model_text(cls: type, kind: type[inspect.StrType], build: Any) -> type[ModelText]:
+def model_text(cls: type, kind: type[inspect.Type], build: Any) -> type[ModelText]:
     """The stand-in for a class. `build` takes that class and a decoded value."""
     body: dict[str, object] = {
         "cls": cls,

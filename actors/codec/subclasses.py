@@ -52,21 +52,42 @@ def refuse_subclasses(message: object, error: type[TypeError] = TypeError) -> No
     cls = type(message)
     if not may_hold_subclasses(cls) and not _holds_hooks(cls):
         return
-    waiting: list[tuple[Any, inspect.Type]] = [(message, type_info(cls))]
+    for value, members in _records_and_dicts(message):
+        if not is_record(value.__class__):
+            _refuse_unconstructed(cls, members, error)
+        elif base := _base_in(value.__class__, members):
+            raise error(_describe(cls, value.__class__, base))
+
+
+def cut_classes(message: object) -> Iterator[tuple[type, type]]:
+    """List the class of each object that would arrive as another, with the class that it would get."""
+    for value, members in _records_and_dicts(message):
+        if base := _base_in(value.__class__, members):
+            yield value.__class__, base
+
+
+def _base_in(cls: type, members: list[inspect.Type]) -> type | None:
+    """Find the declared base of a class that is not declared itself."""
+    record = _nearest_record(cls, members)
+    base = record and (get_origin(record.cls) or record.cls)
+    return None if base is cls else base
+
+
+def _records_and_dicts(message: object) -> Iterator[tuple[Any, list[inspect.Type]]]:
+    """List those in a message that can be encoded, each with the types that its field declares."""
+    waiting: list[tuple[Any, inspect.Type]] = [(message, type_info(type(message)))]
     while waiting:
         value, info = waiting.pop()
         if value.__class__ in UNTOUCHED:
             continue
         members = alternatives(info)
         if is_record(value.__class__):
+            yield value, members
             record = _nearest_record(value.__class__, members)
-            if record is None:
-                continue  # The receiver's decoder judges it.
-            if (base := get_origin(record.cls) or record.cls) is not value.__class__:
-                raise error(_describe(cls, value.__class__, base))
-            waiting += ((getattr(value, each.name, None), each.type) for each in record.fields)
+            fields = record.fields if record else ()  # The receiver's decoder judges any other.
+            waiting += ((getattr(value, each.name, None), each.type) for each in fields)
         elif isinstance(value, dict):
-            _refuse_unconstructed(cls, members, error)
+            yield value, members
             waiting += _typed_entries(cast(dict[Any, Any], value), members)
         elif isinstance(value, list | tuple | set | frozenset | deque):
             waiting += zip(cast(Any, value), item_types(members) or (), strict=False)

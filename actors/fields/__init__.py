@@ -16,6 +16,7 @@ required_fields.py  actors' fields without a default
 hooks.py            what `__post_init__` may change when an object is decoded
 constructors.py     how to call a class with its fields
 arguments.py        builds a request's arguments with those constructors
+tuple_enums.py      lets messages hold an enum whose values are tuples
 validators.py       lets pydantic validate its part of a request
 text_keys.py        tuples and enums as the keys of actors
 

@@ -69,6 +69,7 @@ from .open_hints import (
     open_hint,
 )
 from .open_hints import is_open as is_open_hint
+from .tuple_enums import forget_decoders, tuple_enum_hint
 from .untyped_values import is_json_alias
 from .wrapped_constraints import WrappedConstraints
 
@@ -96,6 +97,7 @@ class Contents:
     may_be_open: bool = False
     """Whether it is a part of the state, in a build that can store undeclared values."""
     has_open_place: bool = False
+    has_tuple_enum: bool = False
     is_sent: bool = False
     """Whether it is a part of a message that `takes_models`."""
 
@@ -131,6 +133,8 @@ def prepare_annotations(root: type, *, may_be_open: bool = False) -> None:
                 encode_private_fields(cls)
             waiting += (inner for field in fields[cls].values() for inner in field.classes)
     all_fields = [field for by_name in fields.values() for field in by_name.values()]
+    if any(field.has_tuple_enum for field in all_fields):
+        forget_decoders(fields)
     if records := frozenset(cls for cls in fields if cls is not root and is_record(cls)):
         cast(Any, root).__record_types__ = records
     if divert_hooks((root, *records)):
@@ -415,6 +419,9 @@ def _untyped(hint: Any, contents: Contents, aliases: tuple[Any, ...]) -> Any:
     """What stands for a hint whose values have no declared type; None for any other hint."""
     if (contents.is_sent or contents.may_be_open) and (hint is object or is_json_alias(hint)):
         return Any  # It is the same for both, since a class may be in the state and in a message.
+    if contents.is_sent and (enum := tuple_enum_hint(hint)) is not None:
+        contents.has_tuple_enum = True
+        return enum
     return _opened(hint, aliases) if contents.may_be_open else None
 
 

@@ -41,6 +41,7 @@ from ..codec.json_input import (
     validating_classes,
     with_current_names,
 )
+from ..codec.model_texts import is_model_text
 from ..codec.records import CLASSES_MAX, field_names, is_pydantic_field, is_record
 from ..codec.unions import decode_member
 from ..codec.unknown_fields import unknown_field
@@ -224,6 +225,8 @@ class _Builder:
             return data if type(data) is ZoneInfo else zone_named(data)
         if is_collection(hint):
             return hint.build(self._convert(data, hint.plain))
+        if is_model_text(hint):
+            return hint.build(data)
         is_built = type(data) in hint.classes.values()
         return data if is_built else decode_member(hint, data, self._convert)
 

@@ -31,7 +31,7 @@ from .annotations import (
 )
 from .default_values import DefaultValue, can_change
 from .field_places import place_of_field
-from .open_hints import Undeclared, lacks_type, note_on
+from .open_hints import Undeclared, is_plain_class, lacks_type, note_on
 from .untyped_values import lowered
 
 LEAVES = (*SCALARS, msgspec.inspect.EnumType, msgspec.inspect.LiteralType)
@@ -64,7 +64,10 @@ UNSUPPORTED = {
     "Enums must": "give the members such values, and look up the rest in a dict or a property",
 }
 """The remedies for msgspec's errors, by a word in them."""
-MESSAGE_REMEDY = "in a message, use a dataclass with plain fields"
+MESSAGE_REMEDY = (
+    "in a message, use a dataclass, an attrs class or a pydantic model with declared fields, or send "
+    "the object's values and let the receiver build it"
+)
 UNION_REMEDY = "wrap the alternatives in classes, or hold them in two fields of which one is None"
 MERGED_KEYS_REMEDY = "Use strings as the enum's values"
 SETS = (msgspec.inspect.SetType, msgspec.inspect.FrozenSetType)
@@ -289,7 +292,8 @@ def _admits_any(info: msgspec.inspect.Type, seen: set[type]) -> bool:
 
 def _check_type(info: msgspec.inspect.Type, where: str, seen: set[type]) -> None:
     is_custom = isinstance(getattr(info, "type", info), msgspec.inspect.CustomType)
-    if (note := note_on(info)) and Undeclared not in seen:
+    is_sent_enum = is_custom and _Sent in seen  # Only tuple_enums.py notes a custom type.
+    if (note := note_on(info)) and Undeclared not in seen and not is_sent_enum:
         raise DefinitionError(f"{where}: only the state can hold a {note.text}: {MESSAGE_REMEDY}")
     info = expanded(info)
     if isinstance(info, LEAVES) or _admits_any(info, seen):
@@ -349,6 +353,8 @@ def _refusal_of(info: msgspec.inspect.Type) -> str:
             usual = NUMPY_REMEDY
         elif list in getattr(cls, "__mro__", ()):
             usual = "declare a list, or in the state derive from collections.UserList"
+        elif is_plain_class(cls):
+            usual = f"only an actor's fields can hold a plain class; {MESSAGE_REMEDY}"
     is_of_model = is_model(getattr(info, "cls", None))
     remedy = REMEDIES.get("BaseModel" if is_of_model else name, usual)
     return f"{name.removesuffix('Type')} is refused: {remedy}"

@@ -76,7 +76,9 @@ def note_on(info: object) -> Undeclared | None:
 
 def is_any(hint: Any) -> bool:
     """Whether a rewritten hint is that of an open place."""
-    return hint is Any or (get_origin(hint) is Annotated and get_args(hint)[0] is Any)
+    return hint is Any or (
+        get_origin(hint) is Annotated and (get_args(hint)[0] is Any or bool(note_on(hint)))
+    )
 
 
 def _classes_of(hint: Any) -> Iterator[type]:
@@ -166,6 +168,13 @@ def _is_custom(hint: Any) -> bool:
         return isinstance(msgspec.inspect.type_info(hint), msgspec.inspect.CustomType)
     except TypeError:
         return False
+
+
+def is_plain_class(cls: object) -> bool:
+    """Tell whether this is a class of an app or of a library, whose instances only the state can hold."""
+    if not isinstance(cls, type) or cls.__module__.partition(".")[0] in sys.stdlib_module_names:
+        return False
+    return _may_be_stored(cls)
 
 
 def _may_be_stored(cls: type) -> bool:

@@ -28,6 +28,7 @@ from ..codec.unions import UNTOUCHED
 from ..table import Table
 from .aliases import alias_in
 from .constraints import all_members
+from .open_hints import Undeclared, note_on
 
 DEPTH_MAX = 100
 JSON_SCALARS = frozenset((str, int, float, bool, NoneType, None))
@@ -96,7 +97,8 @@ class _Lowering:
             return value
         members = alternatives(info)
         if isinstance(members[0], inspect.AnyType):
-            return self._untyped(value, 0)
+            note = note_on(info)
+            return _enum_value(value, note) if note else self._untyped(value, 0)
         if is_record(cls):
             return self._record(value, members)
         if _is_mapping(cls):
@@ -164,6 +166,12 @@ class _Lowering:
         if cls.__module__ == "numpy" and getattr(value, "shape", None) == ():
             return self._untyped(value.item(), depth)
         return str(value) if is_url(cls) else _refuse(value)
+
+
+def _enum_value(value: object, note: Undeclared) -> object:
+    """Check the value of a field that declares an enum of tuples (tuple_enums.py)."""
+    note(value, True)
+    return value
 
 
 def _is_mapping(cls: type) -> bool:

@@ -29,6 +29,7 @@ from ..codec.json_input import from_plain
 from ..codec.records import CLASSES_MAX, computed_fields, is_pydantic, is_record
 from ..codec.unions import TAG
 from .constructors import Constructor, constructor_of, has_own_constructor
+from .tuple_enums import tuple_enum_hint
 
 Schema = dict[str, Any]
 """A node of pydantic's core schema."""
@@ -415,7 +416,9 @@ def _with_scalar_forms(node: Schema, context: _Context) -> Schema:
         return node
     if kind == "literal":
         hint = cast(Any, Literal)[tuple(node["expected"])]
-    elif (hint := node["cls"] if kind == "enum" else SCALARS.get(kind)) is None:
+    elif kind == "enum":
+        hint = tuple_enum_hint(node["cls"]) or node["cls"]
+    elif (hint := SCALARS.get(kind)) is None:
         return node
     either = _first_of(node, _before(partial(_read_as, hint, context.is_key), node))
     return _before(_exact_text, either) if kind == "decimal" else either

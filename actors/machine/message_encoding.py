@@ -5,11 +5,13 @@ from functools import partial
 
 from ..app import App
 from ..codec import datetimes
-from ..codec.integers import Encode, FormOf, encode, encoder
+from ..codec.extended_codec import FormOf, encoding_in_c
+from ..codec.integers import Encode, encode, encoder
 from ..codec.subclasses import holds_subclass, may_hold_subclasses, refuse_subclasses
 from ..message import is_boxed
 from ..protocol.failure import WrongValue
 from ..protocol.rules import Rules
+from ..replies.cut_replies import refuse_emptied
 from ..schema.declared_values import without_subclasses
 from ..transaction.sent_values import may_be_mistaken, refuse_mistaken, unless_exact
 
@@ -43,7 +45,9 @@ class HandlerEncoders:
         self._passed = _passed_classes(app) if rules.values_unchanged else set[type]()
         self._refuses_mistaken = rules.mistaken_values_refused
         self._form_of = form_of
-        self._by_class = {cls: self._encoder(cls) for cls in app.messages.values()}
+        self._by_class = {
+            cls: encoding_in_c(cls, form_of, self._encoder(cls)) for cls in app.messages.values()
+        }
 
     def for_all(self) -> Encode:
         """Encodes any value."""
@@ -84,6 +88,7 @@ def _encode_reduced(encode: Encode, message: object) -> bytes:
     body = encode(message)
     if not may_hold_subclasses(type(message)):
         return body
+    refuse_emptied(message, WrongValue)
     reduced = without_subclasses(message)
     # Unlike the classes that a process has loaded, the instances are the same on each replica.
     is_reduced = reduced is not message and holds_subclass(message)

@@ -45,6 +45,7 @@ from ..message import Command, former_names, is_boxed, make_message, note_key
 from ..protocol import wordings
 from ..protocol.entry_rules import RUNNING_ENTRY
 from ..protocol.failure import WrongReply
+from ..replies.cut_replies import refuse_emptied, refuse_lost_methods
 from ..schema.declared_values import without_subclasses
 from ..schema.routes import reply_types
 from ..transaction.sent_values import refuse_unreadable
@@ -458,25 +459,36 @@ def as_handler(method: Method) -> Callable[[Any, Any, Any], Any]:
         keywords,
         box,
         holds,
-        box and _boxing(box, shape.check if shape else refuse_unreadable),
+        box and _boxing(method.message, box, shape.check if shape else refuse_unreadable),
         shape,
     )
 
 
-def _boxing(box: type, check: Callable[[Any], object]) -> Callable[[object], object]:
+def _boxing(request: type, box: type, check: Callable[[Any], object]) -> Callable[[object], object]:
+    may_be_cut = "__record_types__" in vars(box)
+
     def checked(reply: object) -> object:
         if RUNNING_ENTRY.rules.ordinary_values_taken:
             reply = collected(reply)
         boxed = box(reply)
-        try:
-            check(boxed)
-        except TypeError as error:
-            reduced: Any = without_subclasses(boxed)
-            if reduced is not boxed:
-                with suppress(TypeError):
-                    check(reduced)
-                    return reduced
-            raise WrongReply(wordings.WRONG_REPLY.text(RUNNING_ENTRY.rules, error=error)) from None
-        return boxed
+        readable = _readable(boxed, check)
+        if may_be_cut:
+            refuse_emptied(boxed, WrongReply)
+            refuse_lost_methods(request, boxed)
+        return readable
 
     return checked
+
+
+def _readable(boxed: object, check: Callable[[Any], object]) -> object:
+    """Return a boxed reply that its client can decode. Raises WrongReply."""
+    try:
+        check(boxed)
+    except TypeError as error:
+        reduced = without_subclasses(boxed)
+        if reduced is not boxed:
+            with suppress(TypeError):
+                check(reduced)
+                return reduced
+        raise WrongReply(wordings.WRONG_REPLY.text(RUNNING_ENTRY.rules, error=error)) from None
+    return boxed

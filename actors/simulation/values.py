@@ -227,6 +227,8 @@ class Values:
             )
         if is_collection(hint):
             return self._strategy(hint.plain, outer).map(hint.build)
+        if is_model_text(hint) and isinstance(hint.cls, EnumType):
+            return self._strategy(hint.cls, outer)
         if is_model_text(hint):
             return st.sampled_from((*KEYS[str], *URLS)).map(partial(_text, hint)).filter(_is_valid)
         if hint is Any or hint in (list, dict, set, frozenset, tuple):

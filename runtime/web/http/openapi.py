@@ -6,7 +6,7 @@ It shows no default values, since one may come from a setting.
 from collections import Counter
 from collections.abc import Callable, Iterator
 from copy import deepcopy
-from enum import Flag
+from enum import Enum, Flag
 from typing import Any, get_origin
 from uuid import UUID
 from zoneinfo import ZoneInfo
@@ -23,6 +23,7 @@ from ....actors.codec.records import GIVEN, computed_fields, is_model, is_pydant
 from ....actors.codec.unions import TAG, TaggedUnion, tag_of
 from ....actors.fields.constraints import members
 from ....actors.fields.constructors import class_of, constructor_of, field_hints
+from ....actors.fields.tuple_enums import takes_none
 from ....actors.message import is_boxed
 from ....actors.replies.rejections import boxes_of
 from ....actors.schema.extreme_numbers import is_unbounded
@@ -235,6 +236,9 @@ def _schema_components(
             return {"type": "string", "examples": ["Europe/Berlin"]}
         if issubclass(union, Collection):
             return schema_of(union.plain) or {"not": {}}  # Until the next pass.
+        if issubclass(union, ModelText) and issubclass(union.cls, Enum):
+            values = [member.value for member in union.cls]
+            return {"enum": msgspec.to_builtins([*values, None] if takes_none(union) else values)}
         if issubclass(union, ModelText):
             is_secret = isinstance(union.info, SecretType)
             return {"type": "string", "format": "password" if is_secret else "uri"}

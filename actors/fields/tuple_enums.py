@@ -1,0 +1,76 @@
+"""Lets messages hold an enum whose values are tuples, which msgspec writes but cannot read.
+
+A member travels as its value, like that of any enum. To msgspec the field has a custom type, which finds
+the member again. The state stores such a member as an undeclared value (open_hints.py), and one class may
+be a part of both. So the annotation keeps the note of an undeclared value, and everything else sees `Any`.
+"""
+
+from collections.abc import Iterable
+from enum import Enum, EnumType
+from functools import cache
+from types import NoneType, UnionType
+from typing import Annotated, Any, cast, get_args, get_origin
+
+import msgspec
+from msgspec import inspect
+
+from ..codec.model_texts import is_model_text, model_text
+from .open_hints import is_refused_by_msgspec, note_on, open_hint
+
+
+def tuple_enum_hint(hint: Any) -> Any:
+    """Return what stands for such an enum, or for its union with None. Any other hint gives None."""
+    if get_origin(hint) is Annotated and is_model_text(get_args(hint)[0]) and note_on(hint):
+        return hint
+    if note := note_on(hint):
+        classes = note.classes
+    else:
+        classes = get_args(hint) if get_origin(hint) is UnionType else (hint,)
+    enums = [cls for cls in classes if cls is not NoneType]
+    if len(enums) != 1 or not isinstance(enums[0], EnumType) or not _members_by_value(enums[0]):
+        return None
+    build = _member_or_none if NoneType in classes else _member
+    stand_in = model_text(enums[0], inspect.AnyType, build)
+    return cast(Any, Annotated)[stand_in, get_args(open_hint(*classes))[1]]
+
+
+def forget_decoders(classes: Iterable[type]) -> None:
+    """Drop what msgspec has cached on these classes, perhaps while only the state held the enum."""
+    for cls in classes:
+        if "__msgspec_cache__" in vars(cls):
+            delattr(cls, "__msgspec_cache__")
+
+
+def takes_none(stand_in: Any) -> bool:
+    """Tell whether the custom type of such an enum stands for its union with None."""
+    return stand_in.build.func is _member_or_none
+
+
+@cache
+def _members_by_value(cls: Any) -> dict[object, Enum]:
+    """Index the members by their values as JSON has them. Return nothing unless all values are tuples
+    that still differ there."""
+    members: list[Enum] = [*cls]
+    if not all(isinstance(each.value, tuple) for each in members) or not is_refused_by_msgspec(cls):
+        return {}
+    try:
+        by_value = {_comparable(member.value): member for member in members}
+    except TypeError:
+        return {}
+    return by_value if len(by_value) == len(members) else {}
+
+
+def _comparable(value: object) -> object:
+    plain: Any = msgspec.to_builtins(value)
+    return tuple(map(_comparable, plain)) if plain.__class__ in (list, tuple) else plain
+
+
+def _member(cls: Any, value: object) -> object:
+    try:
+        return _members_by_value(cls)[_comparable(value)]
+    except KeyError, TypeError:
+        raise ValueError(f"Expected the value of a member of {cls.__name__}") from None
+
+
+def _member_or_none(cls: Any, value: object) -> object:
+    return None if value is None else _member(cls, value)
