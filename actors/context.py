@@ -312,7 +312,7 @@ class Context:
     _checks_outgoing: bool = attrs.field(
         default=_by_rule("outgoing_values_checked", True, False), init=False, repr=False
     )
-    # Of the events, timers and replies that C may be unable to write.
+    # The shapes of the events, timers and replies that C may be unable to write.
     _message_shapes: dict[type, _native.Shape | None] = attrs.field(
         factory=dict[type, Any], init=False, repr=False
     )
@@ -861,7 +861,7 @@ class Context:
         return route, body
 
     def _is_exact(self, message: object) -> bool:
-        """Whether decoding it would surely give the same message."""
+        """Whether encoding and decoding this message would surely give the same message."""
         shape = self._message_shapes.get(type(message))
         return bool(shape and not may_hold_open_records(type(message)) and shape.fits(message))
 

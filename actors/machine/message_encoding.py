@@ -77,14 +77,15 @@ def _encode_unmistaken(encode: Encode, message: object) -> bytes:
 
 
 def _encode_passed(encode: Encode, message: object) -> bytes:
-    """A method would lose what an instance of a subclass adds."""
+    """Encode a message that is passed to a method. It must hold no instance of a subclass, since
+    the method would lose what the subclass adds."""
     body = encode(message)
     refuse_subclasses(message, WrongValue)
     return body
 
 
 def _encode_reduced(encode: Encode, message: object) -> bytes:
-    """An instance of a subclass is written as the declared class."""
+    """Encode a message, writing each instance of a subclass as the declared class."""
     body = encode(message)
     if not may_hold_subclasses(type(message)):
         return body

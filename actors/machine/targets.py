@@ -167,7 +167,8 @@ class Targets:
         }
 
     def _call(self, route: Route) -> Callable[[Any, Any, Any], Any]:
-        """Timers and results were checked when they were made, and are stored data since."""
+        """Return the route's function, wrapped in a check of the message if it is a request. Timers
+        and results were checked when they were made, and have been stored data since."""
         call, is_request = route.call, route.method.kind in ("handler", "query")
         check = checker_under(self._rules, route.message) if is_request else None
         if check is None:
