@@ -135,6 +135,10 @@ def mark_inverse(
 ) -> None:
     """Mark a static method as the inverse of an upcaster. `inverse` documents the options."""
     function: Any = getattr(method, "__func__", method)
+    if function.__qualname__.rpartition(".")[0] != upcaster.__qualname__.rpartition(".")[0]:
+        raise DefinitionError(
+            f"{function.__qualname__}: define it beside {upcaster.__qualname__}, as a static method"
+        )
     function.__inverts__ = upcaster
     function.__reinterprets__ = _field_names(reinterprets)
     function.__converts__ = {

@@ -33,10 +33,12 @@ Names = tuple[str, ...]
 class Unreadable(ValueError):
     """A build cannot take a stored object."""
 
-    def __init__(self, problem: str, remedy: str = "") -> None:
-        super().__init__(f"{problem}: {remedy}" if remedy else problem)
-        self.problem = problem
-        """The text without the remedy, which would be a change to that build's code."""
+    def __init__(self, text: str, *, has_remedy: bool = False, renaming: str = "") -> None:
+        """With `has_remedy`, the text goes on after a colon with a change to that build's code."""
+        super().__init__(text)
+        self.problem = text.partition(": ")[0] if has_remedy else text
+        self.renaming = renaming
+        """The entry for `App(renamed=...)` that would help, if the cause is a rename."""
 
 
 class Loss(NamedTuple):
@@ -297,11 +299,11 @@ class Adaptation:
             if name not in self.fields or not hasattr(instance, name):
                 owner = self.cls.__name__
                 raise Unreadable(
-                    f"{owner}.{name} is not stored and has no fixed default",
-                    "give it one in the body of the class, or set it with "
-                    f"@upcast(from_version=..., of={owner}) in the actor, whose drops=[...] names "
-                    "any attribute that it replaces. If it was only renamed, write "
-                    f'App(..., renamed={{"{owner}.its_old_name": "{name}"}})',
+                    f"{owner}.{name} is not stored and has no fixed default: give it one in the body of "
+                    f"the class, or set it with @upcast(from_version=..., of={owner}) in the actor, "
+                    "whose drops=[...] names any attribute that it replaces",
+                    has_remedy=True,
+                    renaming=f'"{owner}.its_old_name": "{name}"',
                 )
 
 

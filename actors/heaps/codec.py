@@ -209,7 +209,6 @@ class Heaps:
         for copy in (each for each in self.early_copies if each.actor is actor):
             instance = copy.finish()
             if instance is not None and self._has_sound_border(instance):
-                copy.loading.find_dropped_values(partial(former.entries_of, actor))
                 self._adopt(instance, copy.loading)
                 copy.loading.was_early = True
                 return instance, copy.loading
@@ -434,11 +433,14 @@ def _read_and_convert(body: Bytes, loading: Loading, convert: Callable[[Any], ob
 
 
 def _lack_of(names: list[str]) -> Unreadable:
-    keeping = 'keep each under its old name, declare a class\'s rename with App(..., renamed={"Old": "New"})'
+    keeping = "keep each under its old name, as with `Old = New`"
     if all("<lambda>" in name for name in names):
         keeping = "a stored lambda is found by its text, so keep that in its module"
-    remedy = f"{keeping}, or replace the stored ones in an upcaster"
-    return Unreadable(f"it lacks {', '.join(names)}", remedy)
+    text = f"it lacks {', '.join(names)}: {keeping}, or replace the stored ones in an upcaster"
+    renaming = (
+        f'"{names[0]}": "ItsNewName"' if names[0].isidentifier() and names[0][0].isupper() else ""
+    )
+    return Unreadable(text, has_remedy=True, renaming=renaming)
 
 
 def _split(body: Bytes) -> tuple[bytes, int, memoryview]:

@@ -22,6 +22,8 @@ from ..transaction.shapes import Shapes
 from .object_graph import Anatomy, Role
 
 CONTAINERS: tuple[Any, ...] = (dict, Table, list, deque, set, frozenset, tuple)
+NOTHING = "nothing"
+"""The description of an attribute or an item that one graph lacks."""
 Attribute = tuple[str, str]
 """The name of a class, and the name of one of its attributes."""
 Pair = tuple[Any, Any, Attribute]
@@ -101,7 +103,7 @@ class _Comparison:
 
     def _described(self, value: Any) -> str:
         if value is MISSING:
-            return "nothing"
+            return NOTHING
         if isinstance(value, MethodType | FunctionType | type):
             return value.__qualname__
         if not self._anatomy.has_parts(value):

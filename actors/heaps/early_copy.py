@@ -79,6 +79,7 @@ class _Rounds:
         yield from self._stage(copy.confirm)
         if is_last:
             self._loading.finish({})
+            self._loading.find_dropped_values(copy.originals)
 
     def _stage(self, run: Callable[[int, int], None]) -> Iterator[None]:
         start = 0

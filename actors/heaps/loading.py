@@ -209,9 +209,9 @@ class Loading:
             return lambda parts: cast(Any, cls)(parts=parts)
         if checksum not in (0, heap_format.checksum_of_base(cls)):
             raise Unreadable(
-                f"{cls.__name__} has another base than its stored values",
-                "keep the class as it was, give the new one another name, and convert the values in "
-                "an upcaster",
+                f"{cls.__name__} has another base than its stored values: keep the class as it "
+                "was, give the new one another name, and convert the values in an upcaster",
+                has_remedy=True,
             )
         if not issubclass(cls, enum.Enum):
             return partial(leaf.build, cls)
@@ -242,7 +242,8 @@ class Loading:
         defaults: dict[str, object] = getattr(cls, "_field_defaults", {})
         for name in (name for name in names if name not in stored and name not in defaults):
             raise Unreadable(
-                f"{cls.__name__}.{name} is not stored and has no default", "give it one"
+                f"{cls.__name__}.{name} is not stored and has no default: give it one",
+                has_remedy=True,
             )
         return lambda items: tuple.__new__(
             cls, map((defaults | dict(zip(stored, items, strict=True))).get, names)
@@ -268,14 +269,15 @@ class Loading:
             )
         if layout.checksum != heap_format.checksum_of(cls):
             raise Unreadable(
-                f"{cls.__name__} was stored by a release of its library that has other attributes",
-                "install that release again, and store the items in a list before you change it",
+                f"{cls.__name__} was stored by a release of its library that has other attributes: "
+                "install that release again, and store the items in a list before you change it"
             )
         former = self._former_class(layout.name)
         if former and issubclass(former, dict) and not issubclass(cls, dict):
             raise Unreadable(
-                f"{cls.__name__} is stored with the entries of a dict, and no longer derives from one",
-                "give the new class another name, and convert the objects in an upcaster",
+                f"{cls.__name__} is stored with the entries of a dict, and no longer derives from "
+                "one: give the new class another name, and convert the objects in an upcaster",
+                has_remedy=True,
             )
         new_names = self._new_names(cls, former)
         names = tuple(map(intern, renamed(layout.attributes, cls, former, new_names)))

@@ -78,6 +78,12 @@ def test_linked_objects_stay_as_in_plain_python(seed):
 
 
 @pytest.mark.campaign
+@pytest.mark.parametrize("seed", [0, *in_long(*range(1, rounds(100)))])
+def test_rollbacks_with_inverses_agree_with_plain_python(seed):
+    passed(seed, "inverses")
+
+
+@pytest.mark.campaign
 @pytest.mark.parametrize("seed", range(rounds(20)))
 def test_clients_outlast_their_sessions(seed):
     passed(seed, "quiet")

@@ -28,9 +28,9 @@ from ...actors.releases.predicting.advice import advice_for
 from ...actors.releases.predicting.declared_access import access_of, saved_access
 from ...actors.releases.predicting.older_clients import client_warnings
 from ...actors.releases.predicting.rollback_conditions import (
-    Condition,
     full_schema,
     rollback_conditions,
+    summary,
 )
 from ...actors.releases.predicting.schema_check import (
     SAVED_NAME,
@@ -145,15 +145,17 @@ def check(app: str, /, *, file: Path = DEFAULT_FILE, json: bool = False) -> int:
     findings += (Incompatibility("app", 0, False, warning) for warning in warnings)
     breaks = any(finding.breaks for finding in findings)
     is_current = is_frozen(old, loaded)
-    conditions = rollback_conditions(old, full_schema(loaded))
+    schema = full_schema(loaded)
+    conditions = rollback_conditions(old, schema)
+    line = summary(conditions, old, schema)
     listed = [asdict(condition) for condition in conditions]
-    way_back = {} if breaks else {"rollback_conditions": listed}
+    way_back = {} if breaks else {"rollback": line, "rollback_conditions": listed}
     _report(findings, json, compatible=not breaks, frozen=is_current, **way_back)
     if not json and not breaks:
-        if not is_current:
-            _print_way_back(conditions)
         rest = "" if is_current else f"; {file} is out of date: run `leftfold schema freeze {app}`"
         print(f"App {loaded.name!r} can read all stored data{rest}.")
+        if not is_current:
+            print(line)
     return 1 if breaks else 0
 
 
@@ -201,15 +203,6 @@ def _numbered(app: App, frozen: Schema, file: Path) -> App:
         return app.numbered(frozen.get("ids", {}))
     except DefinitionError as error:
         raise OperatorError(f"The app does not fit {file}: {error}.") from None
-
-
-def _print_way_back(conditions: list[Condition]) -> None:
-    if not conditions:
-        print("Judged by the types, this release can be rolled back.")
-        return
-    print("Judged by the types, a rollback of this release depends on what is stored by then:")
-    for condition in conditions:
-        print(f"  {condition}")
 
 
 def _report(problems: list[Incompatibility], json: bool, **verdicts: object) -> None:

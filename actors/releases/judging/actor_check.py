@@ -151,7 +151,11 @@ class ActorCheck:
         return results
 
     def _reason_for(self, key: bytes, error: Exception) -> str:
-        problem = error.problem if isinstance(error, Unreadable) and self.builds.is_older else error
+        problem = str(error)
+        if isinstance(error, Unreadable) and self.builds.is_older:
+            problem = error.problem
+        elif isinstance(error, Unreadable) and error.renaming:
+            problem += f". If it was only renamed, write App(..., renamed={{{error.renaming}}})"
         return f"its class {self.new.name} cannot read the stored {named(self.old, key)}: {problem}"
 
     def _note_unreadable(self, key: bytes, instance: object, reason: str) -> None:

@@ -98,8 +98,9 @@ class HeapCheck:
         heaps.shapes.classes[self.new.cls].check(converted)
         if heaps.write(converted) != before:
             raise Unreadable(
-                "a `__post_init__` would change its values",
-                "make that change in an upcaster, and let the hook leave the result as it is",
+                "a `__post_init__` would change its values: make that change in an upcaster, and "
+                "let the hook leave the result as it is",
+                has_remedy=True,
             )
 
     def _rewritten(self, instance: object, converted: object) -> Iterator[str]:

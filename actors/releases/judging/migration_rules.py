@@ -27,6 +27,11 @@ INVERTED = "inverted"
 """The mark of a migration whose inverse has run."""
 
 
+def is_inverted(state: State, id: int) -> bool:
+    """Tell whether the inverse of the migration with this id has run since the migration."""
+    return f"{INVERTED} {id}" in state.migrations
+
+
 def dependencies(versions: Versions, stored_version: int) -> Iterator[tuple[str, str]]:
     """Yield each upcaster from this version on that has `after=`, with that migration's name."""
     for step, (upcaster, function) in versions.steps.items():
@@ -204,7 +209,7 @@ class MigrationRules:
 
     def _is_logged(self, name: str) -> bool:
         is_known = any(each in self._state.ids for each in self._names_of(name))
-        return is_known and not self._has(INVERTED, name)
+        return is_known and not is_inverted(self._state, self._id_of(name))
 
     def _is_past(self, name: str) -> bool:
         """Whether the active build vouches for it. A cluster may be younger than a migration."""

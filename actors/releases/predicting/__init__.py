@@ -7,6 +7,8 @@ survey.py               what an operator's switch would drop, before the state i
 advice.py               warnings to the author
 skipped_hooks.py        the new fields that keep their default, although a hook assigns them
 attribute_types.py      the undeclared attributes that get another type
+constructors.py         what stored objects lack, seen by running the constructors of both builds
+round_trip.py           the values that a release and its rollback do not return
 schema_check.py         the verdict without any data, for `leftfold schema`
 conversion_history.py   what a saved schema remembers of each upcaster and migration
 conversion_check.py     those that a release would skip, repeat or run out of order

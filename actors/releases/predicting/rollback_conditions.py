@@ -12,12 +12,15 @@ from attrs import frozen
 
 from ...app import App
 from ...indexes.indexes import DeclaredIndex
+from ...message import message_versions
 from ...schema.field_compatibility import Schema, heirs_of
+from ...versions import Versions
 from ..judging.declarations import GONE, Declarations, Problem
 from ..judging.inventory import EFFECTS, PARTS, Harm, Part, Stake, effect_classes
 from ..judging.key_check import key_risks, key_schema
 from ..judging.stored_classes import StoredClasses
 from ..judging.type_changes import TypeChanges
+from ..report import counted
 from .older_clients import added_arguments
 
 DROP_VALUES = "--drop-values"
@@ -32,6 +35,8 @@ class Condition:
     """The option of `leftfold upgrade --back` that overcomes it, if there is one."""
     blocks: bool = True
     """If false, the rollback goes ahead, and `when` says with what loss."""
+    loses: str = ""
+    """What the rollback would drop or reset, in a few words; empty if it loses nothing."""
 
     def __str__(self) -> str:
         if not self.blocks:
@@ -42,7 +47,8 @@ class Condition:
 
 def full_schema(app: App) -> Schema:
     """The App's schema, in which each actor lists the fields of its `unique` indexes, if any. An
-    actor whose keys are tuples or enums also has their `key_type`."""
+    actor whose keys are tuples or enums also has their `key_type`. A class with inverses names the
+    lowest version that they lead to, and a migration says whether it has one."""
     schema = app.schema()
     for id, actor in app.actor_types.items():
         indexes = cast(dict[str, DeclaredIndex], actor.indexes).values()
@@ -50,7 +56,54 @@ def full_schema(app: App) -> Schema:
             schema["actors"][str(id)]["unique"] = unique
         if actor.has_text_keys:
             schema["actors"][str(id)]["key_type"] = key_schema(actor)
+        schema["actors"][str(id)] |= _inverses_of(actor.versions)
+    for id in app.versions:
+        schema["messages"][str(id)] |= _inverses_of(message_versions(app.messages[id]))
+    for name in app.inverses:
+        schema["messages"][str(app.migrations[name].message_id)]["has_inverse"] = True
     return schema
+
+
+def _inverses_of(versions: Versions) -> Schema:
+    lowest = next(filter(versions.can_lower_to, range(versions.current)), None)
+    return {} if lowest is None else {"inverts_to": lowest}
+
+
+def _is_inverted(active: Schema, previous: Schema) -> bool:
+    return active.get("inverts_to", active["version"]) <= previous["version"] < active["version"]
+
+
+def _of_inverse(name: str) -> Condition:
+    when = f"while {name} holds a value that its inverse would change"
+    return Condition(when, DROP_VALUES, loses=f"what the inverse of {name} cannot keep")
+
+
+def _new_migrations(old: Schema, new: Schema) -> list[Schema]:
+    return [
+        message
+        for id, message in new["messages"].items()
+        if "migration" in message and "inverse" not in message and id not in old["messages"]
+    ]
+
+
+def summary(conditions: list[Condition], old: Schema, new: Schema) -> str:
+    """Say in one sentence whether a release can be rolled back, and what that would lose."""
+    sentence = "This release can be rolled back"
+    if firm := [each.when for each in conditions if each.blocks and each.flag is None]:
+        others = f" (or in {counted(len(firm) - 1, 'rarer case')})" if len(firm) > 1 else ""
+        sentence += f", but not {firm[0]}{others}"
+    losses = [each.loses for each in conditions if each.loses]
+    migrations = _new_migrations(old, new)
+    losses += (
+        f"what the inverse of {each['name']} cannot keep"
+        for each in migrations
+        if "has_inverse" in each
+    )
+    if losses:
+        sentence += f"; that would drop {_listed([*dict.fromkeys(losses)], 'and')}"
+    if lasting := [each["name"] for each in migrations if "has_inverse" not in each]:
+        sentence += f"; it would not undo {_listed(lasting, 'and')}"
+    return f"{sentence}."
 
 
 def rollback_conditions(old: Schema, new: Schema) -> list[Condition]:
@@ -71,6 +124,8 @@ def rollback_conditions(old: Schema, new: Schema) -> list[Condition]:
 
 
 def _of_actors(active: StoredClasses, previous: StoredClasses) -> Iterator[Condition]:
+    migrations = _new_migrations(previous.schema, active.schema)
+    is_undone = any("has_inverse" in each for each in migrations)
     for id, actor in active.schema["actors"].items():
         name = actor["name"]
         now = active.find("actors", id)
@@ -78,21 +133,27 @@ def _of_actors(active: StoredClasses, previous: StoredClasses) -> Iterator[Condi
         if now is None or "keyless" in actor:
             continue
         if was is None:
-            yield Condition(f"once there is an actor of {name}", f"--drop-actors {name}")
+            loses = "" if is_undone else f"the {name} actors"
+            yield Condition(
+                f"once there is an actor of {name}", f"--drop-actors {name}", loses=loses
+            )
         elif was.body["key"] != actor["key"]:
             yield Condition(f"once there is an actor of {name}, whose keys have a new type")
+        elif _is_inverted(actor, was.body):
+            yield _of_inverse(name)
         elif was.body["version"] < actor["version"]:
             yield Condition(
-                f"once an upcaster or a command has changed an actor of {name}, whose version rises"
+                f"once an upcaster or a command has changed an actor of {name}, whose version rises "
+                "without an @inverse"
             )
         else:
             changes = TypeChanges(now, was, Declarations())
             yield from _of_keys(actor, was.body)
             yield from _of_unique_indexes(actor, was.body)
-            yield from _of_removed_fields(changes)
+            yield from () if is_undone else _of_removed_fields(changes)
             for risk in sorted(_risks(changes)):
                 flag = DROP_VALUES if risk.is_loss else None
-                yield Condition(f"while an actor of {name} {_has(risk)}", flag)
+                yield Condition(f"while an actor of {name} {_has(risk)}", flag, loses=_loss(risk))
 
 
 def _of_keys(active: Schema, previous: Schema) -> Iterator[Condition]:
@@ -121,6 +182,7 @@ def _of_removed_fields(changes: TypeChanges) -> Iterator[Condition]:
                     f"but the removed field {previous.name}.{field['name']} comes back with its "
                     "default, not with its old values",
                     blocks=False,
+                    loses=f"the old values of {previous.name}.{field['name']}",
                 )
 
 
@@ -144,26 +206,35 @@ def _of_messages(active: StoredClasses, previous: StoredClasses) -> Iterator[Con
     events = {id for actor in active.schema["actors"].values() for id in actor["emits"]}
     parts[EFFECTS] -= events - effect_classes(active.schema)  # An event is rarely also a result.
     new_messages: dict[tuple[str, str | None], list[str]] = {}
-    for id in active.schema["messages"]:
+    for id, message in active.schema["messages"].items():
+        if _is_inverted(message, previous.schema["messages"].get(id, message)):
+            yield _of_inverse(message["name"])
+            continue
         for risk in sorted(_risks_of_message(active, previous, id)):
             nouns: dict[str | None, list[str]] = {}
             for part, classes in parts.items():
                 if int(id) in classes and risk.harm in part.harms_of_rollback:
                     nouns.setdefault(_flag_for(part, risk), []).append(part.noun)
             for flag, listed in nouns.items():
-                holder = _one_of(listed)
+                holder = _listed(listed, "or")
                 if risk.name:
-                    yield Condition(f"while any {holder} {_has(risk)}", flag)
+                    yield Condition(f"while any {holder} {_has(risk)}", flag, loses=_loss(risk))
                 else:
                     new_messages.setdefault((holder, flag), []).append(risk.owner)
     for (holder, flag), names in new_messages.items():
-        yield Condition(f"while any {holder} uses the new {_one_of(sorted({*names}))}", flag)
+        listed = _listed(sorted({*names}), "or")
+        loses = f"whatever is pending for {listed}" if flag else ""
+        yield Condition(f"while any {holder} uses the new {listed}", flag, loses=loses)
 
 
-def _one_of(names: list[str]) -> str:
-    """As in "a, b or c"."""
+def _loss(risk: Problem) -> str:
+    return f"the values of {risk.subject}" if risk.is_loss else ""
+
+
+def _listed(names: list[str], conjunction: str) -> str:
+    """Join names, as in "a, b or c"."""
     *others, last = names
-    return f"{', '.join(others)} or {last}" if others else last
+    return f"{', '.join(others)} {conjunction} {last}" if others else last
 
 
 def _risks_of_message(active: StoredClasses, previous: StoredClasses, id: str) -> set[Problem]:

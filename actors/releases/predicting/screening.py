@@ -24,10 +24,13 @@ from ..converting.findings import converting
 from ..inspecting import upcaster_trials
 from ..inspecting.code_reading import applied_by, described, repeated_migration
 from ..inspecting.upcaster_comparisons import wrong_comparisons
-from ..judges import goes_back
+from ..judges import goes_back, way_back_to
 from ..judging.build_pair import BuildPair
 from ..judging.declarations import Declarations
+from ..judging.migration_rules import MigrationRules
+from ..undoing import invertible_migrations
 from .attribute_types import retyped_attributes
+from .constructors import unconverted_attributes
 from .conversion_check import reordered_conversions
 from .refusal_reasons import RefusalReasons
 from .skipped_hooks import skipped_hook_mistakes
@@ -64,10 +67,16 @@ def mistakes_in(machine: Upgradable, record: BuildRecord, saved: Schema | None =
         mistakes += (each.sentence for each in found)
         mistakes += (sentence[0].lower() + sentence[1:] for sentence in new.stray_migrations())
         is_rollback = goes_back(record, state)
-        builds = BuildPair(old, new, rules, is_rollback=is_rollback, compares_values=True)
+        way_back = way_back_to(record, state, machine.load)
+        builds = BuildPair(
+            old, new, rules, is_rollback=is_rollback, compares_values=True, way_back=way_back
+        )
         if new.has_computed_fields and not is_rollback:
             mistakes += skipped_hook_mistakes(builds, state)
-        mistakes += retyped_attributes(builds, state)
+        if not invertible_migrations(old, new):  # Their inverses may change any value first.
+            mistakes += retyped_attributes(builds, state)
+            has_migrations = bool(MigrationRules(builds, state).pending)
+            mistakes += unconverted_attributes(builds, state, has_migrations)
     return mistakes
 
 

@@ -26,6 +26,7 @@ from .faults import FAULTS, FAULTS_ON_REQUEST
 from .hardware import Hardware
 from .loop import MS
 from .trials.generated import GeneratedApp
+from .trials.inverses import Inverses
 from .trials.payouts import Payouts
 from .trials.releases import Releases
 from .trials.tallies import QuietTallies, Tallies
@@ -38,6 +39,7 @@ APPS = {
     "generated": GeneratedApp,
     "releases": Releases,
     "worlds": Worlds,
+    "inverses": Inverses,
     "quiet": QuietTallies,
 }
 TURNS = ("tallies", "payouts", "tallies", "generated", "payouts", "tallies", "releases", "worlds")

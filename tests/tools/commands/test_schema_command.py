@@ -99,9 +99,9 @@ def test_a_compatible_change_passes_and_asks_to_be_frozen(leftfold: Leftfold) ->
 
     code, out, _ = leftfold("check", "bank:app", source=GROWN)
     assert code == 0 and out == (
-        "Judged by the types, this release can be rolled back.\n"
         "App 'bank' can read all stored data; schema.json is out of date: run `leftfold schema freeze "
         "bank:app`.\n"
+        "This release can be rolled back.\n"
     )
     assert leftfold("freeze", "bank:app", source=GROWN)[0] == 0
     code, out, _ = leftfold("check", "bank:app", source=BANK)

@@ -500,7 +500,7 @@ def test_a_split_loses_nothing_and_is_known_to_have_no_way_back(tmp_path: Path) 
 
     # The new `join` would have made no Address, which counts as a difference.
     output = upgrade(split, "--check", NAME, "--dir", directory, code=1).stdout
-    assert "cannot undo this right after the upgrade: it lacks the class Address" in output
+    assert "can be rolled back only with --drop-actors: it lacks the class Address" in output
     assert "The upgrade runs split" in output and "dropped" not in output
     assert re.search(r"lients will wait about [\d.]+ m?s for that", output)
 
@@ -685,7 +685,7 @@ def test_the_check_shows_what_an_upcaster_does(
     output = upgrade(new, "--check", NAME, "--dir", log.directory, code=2 - factor).stdout
 
     assert re.search(r"is now +after the upgrade *\nTill +a +cents +100 +200", output)
-    assert "`leftfold upgrade --back` cannot undo this" in output
+    assert output.splitlines()[-1].startswith("This release cannot be rolled back: ")
     differs = r"after the upgrade +had the new code run *\nTill +a +cents +200 +100"
     assert bool(re.search(differs, output)) == (factor == 1)
     assert check(log, new, code=2 - factor)["upcast"]["different_actors"] == 1

@@ -89,12 +89,12 @@ def test_a_change_that_only_shows_later_is_a_difference(
     result = check(directory, tmp_path, old, new)
 
     assert result.returncode == 1, result.stdout + result.stderr
-    _, _, way_back, *_, difference, state, method, verdict = result.stdout.splitlines()
+    *_, difference, state, method, verdict, way_back = result.stdout.splitlines()
     before, after = difference.split("would be")
     assert before.split()[0] == position and was in before and would_be in after
     assert state == "It leaves every actor in the same state."
     assert method.startswith("This compares two replays")
-    assert way_back == "The upgrade can be rolled back."
+    assert way_back == "This release can be rolled back."
     assert verdict.startswith("If you intend these differences, go ahead")
 
 

@@ -1,4 +1,5 @@
-"""Prints the result of `leftfold upgrade --check`: first the verdict, and then what would differ.
+"""Prints the result of `leftfold upgrade --check`: first the verdict, then what would differ, and last
+whether the release can be rolled back.
 
 `leftfold dev` shows parts of it, from the check's JSON.
 """
@@ -46,7 +47,7 @@ def print_check(result: UpgradeCheck) -> None:
         _print_drops(console, report)
         if not (result.drops or result.dropped or result.given_up):
             console.print("It drops no field that holds a value.")
-        _print_way_back(console, result)
+        _print_versions(console, result)
         if result.not_kept:
             console.print(
                 "warning: It changes stored values, and this replica would keep no state to repair "
@@ -68,6 +69,8 @@ def print_check(result: UpgradeCheck) -> None:
             console.print(f"Not tried: {part}.")
         if not result.is_safe:
             console.print("error: Do not release this build: see the errors above.")
+        if result.conversion.way_back:
+            console.print(result.conversion.way_back)
 
 
 def _print_comparison(console: Console, result: UpgradeCheck, report: dict[str, Any]) -> None:
@@ -123,7 +126,7 @@ def _print_comparison(console: Console, result: UpgradeCheck, report: dict[str, 
         )
 
 
-def _print_way_back(console: Console, result: UpgradeCheck) -> None:
+def _print_versions(console: Console, result: UpgradeCheck) -> None:
     if not result.is_known:
         return
     if result.rules < NEWEST:
@@ -134,20 +137,6 @@ def _print_way_back(console: Console, result: UpgradeCheck) -> None:
         )
     if not result.conversion.is_other_code:
         console.print("The app's code is that of the active build.")
-    elif result.rollback_refused:
-        console.print(
-            "warning: Judged by the stored values, `leftfold upgrade --back` cannot undo this "
-            f"right after the upgrade: {result.rollback_refused.removesuffix('.')}."
-        )
-    elif result.rollback_conditions:
-        console.print(
-            "Judged by the stored values, a rollback works right after the upgrade. Later:"
-        )
-    else:
-        subject = "The change of the app" if result.rules < NEWEST else "The upgrade"
-        console.print(f"{subject} can be rolled back.")
-    for condition in result.rollback_conditions:
-        console.print(f"  {condition}")
 
 
 def print_effects_on_data(console: Console, report: dict[str, Any]) -> None:

@@ -15,6 +15,7 @@ from attrs import define, field
 from ....actors import App
 from ....actors.codec.unfolding import encode_unfolded
 from ....actors.machine_state.state import State
+from ....actors.releases.predicting.constructors import Attributes
 from ....actors.releases.predicting.rollback_conditions import Condition
 from ....actors.releases.report import Drop
 from ....actors.schema.compatibility import Incompatibility
@@ -87,6 +88,14 @@ class Conversion:
     rollback_refused: str = ""
     """Why a rollback in the very next entry was refused; empty if it went ahead."""
     rollback_conditions: list[Condition] = field(factory=list[Condition])
+    not_returned: list[str] = field(factory=list[str])
+    """The values that the release's inverses do not bring back as they were."""
+    way_back: str = ""
+    """One sentence: whether the release can be rolled back, and what that would drop."""
+    new_attributes: Attributes = field(factory=dict[str, set[str]])
+    """What only the new build's default factories set on their objects."""
+    stored_attributes: Attributes = field(factory=dict[str, set[str]])
+    """What the stored objects have after the release."""
     replay: ReplayCheck | None = None
     """What the replay up to the activation has found; None if another one has to check that."""
 

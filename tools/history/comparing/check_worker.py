@@ -4,7 +4,8 @@ this process loads each one once, and forks for every replay:
     python -P -m leftfold.tools.history.comparing.check_worker DIRECTORY APP SOURCES FIRST LAST CHANNEL...
 
 baseline    a JSON line about the build that is active at LAST; its answers from the state before
-            FIRST on; an empty line, and each actor as APP reads it
+            FIRST on; an empty line, a JSON line with the attributes that its constructors have set,
+            and each actor as APP reads it
 upgraded    the same for APP
 activation  a JSON line with the `Conversion` (change_counts.py) when APP is activated at LAST, and the
             actors that it has chosen, after the migrations; it alone has the cluster's verdict
@@ -30,9 +31,15 @@ from ....actors import ActorsError, App
 from ....actors.checks.warnings.declaration_warnings import stored_violations
 from ....actors.machine.machine import Machine
 from ....actors.machine_state.timers import position_in
-from ....actors.protocol.build_record import BuildRecord
+from ....actors.protocol.build_record import DROPPING_ROLLBACK, BuildRecord
+from ....actors.protocol.error_texts import values_dropped, would_drop_values
+from ....actors.protocol.rules import Rules
 from ....actors.protocol.slot_layout import EntryKind
 from ....actors.releases.converting.build_change import ids_with
+from ....actors.releases.judges import goes_back, way_back_to
+from ....actors.releases.judging.build_pair import BuildPair
+from ....actors.releases.judging.migration_rules import MigrationRules, is_inverted
+from ....actors.releases.predicting import constructors
 from ....actors.releases.predicting.access_changes import widenings_between
 from ....actors.releases.predicting.conversion_check import (
     release_findings,
@@ -42,10 +49,13 @@ from ....actors.releases.predicting.declared_access import access_of
 from ....actors.releases.predicting.rollback_conditions import (
     full_schema,
     rollback_conditions,
+    summary,
 )
+from ....actors.releases.predicting.round_trip import StoredValues, has_new_inverses
 from ....actors.releases.predicting.screening import objection_to
 from ....actors.releases.report import ReleaseReport
 from ....actors.schema.compatibility import compare
+from ....actors.schema.field_compatibility import Schema
 from ....actors.schema.routes import ActorType
 from ....runtime.errors import OperatorError
 from ..builds import Builds, builds_of
@@ -172,9 +182,11 @@ def _activation(
             file.write(msgspec.msgpack.encode((machine.state.build, machine.state.ids)))
     old_schema = full_schema(machine.app)
     access_of(machine.app)  # While its own modules are loaded.
-    old_app, old_build, old_ids = machine.app, machine.build, set(machine.state.ids)
+    old_app, old_build = machine.app, machine.build
+    old_ids = {name for name, id in machine.state.ids.items() if not is_inverted(machine.state, id)}
     is_withdrawn = builds.local_record.is_called(machine.state.withdrawn_build)
     answers = query_trial.try_active_build(machine) if builds.load else {}
+    preview = _preview(machine, builds)
     conversion = Conversion() if builds.load is None else _activate(machine, builds)
     conversion.replay = replay
     migrated = list(fold_worker.listed_actors(machine, conversion.migrated.chosen))
@@ -186,12 +198,72 @@ def _activation(
         _add_mistakes(conversion, old_app, old_ids, machine)
         if is_withdrawn:
             conversion.warnings.append(WITHDRAWN)
-        new_schema = full_schema(machine.app)
-        conversion.rollback_conditions = rollback_conditions(old_schema, new_schema)
-        conversion.rollback_refused = _roll_back(machine)
+        conversion.warnings += preview.warnings
+        if preview.new_attributes is not None:
+            conversion.new_attributes = preview.new_attributes
+            conversion.stored_attributes = constructors.stored_attributes(
+                machine.app, machine.state
+            )
+        _add_way_back(conversion, machine, old_schema, preview.values)
     yield msgspec.json.encode(conversion) + b"\n"
     yield b""
     yield from migrated
+
+
+@define
+class _Preview:
+    """What has to be found out while the active build still has the state."""
+
+    values: StoredValues | None = None
+    """The state, if a rollback would run inverses."""
+    new_attributes: constructors.Attributes | None = None
+    """None unless both builds hold undeclared objects, and the new build is no older."""
+    warnings: list[str] = field(factory=list[str])
+
+
+def _preview(machine: Machine, builds: Builds) -> _Preview:
+    preview, old, state, record = _Preview(), machine.app, machine.state, builds.local_record
+    if builds.load is None or machine.build is None:
+        return preview
+    by_old_factories = constructors.built_by_factories(old)
+    with suppress(ActorsError):  # The activation reports it.
+        new = builds.load(record)
+        new = new.numbered(ids_with(new, old, state))
+        if has_new_inverses(old, new):
+            preview.values = StoredValues.of(old, state)
+        pair = BuildPair(
+            *(old, new, Rules(record.rules)),
+            is_rollback=goes_back(record, state),
+            compares_values=True,
+            way_back=way_back_to(record, state, builds.load),
+        )
+        if constructors.holds_objects(old) and not pair.is_older:
+            by_new_factories = constructors.built_by_factories(new)
+            preview.new_attributes = constructors.added(by_old_factories, by_new_factories)
+            if not MigrationRules(pair, state).pending:
+                preview.warnings += constructors.factory_differences(pair, state)
+    builds.load(machine.build)
+    return preview
+
+
+def _add_way_back(
+    result: Conversion, machine: Machine, old_schema: Schema, before: StoredValues | None
+) -> None:
+    """Roll the release back, and compare the values with those from `before`, if they are given."""
+    new_schema = full_schema(machine.app)
+    conditions = result.rollback_conditions = rollback_conditions(old_schema, new_schema)
+    result.way_back = summary(conditions, old_schema, new_schema)
+    refusal = result.rollback_refused = _roll_back(machine, b"")
+    if would_drop_values(refusal):
+        losses = values_dropped(refusal)
+        result.way_back = f"This release can be rolled back only with --drop-values: {losses}."
+        refusal = _roll_back(machine, DROPPING_ROLLBACK) if before else ""
+    if refusal:
+        only = "only with --drop-actors" if "--drop-actors" in refusal else ""
+        verdict = f"can be rolled back {only}" if only else "cannot be rolled back"
+        result.way_back = f"This release {verdict}: {refusal.removesuffix('.')}."
+    elif before is not None:
+        result.not_returned = before.not_returned(machine.app, machine.state)
 
 
 def _add_mistakes(result: Conversion, old: App, old_ids: set[str], machine: Machine) -> None:
@@ -203,13 +275,13 @@ def _add_mistakes(result: Conversion, old: App, old_ids: set[str], machine: Mach
         result.old_schema, result.ids = old.shared_schema(), dict(machine.state.ids)
 
 
-def _roll_back(machine: Machine) -> str:
-    """Try a rollback without any consent, and return why it is refused."""
+def _roll_back(machine: Machine, body: bytes) -> str:
+    """Try the rollback that an entry with this body asks for, and return why it is refused."""
     state = never_freed(machine.state)
     previous = BuildRecord.read(state.previous_build)
     if previous is None or not previous.sources:
         return "the log does not have the sources of the active build"
-    machine.apply_entry(state.index + 1, state.time_ns, EntryKind.UPGRADE, b"")
+    machine.apply_entry(state.index + 1, state.time_ns, EntryKind.UPGRADE, body)
     return machine.refused_build
 
 

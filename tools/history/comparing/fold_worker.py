@@ -59,6 +59,7 @@ from ....actors.protocol.slot_layout import EntryKind
 from ....actors.releases.converting.build_change import ids_with, rules_of, take_over
 from ....actors.releases.inspecting.upcaster_trials import check_upcasters
 from ....actors.releases.judges import transfer_for
+from ....actors.releases.predicting.constructors import watching_constructors
 from ....actors.releases.transfer import Transfer
 from ....actors.table import Table
 from ....runtime.builds.app_build import build_of
@@ -495,8 +496,10 @@ def _continue(
     """Messages and actors get the names that they have in `renamed`."""
     build = {"build": record.name, "has_sources": bool(record.sources), "rules": record.rules}
     yield _line(build | {"schema": machine.app.schema()})
-    yield from _compared_answers(Outcomes(machine, renamed), history, first, last, agreement)
+    with watching_constructors(machine.app) as built:
+        yield from _compared_answers(Outcomes(machine, renamed), history, first, last, agreement)
     yield b"\n"
+    yield _line({name: sorted(attributes) for name, attributes in built.items()})
 
 
 def _take_over(machine: Machine, history: History, app: App) -> Machine:

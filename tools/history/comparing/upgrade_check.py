@@ -34,6 +34,12 @@ from ....actors.message import message_version
 from ....actors.protocol.rules import NEWEST, OLDEST_LIVE
 from ....actors.protocol.slot_layout import COMMAND, EntryKind, SlotType
 from ....actors.releases.predicting.advice import advice_for
+from ....actors.releases.predicting.constructors import (
+    Attributes,
+    added,
+    lacking_attributes,
+    merged,
+)
 from ....actors.releases.predicting.conversion_check import reordered_conversions
 from ....actors.releases.predicting.older_clients import with_rename_kept
 from ....actors.releases.predicting.rollback_conditions import Condition
@@ -252,6 +258,8 @@ class UpgradeCheck:
             "not_kept": self.not_kept or None,
             "given_up": self.given_up,
             "dropped": self.dropped,
+            "rollback": self.conversion.way_back or None,
+            "not_returned": self.conversion.not_returned,
             "rollback_refused": self.rollback_refused or None,
             "rollback_conditions": [attrs.asdict(each) for each in self.rollback_conditions],
             "replay": attrs.asdict(self.replay) | {"state": self.replay.state.to_dict()},
@@ -422,7 +430,7 @@ def _add_verdict(conversion: Conversion, result: UpgradeCheck) -> None:
     result.rules = conversion.rules
     result.findings = conversion.findings
     result.drops = conversion.drops
-    result.warnings += conversion.warnings
+    result.warnings += conversion.warnings + conversion.not_returned
     result.errors = conversion.errors
     result.conversion = conversion
     result.given_up = conversion.given_up
@@ -454,6 +462,7 @@ def _compare(outputs: list[WorkerOutput], conversion: Conversion, result: Upgrad
             if result.answers <= SHOWN_MAX:
                 result.shown.append(difference)
     with waiting("comparing the states"):
+        _add_lacking_attributes(next(lines[1]), next(lines[0]), conversion, result)
         actors = differing_actors(old, new)
         for old_line, new_line in actors:
             result.state.add(old_line, new_line)
@@ -464,6 +473,16 @@ def _compare(outputs: list[WorkerOutput], conversion: Conversion, result: Upgrad
     result.added_classes = _added_classes(active["schema"], schema["schema"])
     if conversion.is_tried:
         result.findings = [*_unsettled(result, active["schema"], schema["schema"])]
+
+
+def _add_lacking_attributes(
+    old_line: bytes, new_line: bytes, conversion: Conversion, result: UpgradeCheck
+) -> None:
+    """Compare what the constructors of both builds have set during the replays."""
+    old, new = (msgspec.json.decode(line, type=Attributes) for line in (old_line, new_line))
+    suspects = merged(added(old, new), conversion.new_attributes)
+    for mistake in lacking_attributes(suspects, conversion.stored_attributes):
+        result.errors.append(f"{mistake[0].upper()}{mistake[1:]}.")
 
 
 def _unsettled(result: UpgradeCheck, old: Line, new: Line) -> Iterator[Incompatibility]:

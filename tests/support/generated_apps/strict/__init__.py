@@ -13,4 +13,8 @@ Each seed also has a second, smaller app, whose releases could change values wit
 
 value_types.py      hooks, key types, enums and NamedTuples, and how each may change
 value_histories.py  changes them, alone and beside a move
+
+And a third, whose releases are rolled back:
+
+inverse_histories.py  changes of unit with right, wrong, raising and missing inverses
 """

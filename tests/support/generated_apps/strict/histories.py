@@ -17,6 +17,7 @@ from ..in_process import save_log
 from ..programs import leftfold
 from ..release_histories import KEYS, findings_of, load_source
 from ..review_histories import DAY_S, attempt
+from .inverse_histories import InverseHistory
 from .model import Installation, Switch
 from .releases import ACCOUNT, NOTE, draw_releases
 from .sources import source_of
@@ -24,6 +25,7 @@ from .twins import predicted, rolled_back
 from .value_histories import ValueHistory
 
 STEPS = 40
+INVERTED_RELEASES = 2
 VALUES = (0, 7, 3)
 """Each of the first two is the default of some fields."""
 CHECKED_SHARE = 0.01
@@ -41,6 +43,11 @@ def run_strict_releases(case):
         scenario.check_replay(every=5)
         told.clear()
         ValueHistory(Random(case.seed), told).run()
+        told.clear()
+        inverses = InverseHistory(Random(case.seed), told)
+        scenario = Scenario(inverses.module.app)
+        inverses.run(scenario, INVERTED_RELEASES)
+        scenario.check_replay(every=5)
 
     return findings_of(run, case.mode, told)
 
@@ -172,7 +179,7 @@ class StrictHistory:
         return refusal
 
     def back(self):
-        """The way back past an upcaster is left to release_histories.py."""
+        """The way back past an upcaster is left to release_histories.py and inverse_histories.py."""
         if not self.previous:
             return
         number, release, module = self.previous

@@ -54,9 +54,9 @@ APP = "\napp = App(actors=[Account])\n"
 
 @pytest.fixture
 def check(release, tmp_path):
-    def check(source, *options, rules=NEWEST):
-        module = release(SOURCE)
-        old = write_sources(tmp_path / "old", IMPORTS + SOURCE + APP)
+    def check(source, *options, rules=NEWEST, active=SOURCE):
+        module = release(active)
+        old = write_sources(tmp_path / "old", IMPORTS + active + APP)
         log = WrittenLog(tmp_path / "data", module.app, NAME)
         record = evolve(BuildRecord.read(record_of(old)), rules=rules)
         log.append(EntryKind.TERM_START, [record.encode()])
@@ -95,7 +95,53 @@ def test_no_rollback_of_a_new_cluster_version_is_promised(check, is_other_code):
     assert done.returncode == 0, done.stdout + done.stderr
     assert "The move cannot be rolled back" in done.stdout
     assert ("can be rolled back" in done.stdout) == is_other_code
-    assert "The upgrade can be" not in done.stdout
+
+
+PAYMENTS = """
+class Payment:
+    def __init__(self, cents):
+        self.cents = cents
+
+class Account(Actor[str]):
+    payments: list = []
+
+    @command
+    def deposit(self, cents: int) -> None:
+        self.payments.append(Payment(cents))
+"""
+
+
+@pytest.mark.campaign
+def test_an_attribute_that_only_replayed_commands_build_is_an_error(check):
+    source = PAYMENTS.replace("self.cents = cents", "self.cents = cents; setattr(self, 'fee', 0)")
+    done = check(source, "--allow-differences", active=PAYMENTS)
+
+    assert done.returncode == 1, done.stdout + done.stderr
+    assert "error: The constructor of Payment now sets fee, which the stored" in done.stdout
+
+
+@pytest.mark.campaign
+def test_the_values_that_an_inverse_does_not_return_are_named(check):
+    source = "from leftfold import inverse\n" + PAYMENTS.replace(
+        "Actor[str]", "Actor[str], version=1"
+    )
+    source += """
+    @upcast(from_version=0, of=Payment)
+    @staticmethod
+    def round_down(old):
+        return {"cents": old["cents"] // 10 * 10}
+
+    @inverse(round_down)
+    @staticmethod
+    def keep(new):
+        return new
+"""
+    done = check(source, "--last", "0", active=PAYMENTS)
+
+    assert "not return Payment.cents as it was, in 27 Account actors: 29 became 20" in done.stdout
+    assert done.stdout.splitlines()[-1] == (
+        "This release can be rolled back; that would drop what the inverse of Account cannot keep."
+    )
 
 
 @pytest.mark.parametrize("changes", ["", "Python has changed."])

@@ -1,0 +1,184 @@
+"""Finds what stored objects lack, by watching the constructors of both builds run.
+
+    def __init__(self):
+        configure(self)  # This now sets `unit`, which no stored object has.
+
+The judge sees only the attributes that a class names. This file observes real objects instead: those
+that the actors' default factories build, and those that a check's replay of commands builds. These are
+samples, so only screening and the checks use them.
+"""
+
+import inspect
+import sys
+from collections import defaultdict
+from collections.abc import Generator, Iterator
+from contextlib import contextmanager, suppress
+from types import CodeType
+from typing import Any
+
+from ...app import App
+from ...graphs import kinds
+from ...heaps.differences import NOTHING, differences
+from ...heaps.object_graph import Anatomy
+from ...machine_state.state import State
+from ...schema.routes import ActorType
+from ..judging.build_pair import BuildPair
+
+Attributes = dict[str, set[str]]
+"""Names of attributes, by the name of their class."""
+SAMPLES_MAX = 1_000
+"""How many calls of one constructor are watched."""
+DIFFERENCES_SHOWN_MAX = 10
+
+
+def holds_objects(app: App) -> bool:
+    """Tell whether the App's actors may hold objects that no schema describes."""
+    return any(actor.heaps.may_hold_undeclared for actor in app.actor_types.values())
+
+
+@contextmanager
+def watching_constructors(app: App) -> Generator[Attributes]:
+    """Collect the attributes that the App's own objects have when their `__init__` returns, apart
+    from those for which the class has a fallback."""
+    built: Attributes = defaultdict(set)
+    monitoring, anatomy = sys.monitoring, Anatomy(app.shapes)
+    classes = app.shapes.names.classes.values() if holds_objects(app) else ()
+    constructors = {cls: code for cls in classes if (code := _constructor_of(cls, app))}
+    calls_left = dict.fromkeys(constructors.values(), SAMPLES_MAX)
+
+    def on_return(code: CodeType, *_: object) -> object:
+        with suppress(Exception):  # Watching must not change what the constructor does.
+            instance = sys._getframe(1).f_locals[code.co_varnames[0]]  # pyright: ignore[reportPrivateUsage]
+            cls = instance.__class__
+            if constructors.get(cls) is code:  # Otherwise the constructor of a subclass goes on.
+                names = (name for name, _ in anatomy.attributes(instance))
+                built[cls.__qualname__].update(
+                    n for n in names if not kinds.has_class_default(cls, n)
+                )
+        calls_left[code] -= 1
+        return monitoring.DISABLE if calls_left[code] <= 0 else None
+
+    tool = next((id for id in range(5, -1, -1) if monitoring.get_tool(id) is None), None)
+    if tool is None or not constructors:
+        yield built
+        return
+    monitoring.use_tool_id(tool, "leftfold's check of constructors")
+    try:
+        monitoring.register_callback(tool, monitoring.events.PY_RETURN, on_return)
+        for code in calls_left:
+            monitoring.set_local_events(tool, code, monitoring.events.PY_RETURN)
+        yield built
+    finally:
+        monitoring.free_tool_id(tool)
+
+
+def _constructor_of(cls: Any, app: App) -> CodeType | None:
+    """Return the code of `__init__`, unless the judge knows the attributes or none can be missed."""
+    if cls in app.shapes.classes or hasattr(cls, "__getattr__"):
+        return None
+    return getattr(inspect.unwrap(cls.__init__), "__code__", None)
+
+
+def built_by_factories(app: App) -> Attributes:
+    """Return the attributes of the objects that a new actor starts with. The App must be loaded."""
+    with watching_constructors(app) as built:
+        for actor in app.actor_types.values():
+            _new_actor(actor)
+    return built
+
+
+def _new_actor(actor: ActorType) -> object | None:
+    if actor.heaps.may_hold_undeclared:
+        with suppress(Exception):  # A factory may need a command's context.
+            return actor.blank()
+    return None
+
+
+def stored_attributes(app: App, state: State) -> Attributes:
+    """Return each class that has stored objects, with the attributes that any of those has."""
+    stored: Attributes = defaultdict(set)
+    anatomy, own = Anatomy(app.shapes), {*app.shapes.names.classes.values()}
+    for id, actor in app.actor_types.items():
+        instances = state.actors.get(id, {}) if actor.heaps.may_hold_undeclared else {}
+        for key, instance in instances.items():
+            entries = () if (id, key) in state.quarantined else actor.heaps.entries_of(instance)
+            for each in entries:
+                if type(each) in own:
+                    stored[type(each).__qualname__].update(dict(anatomy.attributes(each)))
+    return stored
+
+
+def merged(first: Attributes, second: Attributes) -> Attributes:
+    """Return the attributes that either has."""
+    return {name: first.get(name, set()) | second.get(name, set()) for name in first | second}
+
+
+def added(before: Attributes, after: Attributes) -> Attributes:
+    """Return the attributes that only `after` has."""
+    found = {name: names - before.get(name, set()) for name, names in after.items()}
+    return {name: names for name, names in found.items() if names}
+
+
+def lacking_attributes(new: Attributes, stored: Attributes) -> list[str]:
+    """Return a sentence for each attribute that only the new constructors set, and no stored object
+    of its class has."""
+    return [
+        f"the constructor of {owner} now sets {name}, which the stored objects lack: give it a default "
+        f"in the body of the class, or set it with @upcast(from_version=..., of={owner}) in the actor"
+        for owner, names in sorted(added(stored, new).items())
+        if owner in stored
+        for name in sorted(names)
+    ]
+
+
+def unconverted_attributes(builds: BuildPair, state: State, has_migrations: bool) -> list[str]:
+    """For screening: return the `lacking_attributes` that the default factories show. It converts no
+    actor, so it is silent if the release has code that may supply them."""
+    old, new = builds.old, builds.new
+    shared = old.actor_types.keys() & new.actor_types.keys()
+    has_upcasters = any(old.actor_types[id].version != new.actor_types[id].version for id in shared)
+    has_renames = old.shapes.names.renames != new.shapes.names.renames
+    if builds.is_older or has_migrations or has_upcasters or has_renames or not holds_objects(old):
+        return []
+    suspects = added(_named_attributes(new), built_by_factories(new))
+    if suspects:
+        with builds.way_back.in_active_build():
+            suspects = added(built_by_factories(old), suspects)
+    return lacking_attributes(suspects, stored_attributes(old, state)) if suspects else []
+
+
+def _named_attributes(app: App) -> Attributes:
+    """Return the attributes that the judge checks itself."""
+    classes = app.shapes.names.classes.values()
+    return {cls.__qualname__: {*kinds.attributes_named_by(cls)} for cls in classes}
+
+
+def factory_differences(builds: BuildPair, state: State) -> Iterator[str]:
+    """Yield a warning for each value with which a new actor would start, and a stored one did not.
+    The new build must be loaded."""
+    for id in sorted(builds.old.actor_types.keys() & builds.new.actor_types.keys()):
+        old, new = builds.old.actor_types[id], builds.new.actor_types[id]
+        if not (state.actors.get(id) and old.heaps.is_always and new.heaps.is_always):
+            continue
+        found: list[str] = []
+        with suppress(Exception):  # The judge reports a class that cannot be converted.
+            found = [*_differences_of(builds, old, new)]
+        yield from found[:DIFFERENCES_SHOWN_MAX]
+
+
+def _differences_of(builds: BuildPair, old: ActorType, new: ActorType) -> Iterator[str]:
+    shapes = builds.new.shapes
+    with builds.way_back.in_active_build():
+        earlier = [old.blank(), old.blank()]
+    with builds.converting():
+        first, second = (new.heaps.take_over(each, old.heaps)[0] for each in earlier)
+        later, _ = new.heaps.take_over(new.blank(), new.heaps)
+    drawn = differences(first, second, shapes)  # These come from the clock or from randomness.
+    declared = {cls.__name__: cls for cls in shapes.classes}
+    for (owner, name), (before, after) in differences(first, later, shapes).items():
+        is_declared = owner in declared and not shapes.is_open(declared[owner], name)
+        if not (is_declared or (owner, name) in drawn or NOTHING in (before, after)):
+            yield (
+                f"In a new {new.name}, {owner}.{name} now starts as {after} instead of {before}. Stored "
+                "objects are not built again, so they need a migration to get this change."
+            )

@@ -1,0 +1,103 @@
+"""Proves the way back before a release: it compares the state from before with what a rollback returns.
+
+The checks use it on a copy, right after they have activated a build with inverses. The rollback's own
+round trip begins with the newer values, so it cannot see what the upcasters themselves have lost.
+"""
+
+from collections import Counter
+from collections.abc import Iterator
+
+from attrs import frozen
+
+from ...app import App
+from ...heaps.differences import differences
+from ...machine_state.pending_effects import EFFECT
+from ...machine_state.state import State
+from ...machine_state.timers import Timer
+from ...message import message_versions
+from ...snapshot.writer import named
+from ..converting.build_change import as_written
+from ..report import counted
+
+
+def has_new_inverses(old: App, new: App) -> bool:
+    """Tell whether a rollback of this release would run an inverse. Both have the ids of the log."""
+    actors = old.actor_types.keys() & new.actor_types.keys()
+    messages = old.messages.keys() & new.versions.keys()
+    return (
+        any(new.actor_types[id].versions.can_lower_to(old.actor_types[id].version) for id in actors)
+        or any(
+            message_versions(new.messages[id]).can_lower_to(old.versions.get(id, 0))
+            for id in messages
+        )
+        or any(old.predates(new.migrations[name]) for name in new.inverses)
+    )
+
+
+@frozen
+class StoredValues:
+    """The actors and the timers of a state, in a form that no release changes."""
+
+    actors: dict[int, dict[bytes, bytes]]
+    timers: dict[int, Timer]
+
+    @classmethod
+    def of(cls, app: App, state: State) -> StoredValues:
+        """Encode the values. Call it under the rules of that state's machine."""
+        actors = {
+            id: {
+                key: actor.encode(each)
+                for key, each in as_written(actor, state.actors[id], state).items()
+            }
+            for id, actor in app.actor_types.items()
+            if not actor.is_keyless
+        }
+        timers = (timer for timer in state.timers.by_id.values() if timer.message_id != EFFECT)
+        return cls(actors, {timer.id: timer for timer in timers})
+
+    def not_returned(self, app: App, state: State) -> list[str]:
+        """Return a sentence for each kind of value that differs in the state after the rollback."""
+        now = StoredValues.of(app, state)
+        counts, examples = Counter[tuple[str, str]](), dict[tuple[str, str], str]()
+        for subject, holder, example in self._differences(app, state, now):
+            counts[subject, holder] += 1
+            examples.setdefault((subject, holder), example)
+        return [
+            f"A rollback right after the release does not return {subject} as it was, in "
+            f"{counted(count, holder)}: {examples[subject, holder]}."
+            for (subject, holder), count in counts.items()
+        ]
+
+    def _differences(
+        self, app: App, state: State, now: StoredValues
+    ) -> Iterator[tuple[str, str, str]]:
+        """Yield what differs, what holds it, and an example."""
+        for id, bodies in self.actors.items():
+            actor, returned = app.actor_types[id], now.actors[id]
+            holder = f"{actor.name} actor"
+            for key in bodies | returned:
+                if key not in returned or key not in bodies:
+                    fate = "is gone" if key in bodies else "is new"
+                    yield actor.name, holder, f"{named(actor, key)} {fate}"
+                elif bodies[key] != returned[key]:
+                    before = actor.decode(bodies[key])
+                    found = differences(
+                        before, state.actors[id][key], app.shapes, self._is_timer_id
+                    )
+                    for (owner, name), (was, became) in found.items():
+                        yield (
+                            f"{owner}.{name}",
+                            holder,
+                            f"{was} became {became} in {named(actor, key)}",
+                        )
+        for id, actor_type, key, _ in (_calls(self.timers) - _calls(now.timers)).elements():
+            owner = named(app.actor_types[actor_type], key)
+            yield app.timers[id].method.name, "pending timer", f"one of {owner} differs or is gone"
+
+    def _is_timer_id(self, value: object) -> bool:
+        """Tell whether an actor keeps a timer's id here, which a migration may have renewed."""
+        return type(value) is int and value in self.timers
+
+
+def _calls(timers: dict[int, Timer]) -> Counter[tuple[int, int, bytes, bytes]]:
+    return Counter((each.message_id, *each.owner, each.body) for each in timers.values())

@@ -1,0 +1,217 @@
+"""The checks prove the way back, and watch what the constructors of both builds make."""
+
+import re
+
+import pytest
+from samples.builds import build_from
+
+from leftfold import Folded
+from leftfold.actors.protocol.build_record import BuildRecord
+from leftfold.actors.protocol.rules import NEWEST
+from leftfold.actors.releases.predicting.rollback_conditions import (
+    full_schema,
+    rollback_conditions,
+    summary,
+)
+from leftfold.actors.releases.predicting.screening import objection_to
+from leftfold.testing import ReleaseWarning, UpgradeRefused
+
+pytestmark = pytest.mark.filterwarnings("error::leftfold.testing.ReleaseWarning")
+
+PLANT = """
+    import random
+
+    def configure(thing):
+        thing.unit = "C"
+
+    class Sensor:
+        {sensor_body}
+        def __init__(self):
+            {sensor}
+
+    class Plant:
+        def __init__(self):
+            self.sensors, self.systems, self.seed = [], [self.tick], random.random()
+            {plant}
+
+        def tick(self): ...
+        def rest(self): ...
+
+    class Site(Actor[str], version={version}):
+        plant: Plant = field(default_factory=Plant)
+
+        @command
+        def add(self) -> None:
+            self.plant.sensors.append(Sensor())
+            {command}
+
+        {upcaster}
+    {migration}
+    app = App(actors=[Site])
+"""
+UPCASTER = """@upcast(from_version=0, of=Sensor)
+        @staticmethod
+        def convert(old):
+            return old | {}"""
+MIGRATION = """@migration
+    def catch_up() -> None:
+        for site in Site.all():
+            {}"""
+
+
+@pytest.fixture
+def plant(monkeypatch):
+    blanks = dict.fromkeys(("sensor_body", "plant", "command", "upcaster", "migration"), "")
+    return lambda **parts: build_from(
+        monkeypatch, PLANT.format(**blanks | {"sensor": "pass", "version": 0} | parts)
+    )
+
+
+def started(old):
+    fold = Folded(old.app)
+    fold.at(old.Site, "a").add()
+    return fold
+
+
+@pytest.mark.parametrize(
+    ("parts", "owner"),
+    [
+        ({"plant": "configure(self)"}, "Plant"),
+        ({"sensor": "setattr(self, 'unit', 'C')"}, "Sensor"),
+        ({"plant": "configure(self)", "migration": MIGRATION.format("pass")}, "Plant"),
+        ({"sensor": "configure(self)", "version": 1, "upcaster": UPCASTER}, "Sensor"),
+    ],
+)
+def test_a_release_is_refused_if_stored_objects_lack_what_constructors_set(plant, parts, owner):
+    old = plant()
+    fold = started(old)
+    with pytest.raises(UpgradeRefused, match=f"the constructor of {owner} now sets unit"):
+        fold.upgrade(plant(**parts).app)
+    fold.at(old.Site, "a").add()
+    fold.check_replay()
+
+
+@pytest.mark.parametrize(
+    "parts",
+    [
+        {"sensor": "configure(self)", "sensor_body": "unit = 'C'"},
+        {"command": "self.plant.sensors[-1].label = 'set from outside'"},
+        {"plant": "configure(self)", "migration": MIGRATION.format("configure(site.plant)")},
+        {"sensor": "configure(self)", "version": 1, "upcaster": UPCASTER.format("{'unit': 'C'}")},
+    ],
+)
+def test_a_release_that_leaves_nothing_lacking_passes(plant, parts):
+    fold, new = started(plant()), plant(**parts)
+    fold.upgrade(new.app)
+    fold.at(new.Site, "a").add()
+    assert len(fold.actor(new.Site, "a").plant.sensors) == 2
+
+
+def test_an_attribute_that_old_code_sets_and_deletes_is_no_mistake(plant):
+    parts = {"sensor": "configure(self)", "command": "del self.plant.sensors[-1].unit"}
+    fold, new = started(plant(**parts)), plant(**parts)
+    fold.upgrade(new.app)
+    assert fold.app.written is new.app
+
+
+def test_the_leader_objects_to_what_the_default_factories_show(plant):
+    fold = started(plant())
+    fold.offered.append(plant(plant="configure(self)").app)
+    fold.machine.load = fold.app_of
+    assert "Plant now sets unit" in objection_to(fold.machine, BuildRecord("1", NEWEST))
+
+
+def test_another_difference_between_constructors_is_reported(plant):
+    fold = started(plant())
+    with pytest.warns(ReleaseWarning) as caught:
+        fold.upgrade(plant(plant="self.systems.append(self.rest)").app)
+    (warning,) = map(str, (each.message for each in caught))
+    assert "Plant.systems now starts as a list of 2 instead of a list of 1" in warning
+    assert "need a migration" in warning
+
+
+# The way back
+
+ACCOUNT = """
+    class Account(Actor[str]{options}):
+        {field}
+
+        @command
+        def open(self) -> None: ...
+    {conversions}
+    app = App(actors=[Account])
+"""
+TO_EUROS = """
+        @upcast(from_version=0, drops=["cents"])
+        @staticmethod
+        def to_euros(fields):
+            return {"euros": fields["cents"] // 100}
+"""
+TO_CENTS = """
+        @inverse(to_euros)
+        @staticmethod
+        def to_cents(fields):
+            return {"cents": RESULT}
+"""
+
+
+@pytest.fixture
+def account(monkeypatch):
+    def account(field="euros: int = 0", options="", conversions=""):
+        source = ACCOUNT.format(field=field, options=options, conversions=conversions)
+        return build_from(monkeypatch, source)
+
+    return account
+
+
+@pytest.mark.parametrize(
+    ("cents", "result", "warning"),
+    [
+        (
+            1_050,
+            "100 * fields['euros']",
+            "not return Account.cents .* 1050 became 1000 in Account 'a'",
+        ),
+        (1_000, "fields['euros']", "not return Account.cents .* 1000 became 10 "),
+        (1_000, "1 / 0", "cannot be rolled back: .*ZeroDivisionError"),
+    ],
+)
+def test_an_upgrade_reports_the_values_that_would_not_return(account, cents, result, warning):
+    old = account(f"cents: int = {cents}")
+    fold = Folded(old.app)
+    fold.at(old.Account, "a").open()
+    new = account(options=", version=1", conversions=TO_EUROS + TO_CENTS.replace("RESULT", result))
+    with pytest.warns(ReleaseWarning) as caught:
+        fold.upgrade(new.app)
+    assert re.search(warning, " ".join(str(each.message) for each in caught))
+    assert fold.actor(new.Account, "a").euros == 10
+    fold.check_replay()
+
+
+@pytest.mark.parametrize(
+    ("parts", "ending"),
+    [
+        ({"field": "cents: int = 0"}, "."),
+        (
+            {"field": "cents: int = 0; note: str = ''"},
+            "; that would drop the values of Account.note.",
+        ),
+        (
+            {"options": ", version=1", "conversions": TO_EUROS},
+            ", but not once an upcaster or a command has changed an actor of Account, whose version rises without an @inverse.",
+        ),
+        (
+            {"options": ", version=1", "conversions": TO_EUROS + TO_CENTS},
+            "; that would drop what the inverse of Account cannot keep.",
+        ),
+        (
+            {"field": "cents: int = 0", "conversions": "@migration\n    def fill() -> None: ..."},
+            "; it would not undo fill.",
+        ),
+    ],
+)
+def test_one_sentence_says_whether_a_release_can_be_rolled_back(account, parts, ending):
+    old, new = account("cents: int = 0").app, account(**parts).app
+    schemas = full_schema(old), full_schema(new.numbered(old.ids))
+    sentence = summary(rollback_conditions(*schemas), *schemas)
+    assert sentence == f"This release can be rolled back{ending}"
