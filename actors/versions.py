@@ -151,12 +151,13 @@ def _field_names(names: Iterable[str]) -> frozenset[str]:
 
 
 def _converter(upcaster: Lift, name: str, hint: object) -> Callable[[object], object]:
-    """Gives a field its type. An earlier upcaster may have left a plain value or a real one."""
+    """Return a function that gives a field its type. An earlier upcaster may have left either a
+    plain value or a real one."""
     body = {"__module__": upcaster.__module__, "__annotations__": {name: hint}}
     holder = frozen(type(f"{upcaster.__qualname__}: types", (), body))
     check_types(holder, is_last_try=True, is_state=True)
     if holds_undeclared(holder):
-        return lambda value: value  # It was stored as what it is.
+        return lambda value: value  # The value was stored with its own type.
     decode = decoder(holder)
     return lambda value: getattr(decode(encode({name: value})), name)
 
@@ -192,7 +193,7 @@ class Versions:
     name: str
     current: int
     oldest: int
-    # By source version, without gaps, starting at the oldest.
+    # The upcasters by the version that they read, without gaps, starting at the oldest.
     steps: dict[int, tuple[str, Lift]]
     fields: frozenset[str] = frozenset()
     """The names of the fields of the current version."""
@@ -307,7 +308,8 @@ class Versions:
         return getattr(self.steps[step][1], "__of__", None)
 
     def lift_objects(self, step: int, fields: Fields, plain: Collection[str] = ()) -> Fields:
-        """Like `lift_once`, for attributes that are real objects already, except the `plain` ones."""
+        """Run one upcaster, as `lift_once` does, on attributes that are real objects already,
+        except those named in `plain`."""
 
         def call(upcaster: Lift, fields: Fields) -> Fields:
             converts = getattr(upcaster, "__converts__", {})
