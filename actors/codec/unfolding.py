@@ -55,6 +55,10 @@ Members = dict[tuple[int, type], tuple[Info, Info]]
 _json_text = json.JSONEncoder(ensure_ascii=False).encode
 
 
+class TooManyValues(Exception):
+    """A value is too large to be shown."""
+
+
 @define(eq=False)
 class Spot:
     """Where a value is shown."""
@@ -137,6 +141,8 @@ class Unfolding:
     members: Members = Factory(dict)
     items_max: int | None = None
     depth_max: int | None = None
+    values_max: int | None = None
+    """With more attributes and items than this, the walk raises TooManyValues."""
     has_marks: bool = False
     has_objects: bool = False
     has_met_graph: bool = False
@@ -144,6 +150,7 @@ class Unfolding:
     _homes: dict[int, tuple[Spot, object]] = Factory(dict)
     _moved: dict[str, Any] = Factory(dict)
     _objects: Spot | None = None
+    _values_count: int = 0
 
     def of(self, root: Any, info: Info) -> Any:
         """The tree that shows a value."""
@@ -197,6 +204,9 @@ class Unfolding:
     def _put(
         self, holder: Any, label: Any, step: object, value: Any, info: Info, outer: Spot
     ) -> None:
+        if self._values_count == self.values_max:
+            raise TooManyValues
+        self._values_count += 1
         if type(value) in JSON_SCALARS:
             holder[label] = value
         elif home := self._homes.get(id(value)):

@@ -15,8 +15,10 @@ from uuid import UUID
 import msgspec
 
 from ...actors import App
+from ...actors.errors import Rejected
 from ...actors.fields.text_keys import Key
 from ...actors.machine.machine import Machine
+from ...actors.machine.requests.inspection import PATH_SEPARATOR, describe
 from ...actors.machine.requests.typed_keys import key_from_text, unquoted
 from ...actors.protocol.plain_text import json_for_terminals
 from ...actors.protocol.slot_layout import Status
@@ -49,6 +51,7 @@ NOT_REACHED = "no command has reached "
 def state(
     actor: str,
     key: str,
+    path: str = "",
     /,
     *,
     directory: Directory = None,
@@ -65,6 +68,9 @@ def state(
         The actor's class.
     key
         The actor's key. Write a key of type bytes in hexadecimal.
+    path
+        Print only the value at this path, such as `world.players["ann"]`. An object that the value
+        shares with the rest of the actor appears as a `$ref`: extend the path to look inside it.
     directory
         The data directory of a replica, or of `leftfold up`. If the replica is running, the state
         comes from the leader. If it is stopped, or you pass --at, the log is replayed. Default: the
@@ -95,10 +101,10 @@ def state(
         addresses = target.addresses()
         leader = leader_behind(addresses[0]) if len(addresses) == 1 else find_leader(addresses)[0]
         is_exact = True
-        described = _ask(leader, actor, key, _app_for_keys(app, address, target.directory))
+        described = _ask(leader, actor, key, path, _app_for_keys(app, address, target.directory))
     else:
         with redirect_stdout(sys.stderr):  # The app may print.
-            described, is_exact = _replay(directory, actor, key, at, app)
+            described, is_exact = _replay(directory, actor, key, path, at, app)
     text = msgspec.json.format(msgspec.json.encode(described), indent=2)
     sys.stdout.buffer.write(json_for_terminals(text) + b"\n")
     sys.stdout.buffer.flush()
@@ -133,7 +139,7 @@ def parse_key(actor: ActorType, text: str) -> Key:
 
 
 def _replay(
-    directory: Path | None, actor: str, key: str, at: str | None, app: str | None
+    directory: Path | None, actor: str, key: str, path: str, at: str | None, app: str | None
 ) -> tuple[Line, bool]:
     """The actor, and whether the replay gave the results that it should."""
     replica = choose_replica(directory)
@@ -143,7 +149,7 @@ def _replay(
         at = str(index)  # The replica's environment has another time zone.
     options = {"dir": replica, "at": at, "app": app}
     flags = [f"--{name}={value}" for name, value in options.items() if value is not None]
-    restart_in_environment_of(history.identity, ["state", *flags, "--", actor, key])
+    restart_in_environment_of(history.identity, ["state", *flags, "--", actor, key, path])
     builds = builds_of(history, app)
     check_index(history, index)
     try:  # Reject a wrong name now, not after a long replay.
@@ -160,9 +166,11 @@ def _replay(
     if isinstance(parsed, str) and parsed.encode() not in instances and key.encode() in instances:
         parsed = key  # The quotes are part of the key.
     try:
-        described = machine.describe(type_.cls, parsed)
+        described = describe(type_, type_.encode_key(parsed), machine.state, path)
     except KeyError:
         raise OperatorError(_missing_actor_message(machine, type_, parsed, at)) from None
+    except Rejected as mistake:
+        raise OperatorError(f"The path leads nowhere: {mistake.reason}.") from None
     position = {"index": index, "ordinal": ordinal, "time_ns": machine.state.time_ns}
     return described | position, app is not None or not history.has_warned
 
@@ -200,7 +208,7 @@ def _app_for_keys(app: str | None, address: str | None, directory: Path) -> App 
         return None
 
 
-def _ask(address: Address, actor: str, key: str, app: App | None) -> Line:
+def _ask(address: Address, actor: str, key: str, path: str, app: App | None) -> Line:
     if app is not None:
         type_ = actor_named(app, actor)
         keys = [encode_key(type_.key, parse_key(type_, key))]
@@ -208,11 +216,12 @@ def _ask(address: Address, actor: str, key: str, app: App | None) -> Line:
         keys = _possible_keys(unquoted(key))
     if unquoted(key) != key:
         keys.append(key.encode())  # The quotes may be part of the key.
+    request = f"{actor}{PATH_SEPARATOR}{path}" if path else actor
     with AdminClient(address) as client:
-        answer = client.inspect(actor, keys[0])
+        answer = client.inspect(request, keys[0])
         for other in keys[1:]:
             if answer.status == Status.NO_SUCH_ACTOR:
-                again = client.inspect(actor, other)
+                again = client.inspect(request, other)
                 answer = answer if again.status == Status.NO_SUCH_ACTOR else again
     if answer.status != Status.OK:
         raise OperatorError(_error_message(answer))
@@ -238,7 +247,9 @@ def _error_message(answer: frames.Answer) -> str:
     text = frames.failure_text(answer.body)
     if answer.status == Status.NO_SUCH_ACTOR and text.startswith(NOT_REACHED):
         return f"{text.removeprefix(NOT_REACHED)} {MISSING}."
+    if answer.status == Status.REJECTED:
+        return f"The path leads nowhere: {text}."
     message = text[:1].upper() + text[1:]
     if answer.status == Status.REPLY_TOO_LARGE:
-        return f"{message}: `leftfold state --dir DIR --at {answer.index}` prints it."
+        return f"{message}: `leftfold state --dir DIR --at {answer.index}` prints it, and a path prints a part."
     return f"{message}."

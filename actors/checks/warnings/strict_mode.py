@@ -56,7 +56,7 @@ def check_command(
 def check_all(app: App, state: State) -> None:
     """Check every actor of a state."""
     for id, actor in app.actor_types.items():
-        for key, instance in state.actors.get(id, {}).items():
+        for key, instance in state.actors[id].items() if id in state.actors else ():
             check_instance(actor, key, instance)
 
 

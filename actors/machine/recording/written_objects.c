@@ -11,37 +11,45 @@ enum { KEYS_MAX = 1024 };
 /* By address: a list of the keys that were written, or None if any part may have been. NULL: nothing is noted. */
 static PyObject *written;
 
-static int note_change(const struct change *change)
+/* The key to note for a change, borrowed. Ellipsis stands for a new key, which the commit may replace with a copy. NULL: the
+ * change has no key, or one that may equal the stored key without being it. */
+static PyObject *key_of(const struct change *change)
 {
-    PyObject *new_address = PyLong_FromVoidPtr(change->owner);
+    PyObject *key = change->key;
+    if (!key || PyUnicode_CheckExact(key) || PyLong_CheckExact(key))
+        return key;
+    if (change->added)
+        return Py_Ellipsis;
+    return Py_TYPE(key)->tp_richcompare == PyBaseObject_Type.tp_richcompare ? key : NULL;
+}
+
+static int note_write(PyObject *object, PyObject *key)
+{
+    PyObject *new_address = PyLong_FromVoidPtr(object), *new_keys = NULL;
     if (!new_address)
         return 0;
     PyObject *keys = PyDict_GetItem(written, new_address);
-    if (keys && keys != Py_None && Py_SIZE(keys) == KEYS_MAX && PyDict_SetItem(written, new_address, Py_None) == 0)
-        keys = Py_None;
-    /* Any other key may be equal to the stored one without being it. */
-    int has_key = change->key && (PyUnicode_CheckExact(change->key) || PyLong_CheckExact(change->key) ||
-                                  Py_TYPE(change->key)->tp_richcompare == PyBaseObject_Type.tp_richcompare);
-    int done = 1;
-    if (!has_key) {
+    int done;
+    if (!key || keys == Py_None || (keys && Py_SIZE(keys) == KEYS_MAX))
         done = PyDict_SetItem(written, new_address, Py_None) == 0;
-    } else if (!keys) {
-        keys = PyList_New(0);
-        done = keys && PyDict_SetItem(written, new_address, keys) == 0;
-        Py_XDECREF(keys);
-    }
-    if (done && has_key && keys != Py_None)
-        done = PyList_Append(keys, change->key) == 0;
+    else if (keys)
+        done = PyList_Append(keys, key) == 0;
+    else
+        done = (new_keys = Py_BuildValue("[O]", key)) && PyDict_SetItem(written, new_address, new_keys) == 0;
+    Py_XDECREF(new_keys);
     Py_DECREF(new_address);
-    return done && !PyErr_Occurred();
+    return done;
 }
 
 int note_written_objects(const struct undo_log *log)
 {
-    for (size_t at = 0; written && at < log->count; at++)
-        if (log->changes[at].kind != &field_read && !note_change(&log->changes[at]))
+    if (!written)
+        return 1;
+    for (const struct change *change = log->changes; change < log->changes + log->count; change++)
+        if (change->kind != &field_read && !note_write(change->owner, key_of(change)))
             return 0;
-    return 1;
+    /* After an assignment to `__class__`, the commit may replace any object with a copy. The address 0 says so. */
+    return !log->has_new_class || note_write(NULL, NULL);
 }
 
 static PyObject *note_writes_in(PyObject *Py_UNUSED(module), PyObject *dict)

@@ -7,6 +7,7 @@ effect_offers.py  which effects a worker should lease next
 effect_rows.py    effects as operators see them, one by one or counted by class
 given_up_effects.py  lists, retries and discards the effects that were given up
 restores.py       whether a restored cluster is a replacement or a copy
+excerpts.py       one value of an actor, without the objects that it shares
 event_classes.py  describes the classes that an exporter's code lacks
 imports.py        stream positions and dead letters, for importers
 origins.py        where each source was read, and what it held

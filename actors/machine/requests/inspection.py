@@ -12,33 +12,61 @@ from ...app import App
 from ...codec.json_input import type_info
 from ...codec.json_values import STATE, to_plain
 from ...codec.state_json import to_state
+from ...codec.unfolding import TooManyValues
 from ...codec.unions import TAG
+from ...errors import Rejected
 from ...machine_state.state import State
 from ...protocol.slot_layout import Status
 from ...schema.routes import ActorType, decode_key, encode_key
 from ...snapshot.actor_codec import ActorCodec
+from .excerpts import Excerpt
+from .places import MISSING, path_text
+from .terminal_queries import find_place, split_place
 from .typed_keys import key_from_text
 
+PATH_SEPARATOR = " "
 # As in answers.py: status, id of the reply's message, body.
 Answer = tuple[int, int, bytes]
 
 
-def describe(actor: ActorType, key: bytes, state: State) -> dict[str, Any]:
-    """One actor as plain values; KeyError if there is none."""
+def describe(
+    actor: ActorType, key: bytes, state: State, path: str = "", values_max: int | None = None
+) -> dict[str, Any]:
+    """Convert an actor, or the value at a path in it, to plain values.
+
+    Raises KeyError if there is no such actor, Rejected if the path leads nowhere, and TooManyValues.
+    """
     instance = state.actors[actor.id][key]
     quarantine = state.quarantined.get((actor.id, key))
-    fields = to_state(instance, type_info(actor.cls))
-    fields.pop(TAG, None)  # An actor has no tag, even if some union lists its class.
+    if path:
+        excerpt = _excerpt_at(actor, instance, path)
+        shown = {"path": path_text(excerpt.path), "state": excerpt.to_state(values_max)}
+    else:
+        fields = to_state(instance, type_info(actor.cls))
+        fields.pop(TAG, None)  # An actor has no tag, even if some union lists its class.
+        shown = {"state": fields}
     return {
         "actor": actor.name,
         "key": to_plain(decode_key(actor.key, key), STATE),
         "quarantine": None if quarantine is None else to_plain(str(quarantine)),
-        "state": fields,
+        **shown,
     }
 
 
-def inspect(app: App, state: State, name: str, key: bytes, bytes_max: int) -> Answer:
-    """The result of `describe`, as JSON. An actor type is named by its class or by its id."""
+def _excerpt_at(actor: ActorType, instance: object, path: str) -> Excerpt:
+    labels, value_text = split_place(path)
+    if value_text is not None:
+        raise Rejected(f"{path!r} is not a path: to change a value, use `leftfold set`")
+    excerpt = Excerpt(actor.heaps, *find_place(instance, actor.name, labels))
+    if excerpt.places[-1].value is MISSING:
+        raise Rejected(f"{path_text(excerpt.path)} does not exist")
+    return excerpt
+
+
+def inspect(app: App, state: State, request: str, key: bytes, bytes_max: int) -> Answer:
+    """The result of `describe`, as JSON. An actor type is named by its class or by its id. The
+    request has that name, which PATH_SEPARATOR and a path may follow."""
+    name, _, path = request.partition(PATH_SEPARATOR)
     matches = [a for a in app.actor_types.values() if name in (a.name, str(a.id))]
     if len(matches) != 1:
         names = ", ".join(f"{a.name} ({a.id})" for a in app.actor_types.values())
@@ -54,6 +82,8 @@ def inspect(app: App, state: State, name: str, key: bytes, bytes_max: int) -> An
     instance = state.actors[actor.id].get(key)
     if instance is None:
         return _no_such_actor(f"no command has reached {actor.name} {shown!r}")
+    if path:
+        return _inspect_path(actor, key, state, path, bytes_max)
     for location, held in ActorCodec(actor).large(instance):
         # Detected without walking a million items, which would stall every client.
         return _too_large(f"{actor.name} {shown!r} holds {len(held)} items in {location.path}")
@@ -62,6 +92,18 @@ def inspect(app: App, state: State, name: str, key: bytes, bytes_max: int) -> An
     body = msgspec.json.encode(describe(actor, key, state))
     if len(body) > bytes_max:
         return _too_large(f"{actor.name} {shown!r} has {len(body)} bytes as JSON")
+    return Status.OK, 0, body
+
+
+def _inspect_path(actor: ActorType, key: bytes, state: State, path: str, bytes_max: int) -> Answer:
+    try:
+        body = msgspec.json.encode(describe(actor, key, state, path, bytes_max // 2))
+    except Rejected as mistake:
+        return Status.REJECTED, 0, mistake.reason.encode("utf-8", "backslashreplace")
+    except TooManyValues:
+        return _too_large(f"the value at {path} holds more than {bytes_max // 2} values")
+    if len(body) > bytes_max:
+        return _too_large(f"the value at {path} has {len(body)} bytes as JSON")
     return Status.OK, 0, body
 
 

@@ -12,6 +12,7 @@ from attrs import define
 
 from ...app import App
 from ...errors import Rejected
+from ...heaps.codec import Heaps
 from ...machine_state.state import State
 from ...machine_state.streams import Source
 from ...machine_state.wills import OnBehalf
@@ -28,6 +29,7 @@ from ..answers import OK, Answer
 from ..execution import Executor
 from ..transaction_executor import TransactionExecutor
 from . import places
+from .excerpts import Excerpt
 from .places import MISSING
 
 FORBIDDEN_BY_THE_APP = "this app forbids corrections and calls of internal commands"
@@ -130,7 +132,7 @@ class OperatorCommands:
         writes: list[Write] = []
         for change in request.changes:
             write = _scalar_write(instance, change)
-            writes.append(write or executor._with_stack(_checked, instance, change))
+            writes.append(write or executor._with_stack(_checked, actor.heaps, instance, change))
 
         def write_all(holder: Any) -> None:
             for way, label, value in writes:
@@ -179,13 +181,13 @@ def _scalar_write(instance: object, change: requests.Change) -> Write | None:
     return [], name, value
 
 
-def _checked(instance: object, change: requests.Change) -> Write:
+def _checked(heaps: Heaps, instance: object, change: requests.Change) -> Write:
     """Check one change of a correction, and return the write that it stands for. Raises
     Rejected."""
     try:
         path = places.follow(instance, change.path)
         *way, label = [place.label for place in path]
-        if places.digest_of(path[-1].value) != change.expected:
+        if Excerpt(heaps, change.path, path).digest() != change.expected:
             raise places.NoSuchPlace
         if change.value is None:
             return way, label, MISSING

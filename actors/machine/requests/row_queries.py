@@ -90,7 +90,7 @@ class RowQueries:
                 elif has_examples and (changes := scalar_changes(instance, cells)):
                     rows.append(PreparedRow(key, changes, [SET] * len(cells)))
                 else:
-                    edits = Edits(instance, actor.name, {}, [], [])
+                    edits = Edits(instance, actor, {}, [], [])
                     outcomes = self._edit(edits, request, position)
                     rows.append(PreparedRow(key, edits.in_order(), outcomes))
                     has_examples = self._outcomes[SET] >= EXAMPLES_MAX
@@ -111,18 +111,18 @@ class RowQueries:
             labels, rest = split_place(cell.place)
             if rest is not None:
                 raise Rejected(f"{cell.place!r} does not name a field, as cents or address.city do")
-            path, found = edits.find(labels)
-            place = found[-1]
+            old = edits.find(labels)
+            place = old.places[-1]
             value = _read(cell.value, place, cell.place, request)
             outcome = _outcome(cell, place, value, request)
             if outcome is SET:
-                _check_usual(value, found, cell.place)
+                _check_usual(value, old.places, cell.place)
                 _check_keeps_dicts(place.value, value, cell.place)
-                edits.put(path, found, value)
+                edits.put(old, value)
             outcomes.append(outcome)
             self._outcomes[outcome] += 1
             if self._outcomes[outcome] <= EXAMPLES_MAX:
-                self._examples.append((position, outcome, change_row(path, place, value)))
+                self._examples.append((position, outcome, change_row(old, value)))
         return outcomes
 
 

@@ -31,7 +31,7 @@ from ...codec.parser_limits import describe_with_limit, too_deep, with_digit_lim
 from ...codec.records import is_record
 from ...codec.shown_values import read_shown
 from ...codec.state_json import to_state
-from ...codec.unfolding import OPEN, holds_objects
+from ...codec.unfolding import OPEN, TooManyValues, holds_objects, may_be_in_graph
 from ...codec.unknown_fields import unknown_field
 from ...errors import Rejected
 from ...fields.arguments import built_from_plain, check_validated
@@ -49,6 +49,7 @@ from ..answers import Answer
 from ..execution import Executor
 from . import open_places, places
 from .cell_values import cell_readings
+from .excerpts import Excerpt
 from .operator_commands import FORBIDDEN_BY_THE_APP, OperatorCommands
 from .places import MISSING, NoSuchPlace, Place
 from .typed_keys import key_from_text, unquoted
@@ -136,7 +137,7 @@ class TerminalQueries:
         instance = self.state.actors[actor.id].get(key)
         if instance is None:
             raise Rejected(f"there is no {actor.name} {request.key}")
-        edits = Edits(instance, actor.name, {}, [], [])
+        edits = Edits(instance, actor, {}, [], [])
         for assignment in request.assignments:
             edits.assign(assignment)
         for removal in request.removals:
@@ -404,14 +405,44 @@ def _shown(value: object, info: inspect.Type) -> str | None:
         return None
     if isinstance(value, Sized) and not isinstance(value, str | bytes) and len(value) > SHOWN_MAX:
         return f"({len(value)} items)"
-    text = _json(value, info)
+    return _cut(_json(value, info))
+
+
+def _cut(text: str) -> str:
     return text if len(text) <= SHOWN_MAX else f"{text[:SHOWN_MAX]}..."
 
 
-def change_row(path: list[Step], place: Place, value: object) -> requests.ChangeRow:
+def _shown_excerpt(excerpt: Excerpt) -> str | None:
+    value, info = excerpt.places[-1].value, excerpt.places[-1].type
+    if not may_be_in_graph(value):
+        return _shown(value, info)
+    try:
+        return _cut(msgspec.json.encode(excerpt.to_state(SHOWN_MAX)).decode())
+    except TooManyValues:
+        return f"(more than {SHOWN_MAX} values)"
+
+
+def change_row(old: Excerpt, value: object) -> requests.ChangeRow:
     """Return the row that shows an operator a place's value before and after a change."""
-    before = _shown(place.value, place.type)
-    return requests.ChangeRow(places.path_text(path), before, _shown(value, place.type))
+    after = _shown(value, old.places[-1].type)
+    return requests.ChangeRow(places.path_text(old.path), _shown_excerpt(old), after)
+
+
+def find_place(instance: object, name: str, labels: list[str]) -> tuple[list[Step], list[Place]]:
+    """Return the steps that the labels stand for, and the place at each. Raises Rejected."""
+    path, found = list[Step](), list[Place]()
+    value, info = instance, type_info(type(instance))
+    for label in labels:
+        try:
+            member = places.member_for(value, info)
+            step = _step_for(label, value, member)
+            found.append(place := places.step_into(value, member, step))
+        except NoSuchPlace as error:
+            holder = places.path_text(path) or name
+            raise Rejected(f"cannot reach {label}: {holder} {error}") from None
+        path.append(step)
+        value, info = place.value, place.type
+    return path, found
 
 
 def _spliced(encoded: bytes, labels: list[Any], value: bytes) -> bytes:
@@ -429,7 +460,7 @@ class Edits:
     """Collects the changes of one correction."""
 
     instance: object
-    name: str
+    actor: ActorType
     changes: dict[tuple[Step, ...], requests.Change]
     rows: list[requests.ChangeRow]
     paths: list[list[Step]]
@@ -439,15 +470,16 @@ class Edits:
         labels, value_text = split_place(text)
         if value_text is None:
             raise Rejected(f"{text!r} has no value: write {text}=VALUE")
-        path, found = self.find(labels)
-        value = _value_of(value_text, found[-1].type, places.path_text(path))
-        self.put(path, found, value)
-        is_shown = open_places.is_open(found[-1].type)
-        self.rows.append(change_row(path, found[-1], read_shown(value) if is_shown else value))
+        old = self.find(labels)
+        info = old.places[-1].type
+        value = _value_of(value_text, info, places.path_text(old.path))
+        self.put(old, value)
+        self.rows.append(change_row(old, read_shown(value) if open_places.is_open(info) else value))
 
-    def put(self, path: list[Step], found: list[Place], value: object) -> None:
-        """Record a new value for the place at this path. A place inside an immutable value changes
+    def put(self, old: Excerpt, value: object) -> None:
+        """Record a new value in place of the old one. A place inside an immutable value changes
         that whole value."""
+        path, found = old.path, old.places
         self._claim(path)
         depth = max((at for at, place in enumerate(found) if place.is_writable), default=0) + 1
         outer, whole = found[depth - 1], tuple(path[:depth])
@@ -465,21 +497,22 @@ class Edits:
             outer.decode(encoded)
         except Exception as error:  # noqa: BLE001 (a validator may raise anything)
             raise Rejected(f"{places.path_text(whole)}: {describe_with_limit(error)}") from None
-        self.changes[whole] = requests.Change([*whole], places.digest_of(outer.value), encoded)
+        replaced = old if depth == len(path) else Excerpt(old.heaps, [*whole], found[:depth])
+        self.changes[whole] = requests.Change([*whole], replaced.digest(), encoded)
 
     def remove(self, text: str) -> None:
         """Add the removal of an item of a dict or a list. Nothing else can be removed."""
         labels, value_text = split_place(text)
-        path, found = self.find(labels)
-        place = found[-1]
+        old = self.find(labels)
+        path, place = old.path, old.places[-1]
         is_field = is_record(place.holder.__class__) or type(place.label) is open_places.Attribute
         if value_text is not None or is_field or not place.is_writable:
             raise Rejected(f"{text} is not an item of a dict or a list, so it cannot be removed")
         if place.value is MISSING:
             raise Rejected(f"{places.path_text(path)} does not exist")
         self._claim(path)
-        self.rows.append(change_row(path, place, MISSING))
-        self.changes[tuple(path)] = requests.Change(path, places.digest_of(place.value), None)
+        self.rows.append(change_row(old, MISSING))
+        self.changes[tuple(path)] = requests.Change(path, old.digest(), None)
 
     def in_order(self) -> list[requests.Change]:
         """Return the changes in the order in which to apply them. Removals come last, the innermost
@@ -503,21 +536,9 @@ class Edits:
                 raise Rejected(f"{places.path_text(other)} and {text} overlap: change one of them")
         self.paths.append(path)
 
-    def find(self, labels: list[str]) -> tuple[list[Step], list[Place]]:
-        """The steps that the labels stand for, and the place at each. Raises Rejected."""
-        path, found = list[Step](), list[Place]()
-        value, info = self.instance, type_info(type(self.instance))
-        for label in labels:
-            try:
-                member = places.member_for(value, info)
-                step = _step_for(label, value, member)
-                found.append(place := places.step_into(value, member, step))
-            except NoSuchPlace as error:
-                holder = places.path_text(path) or self.name
-                raise Rejected(f"cannot reach {label}: {holder} {error}") from None
-            path.append(step)
-            value, info = place.value, place.type
-        return path, found
+    def find(self, labels: list[str]) -> Excerpt:
+        """Follow the labels to the value that is there now. Raises Rejected."""
+        return Excerpt(self.actor.heaps, *find_place(self.instance, self.actor.name, labels))
 
 
 def _removal_order(instance: object, change: requests.Change) -> tuple[int, int]:

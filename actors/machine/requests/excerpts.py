@@ -1,0 +1,86 @@
+"""Cuts one value out of an actor, for `leftfold state` with a path and for `leftfold set`.
+
+An item that knows its container leads to the whole actor. So the *excerpt* of a value has only the
+value and the objects that belong to it alone. An object that the actor also reaches without passing
+through the value is a `$ref`:
+
+    world.bank[7]  ->  {"$class": "Item", "id": 7, "container": {"$ref": "world"}}
+
+Finding those objects takes one walk over the actor, in C. A value needs none if it refers only to
+the objects on its own path.
+"""
+
+from functools import cached_property
+from typing import Any
+
+from attrs import define
+
+from ... import _native
+from ...codec.json_values import STATE, to_plain
+from ...codec.state_json import to_state
+from ...codec.unfolding import Spot, Unfolding, may_be_in_graph, unfolded
+from ...heaps.codec import Heaps
+from ...protocol.entry_rules import RUNNING_ENTRY
+from ...system_messages.operator_requests import Step
+from .places import Place, digest_of, path_text
+
+
+@define(eq=False, slots=False)
+class Excerpt:
+    """The value at the end of a path into an actor."""
+
+    heaps: Heaps
+    path: list[Step]
+    places: list[Place]
+    """The place at each step of the path."""
+
+    def to_state(self, values_max: int | None) -> Any:
+        """Convert the excerpt to plain values, as `leftfold state` prints them. Raises TooManyValues."""
+        place = self.places[-1]
+        unfolding = Unfolding(path_text(self.path), self._name, values_max=values_max)
+        tree = unfolding.of(place.value, place.type)
+        return to_plain(tree, STATE) if unfolding.has_marks else to_state(place.value, place.type)
+
+    def digest(self) -> bytes:
+        """Hash the excerpt. The result is replicated, so no path or other wording is a part of it."""
+        value = self.places[-1].value
+        if not (
+            RUNNING_ENTRY.rules.excerpts_compared and may_be_in_graph(value) and self._is_graph
+        ):
+            return digest_of(value)
+        return digest_of(unfolded(value, None, Unfolding(elsewhere=self._identify)))
+
+    def _name(self, value: object, spot: Spot) -> str | None:
+        if not self._is_outside(value, spot):
+            return None
+        if id(value) in self._depths:
+            return path_text(self.path[: self._depths[id(value)]])
+        serial = _native.serial_of(value)
+        return f"a shared {value.__class__.__qualname__}" + (f" #{serial}" if serial else "")
+
+    def _identify(self, value: object, spot: Spot) -> str | None:
+        if not self._is_outside(value, spot):
+            return None
+        return "actor" if value is self.places[0].holder else f"#{_native.serial_of(value)}"
+
+    def _is_outside(self, value: object, spot: Spot) -> bool:
+        if spot.outer is None or not self._is_graph:
+            return False
+        return id(value) in self._depths or self._rest.has(value)
+
+    @cached_property
+    def _is_graph(self) -> bool:
+        """Whether the actor has shared or undeclared objects. Unlike its owner, that is replicated."""
+        return self.heaps.is_needed(self.places[0].holder)
+
+    @cached_property
+    def _depths(self) -> dict[int, int]:
+        """The objects on the path by `id`, each with the number of steps that lead to it."""
+        return {id(place.holder): depth for depth, place in enumerate(self.places)}
+
+    @cached_property
+    def _rest(self) -> _native.Census:
+        """What the actor reaches without the value. A tuple has no identity, so its holder stands in."""
+        inner_first = self.places[-1].value, *(place.holder for place in reversed(self.places))
+        barrier = next(filter(_native.has_owner, inner_first))
+        return self.heaps.census_without(self.places[0].holder, barrier)
