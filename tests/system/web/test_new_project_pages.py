@@ -48,6 +48,7 @@ def change_users(page):
     page.run(WATCHER)
     for user, choice in (("ann", "soup"), ("bob", "pizza")):
         submit(page, "login", user)
+        page.wait("document.activeElement.form?.id === 'vote'")
         submit(page, "note", f"of {user}")
         submit(page, "vote", choice)
         shows(page, "#me, #notes li", user, f"of {user}")
