@@ -7,6 +7,7 @@ forked_command.py  imports a command once, and forks it for each save under `lef
 reference.py       generates the manual's reference pages; api_reference.py makes the one of the API
 commands/          one file per command, named after it
 history/           reads logs and snapshots, and replays them to any position
+objects/           one view of an actor's objects, for SQL, the mirror and the console
 sql/               runs SQL over the state and the log, in a worker process with DuckDB
 mirror/            keeps PostgreSQL tables equal to the state
 input_files/       reads CSV and JSON files of rows, for the commands that load them

@@ -109,16 +109,17 @@ def test_the_console(data, links):
         where = {"at": 3, "actor": "Chain", "key": "long"}
         rows = {row["label"]: row for row in running.api("actor", **where, path=["last"])["rows"]}
         assert (rows["size"]["text"], rows["size"]["was"]) == ("-7", str(links - 1))
-        assert (rows["$class"]["text"], rows["$class"]["changed"]) == ('"Link"', False)
+        assert running.api("actor", **where, path=["last"])["title"].startswith("Link #")
+        assert not rows["customer"]["changed"]
         assert running.api("change", **where, path=["last", "size"])["step"] == 3
         item = running.api("actor", at=3, actor="Index", key="long", path=["links", "1000"])
         assert {row["label"]: row["text"] for row in item["rows"]}["size"] == "1000"
         explained = running.api("explain", step=3)
-        assert ["last", "size"] in [change["path"] for change in explained["changes"]]
+        (change,) = explained["changes"]
+        assert [label.partition("\0")[0] for label in change["path"]] == ["last", "size"]
         assert running.api("explain", step=1)["calls"][0]["name"] == "Chain.grow"
-        for step in 1, 3:
-            with pytest.raises(Refused, match="Debug the step in place instead"):
-                running.api("pytest", step=step)
+        with pytest.raises(Refused, match="Debug the step in place instead"):
+            running.api("pytest", step=3)
 
 
 def test_a_preview_unfolds_only_what_it_shows(fold):

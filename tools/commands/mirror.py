@@ -35,6 +35,7 @@ def mirror(
     *,
     to: str,
     omit: tuple[str, ...] = (),
+    references: bool = False,
     schema: str = "leftfold",
     directory: Directory = None,
     replace: str = "",
@@ -52,13 +53,16 @@ def mirror(
     ----------
     classes
         The actor classes to mirror. Guards do not apply to the tables: whoever may read them sees
-        every actor.
+        every actor. Also name each class of objects in those actors that is to have a table.
     to
         postgresql://USER@HOST/DATABASE. $NAME is expanded from the environment. A password comes
         from there, from PGPASSWORD or from ~/.pgpass.
     omit
-        Leave out a field, as CLASS.FIELD, or a field of a dict's records, as CLASS.DICT.FIELD. May
-        be repeated.
+        Leave out a field, as CLASS.FIELD, or a field of a dict's records, as CLASS.DICT.FIELD. CLASS
+        may be a class of stored objects. May be repeated.
+    references
+        Show an actor's fields with undeclared objects as references into the tables of those objects,
+        and not as JSON. A command then costs only as much as it changes.
     schema
         The PostgreSQL schema of the tables.
     directory
@@ -94,7 +98,7 @@ def mirror(
     try:
         # A restart runs no finalizers, so the block cleans up before it.
         with sigterm_as_interrupt(), temporary_directory("leftfold-mirror") as scratch:
-            selection = Selection(classes, omit)
+            selection = Selection(classes, omit, has_references=references)
             process = Mirror(replica, scratch, target, selection, replace, report)
             if once:
                 process.run_once()

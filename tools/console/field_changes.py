@@ -5,7 +5,8 @@ must not cost more than the command, so a field that grows beyond FIELD_BYTES_MA
 recorded; checkpoints answer for it.
 """
 
-from collections.abc import Callable, Container
+from collections.abc import Callable, Container, Iterable
+from functools import partial
 from typing import Any, NamedTuple
 
 import attrs
@@ -17,10 +18,12 @@ from ...actors.codec.unions import TaggedUnion
 from ...actors.machine.machine import Machine
 from ...actors.machine.recording.change_log import OBSERVED_MAX
 from ...actors.protocol.entry_rules import RUNNING_ENTRY
-from .index_files import EXISTS, TOUCHED
+from ..objects.values import Values
+from .index_files import EXISTS, GRAPH, TOUCHED
 from .index_writer import Rows
+from .object_texts import ObjectTexts
 from .ordering import rank_of_key
-from .values import fingerprint, label_of
+from .values import encode_preview, fingerprint, label_of
 
 FIELD_BYTES_MAX = 1_024
 
@@ -61,6 +64,8 @@ class FieldChanges:
     _type_names: dict[int, str] = field(factory=dict[int, str], init=False)
     """The names under which the known actors are in the index."""
     _ids: dict[tuple[str, str], int] = field(factory=dict[tuple[str, str], int], init=False)
+    _graphs: set[int] = field(factory=set[int], init=False)
+    """The ids of the actors that have been recorded as GRAPH."""
     _recording: Recording = field(init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -77,6 +82,7 @@ class FieldChanges:
         if changed and self.first_step is not None:
             step = self.first_step + self.position[1]
             _native.compare_actors(self._recording, changed, step, True)
+            self._note_graphs(changed, step)
             if len(changed) >= OBSERVED_MAX:  # The machine has left out the rest.
                 self.record_all(step, besides=changed)
         changed.clear()
@@ -97,6 +103,16 @@ class FieldChanges:
         existing = ((id, key) for id in types for key in actors.get(id, ()))
         compared = [actor for actor in dict.fromkeys((*known, *existing)) if actor not in besides]
         _native.compare_actors(self._recording, compared, step, False)
+        self._note_graphs(compared, step)
+
+    def _note_graphs(self, actors: Iterable[Actor], step: int) -> None:
+        instances, known = self.machine.state.actors, self._recording.known
+        for actor in actors if _native.count_owned() else ():
+            if actor not in known or (id := known[actor][0]) in self._graphs:
+                continue
+            if _native.has_owner(instances[actor[0]].get(actor[1])):
+                self._graphs.add(id)
+                self.rows.changes += id, GRAPH, step, b"\xc3"
 
     def _remove(self, id: int, last: dict[str, bytes | None], names: list[str], step: int) -> None:
         for name in names:
@@ -111,6 +127,8 @@ class FieldChanges:
             self.rows.fields += [part for name in names for part in (actor.name, name)]
             is_direct = not (TaggedUnion.exists or RUNNING_ENTRY.sorts_sets)
             encode = encode_64_bits if is_direct else fingerprint
+            if actor.heaps.is_always:
+                encode = partial(_encode_field, ObjectTexts(Values(self.machine.app)))
             described = self.machine.state.actors[type_id].get, names, encode
         self._recording.types[type_id] = described
         return described
@@ -125,3 +143,12 @@ class FieldChanges:
         self._recording.known[actor] = known = id, dict[str, bytes | None]()
         self.rows.actors += id, *name, rank_of_key(key, name[1], actor_type.has_text_keys)
         return known
+
+
+def _encode_field(texts: ObjectTexts, value: object) -> bytes:
+    """Encode a field of an actor that may hold undeclared objects."""
+    if not texts.values.has_parts(value):
+        return fingerprint(value)
+    texts.has_met_large = False
+    text = texts.text(value)
+    return bytes(FIELD_BYTES_MAX + 1) if texts.has_met_large else encode_preview(text)

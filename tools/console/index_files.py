@@ -19,6 +19,9 @@ EXISTS = ""
 """The name of a pseudo-field whose value is empty while there is no such actor."""
 TOUCHED = " "
 """Another, which is recorded when a step has touched an actor and changed no field in the index."""
+GRAPH = "#"
+"""Another, which is recorded once an actor has had shared or undeclared objects. The index then has
+only previews of its fields, and checkpoints answer the rest (object_views.py)."""
 
 SCHEMA = """
 pragma page_size = 16384;

@@ -17,7 +17,7 @@ from ...actors.machine_state.timers import position_in
 from ...runtime.errors import OperatorError
 from ..history.log_position import parse_position
 from . import checkpoints, jobs, values
-from .index_files import EXISTS, TOUCHED
+from .index_files import EXISTS, GRAPH, TOUCHED
 from .ordering import Sorted, by_value
 from .values import ABSENT, Row
 
@@ -135,9 +135,11 @@ class Queries:
             return {"exists": False, "rows": [], "size": 0, "step": None}
         old, new = (self._fields(id, actor, step) for step in (max(0, touch - 1), touch))
         view: Row = {"exists": True, "step": self._step(touch) if touch else None}
+        request = {"actor": [actor, key], "path": path, "find": search}
+        if self._is_graph(id):
+            return view | self._ask(touch, {"ask": "view_objects"} | request)
         if any(None in (old.get(name, b""), new.get(name, b"")) for name in path[:1] or old | new):
-            request = {"ask": "view", "actor": [actor, key], "path": path, "find": search}
-            return view | self._ask(touch, request)
+            return view | self._ask(touch, {"ask": "view"} | request)
         before, after = (
             values.value_at(
                 {name: values.decoded(body) for name, body in fields.items() if body}, path
@@ -149,7 +151,7 @@ class Queries:
             values.listing(before, search, values.marking_sets),
             values.listing(after, search, values.marking_sets),
         )
-        return view | {"rows": rows, "size": values.size_of(after)}
+        return view | {"rows": rows, "size": values.size_of(after), "exists": after is not ABSENT}
 
     def change(self, at: int, actor: str, key: str, path: list[str]) -> Row:
         """The last step up to `at` that changed a value: {"step", "was", "text"}. The step is None
@@ -157,6 +159,8 @@ class Queries:
         if not path:
             raise OperatorError("Name a field.")
         id, deadline_s = self._id(actor, key), time.monotonic() + SEARCH_S
+        if self._is_graph(id):
+            return self._last_write(self._last_touch(id, actor, at), [actor, key], path)
         since, body = self._field(id, path[0], at)
         if body is None:
             return self._large_change(since, at, [actor, key], path, deadline_s)
@@ -275,7 +279,12 @@ class Queries:
             "where step = ? order by actors.actor, key",
             (step,),
         ).fetchall()
+        graphs: list[list[str]] = []
+        has_more = len(touched) > PAGE_ROWS
         for id, actor, key in touched[:PAGE_ROWS]:
+            if self._is_graph(id):
+                graphs.append([actor, key])
+                continue
             old, new = self._fields(id, actor, step - 1), self._fields(id, actor, step)
             for name in new | old:
                 was, now = old.get(name, b""), new.get(name, b"")
@@ -285,14 +294,17 @@ class Queries:
                     rows = values.differences(values.decoded(was), values.decoded(now), (name,))
                     shown = islice(rows, values.DIFFERENCES_MAX)
                     changes += [{"actor": actor, "key": key} | row for row in shown]
-        request: Row = {"ask": "explain", "large": large, "owners": None}
+                    has_more |= next(rows, None) is not None
+        request: Row = {"ask": "explain", "large": large, "graphs": graphs, "owners": None}
         if summary["kind"] in ("command", "timer", "effect"):
             request["owners"] = [named for _, *named in touched]
             is_refused = summary["kind"] == "command" and summary["status"] != "OK"
             # It may still have cancelled a timer.
             request["finds_owners"] = not touched and not is_refused
         replayed = self._ask(step, request)
-        return summary | replayed | {"changes": changes + replayed["changes"]}
+        has_more = has_more or replayed.get("more_changes", False)
+        changes += replayed["changes"]
+        return summary | replayed | {"changes": changes, "more_changes": has_more}
 
     def pytest(self, step: int) -> Row:
         """A test that reproduces a step."""
@@ -339,6 +351,19 @@ class Queries:
         while ids and ids[-1] in touched:  # Actors that were not kept may come before it.
             ids.pop()
         return Sorted(at, ids, False)
+
+    def _is_graph(self, id: int) -> bool:
+        return bool(self._column("select 1 from changes where actor = ? and field = ?", id, GRAPH))
+
+    def _last_write(self, at: int, actor: list[str], path: list[str]) -> Row:
+        """Replay the interval up to `at`. If the value has not changed there, resume before it."""
+        starts = self._column("select max(step) from checkpoints where step < ?", at)
+        if starts[0] is None:
+            return {"step": None}
+        change = self._ask(at, {"ask": "last_write", "actor": actor, "path": path})
+        if change:
+            return change | {"step": self._step_at("entry, ordinal", tuple(change.pop("position")))}
+        return {"resume": starts[0]} if starts[0] else {"step": None}
 
     def _large_change(
         self, since: int, at: int, actor: list[str], path: list[str], deadline_s: float

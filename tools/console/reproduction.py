@@ -15,7 +15,6 @@ from uuid import UUID
 from attrs import define, evolve, field
 
 from ...actors.access.private_events import decode_audience
-from ...actors.codec.unfolding import holds_objects
 from ...actors.effect import Cancelled, GaveUp
 from ...actors.errors import ContextMisuse
 from ...actors.machine.machine import Machine
@@ -36,6 +35,7 @@ from ...runtime.errors import OperatorError
 from ...runtime.protocol.slots import slots_of
 from ..history.steps import DUPLICATE, OK, Step, Via
 from .index_files import Entry
+from .object_source import ObjectSource, Unwritable
 from .trial_run import HANDLER_RAISED, failure_here, failure_in_directory
 from .values import fingerprint
 
@@ -101,6 +101,9 @@ class Reproduction:
     """The counts, if the step is the final method of a job."""
     _caller: str = field(default="", init=False)
     _before: dict[Actor, bytes] = field(factory=dict[Actor, bytes], init=False)
+    _objects: dict[Actor, ObjectSource] = field(factory=dict[Actor, ObjectSource], init=False)
+    """The actors that have shared or undeclared objects before the step."""
+    _variables: set[str] = field(factory=set[str], init=False)
     _asserts: list[str] = field(factory=list[str], init=False)
     _first_timer_id: int = field(default=0, init=False)
     _new_timers: list[Timer] = field(factory=list[Timer], init=False)
@@ -113,15 +116,12 @@ class Reproduction:
 
     def before(self) -> None:
         """Record the actors and the step."""
-        source, self._first_timer_id = self._source, self.machine.state.timers.next_id
-        self._before = {actor: fingerprint(self._instance(actor)) for actor in self.actors}
-        if sum(map(len, self._before.values())) > STATE_BYTES_MAX:
-            self._refuse("The actors are too large for a test.")
+        self._first_timer_id = self.machine.state.timers.next_id
+        try:
+            self._write_actors()
+        except Unwritable as reason:
+            self._refuse(str(reason))
             return
-        self._refuse_objects()
-        for actor in () if self._refusal else self.actors:
-            if (instance := self._instance(actor)) is not None:
-                self._given.append(f"scenario.given({self._key(actor)}, {source.of(instance)})")
         if self.entry.kind == EntryKind.COMMANDS:
             self._note_report()
         elif self.entry.kind == EntryKind.TIME and self.ordinal < len(self.machine.fired):
@@ -134,23 +134,58 @@ class Reproduction:
 
     def after(self) -> None:
         """Record the actors that changed, and the new timers and effects."""
-        source, timers = self._source, timers_of(self.machine, self.actors)
+        timers = timers_of(self.machine, self.actors)
         self._uuids = secret_uuids_of(self.machine.context, (self.entry.index, self.ordinal))
         self._new_timers = [timer for timer in timers if timer.id >= self._first_timer_id]
-        self._refuse_objects()
-        for actor in () if self._refusal else self.actors:
-            instance = self._instance(actor)
-            if fingerprint(instance) == self._before[actor]:
-                continue
-            expression = f"scenario.actor({self._class(actor)}, {self._key(actor)})"
-            if instance is None:
-                deleted = f"with {source.module('pytest')}.raises(KeyError):  # It was deleted."
-                self._asserts += [deleted, f"    {expression}"]
+        try:
+            for actor in () if self._refusal else self.actors:
+                self._asserts += self._assertions(actor)
+        except Unwritable as reason:
+            self._refuse(str(reason))
+
+    def _write_actors(self) -> None:
+        instances = {actor: self._instance(actor) for actor in self.actors}
+        for actor, instance in instances.items():
+            if self._has_objects(actor):
+                self._objects[actor] = self._object_source(instance)
             else:
-                self._asserts += [
-                    source.assertion(f"{expression}.{name}", getattr(instance, name))
-                    for name in (attribute.name for attribute in instance.__attrs_attrs__)
-                ]
+                self._before[actor] = fingerprint(instance)
+        if sum(map(len, self._before.values())) > STATE_BYTES_MAX:
+            raise Unwritable("The actors are too large for a test.")
+        for actor, instance in instances.items():
+            if actor in self._objects:
+                lines, expression = self._objects[actor].construction()
+                self._given += [*lines, f"scenario.given({self._key(actor)}, {expression})"]
+            elif instance is not None:
+                self._given.append(
+                    f"scenario.given({self._key(actor)}, {self._source.of(instance)})"
+                )
+
+    def _assertions(self, actor: Actor) -> list[str]:
+        source, instance = self._source, self._instance(actor)
+        expression = f"scenario.actor({self._class(actor)}, {self._key(actor)})"
+        objects = self._objects.get(actor)
+        if objects is not None and objects.actor is instance:
+            return objects.assertions(expression)
+        if self._has_objects(actor):
+            return self._object_source(instance).all_assertions(expression)
+        if fingerprint(instance) == self._before.get(actor):
+            return []
+        if instance is None:
+            deleted = f"with {source.module('pytest')}.raises(KeyError):  # It was deleted."
+            return [deleted, f"    {expression}"]
+        return [
+            source.assertion(f"{expression}.{name}", getattr(instance, name))
+            for name in (attribute.name for attribute in instance.__attrs_attrs__)
+        ]
+
+    def _has_objects(self, actor: Actor) -> bool:
+        """Return whether no expression would make an actor as it is, or `==` would not compare it."""
+        instance, heaps = self._instance(actor), self.machine.app.actor_types[actor[0]].heaps
+        return instance is not None and heaps.is_needed(instance)
+
+    def _object_source(self, instance: object) -> ObjectSource:
+        return ObjectSource(self.machine.app, instance, self._source, self._variables)
 
     def source(self, step: Step | None, outputs: Sequence[memoryview]) -> str:
         """The test. It sets the position and the seed only if the step depends on them."""
@@ -239,11 +274,6 @@ class Reproduction:
 
     def _refuse(self, reason: str) -> None:
         self._refusal = f"{reason} Debug the step in place instead: {self._replay()}"
-
-    def _refuse_objects(self) -> None:
-        """No expression would make them as they are, and `==` would not compare them."""
-        if not self._refusal and any(map(holds_objects, map(self._instance, self.actors))):
-            self._refuse("A test cannot be written for shared or undeclared objects.")
 
     def _outcome(self, step: Step, action: str) -> list[str]:
         source = self._source

@@ -3,12 +3,14 @@ that it names, and exits; so nothing here has to leave the machine usable.
 """
 
 from collections.abc import Callable, Iterator
+from functools import partial
 from itertools import islice
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from attrs import define, field
 
+from ...actors import App
 from ...actors.machine.machine import Machine
 from ...actors.machine.recording.observers import Watch
 from ...actors.machine_state.pending_effects import EFFECT, decode_effect
@@ -20,9 +22,12 @@ from ...runtime.protocol.slots import EntryHeader
 from ..history.fold import cut, with_watch
 from ..history.outputs import by_ordinal, describe, output_text
 from ..history.steps import Step, Steps
+from ..objects.graph import noting_writes
 from . import values
 from .checkpoints import in_fork
 from .index_files import Entry, entries_from
+from .last_write import LastWrite
+from .object_views import ObjectView
 from .reproduction import Actor, Reproduction, timers_of
 from .tracing import Tracer
 from .values import ABSENT, Row
@@ -58,6 +63,8 @@ class TimeTravel:
         self._entries = entries_from(self.work, self.offset)
         methods: dict[str, Callable[..., Row]] = {
             "view": self.view,
+            "view_objects": self.view_objects,
+            "last_write": self.last_write,
             "peek": self.peek,
             "last_change": self.last_change,
             "explain": self.explain,
@@ -68,12 +75,44 @@ class TimeTravel:
     def view(self, position: Position | None, actor: list[str], path: list[str], find: str) -> Row:
         """The children of a value after a step, marking those that the step changed."""
 
-        def capture() -> tuple[Any, int]:
+        def capture() -> tuple[Any, int, bool]:
             value = self._reader(actor, path)()
-            return values.listing(value, find), values.size_of(value)
+            return values.listing(value, find), values.size_of(value), value is not ABSENT
 
         before, after, *_ = self._around(position, capture, capture)
-        return {"rows": values.rows_of(before[0], after[0]), "size": after[1]}
+        return {"rows": values.rows_of(before[0], after[0]), "size": after[1], "exists": after[2]}
+
+    def view_objects(
+        self, position: Position | None, actor: list[str], path: list[str], find: str
+    ) -> Row:
+        """Like `view`, for an actor with shared or undeclared objects."""
+        captured: list[tuple[ObjectView, dict[str, Row]]] = []
+
+        def before() -> None:
+            view = ObjectView(*self._instance(actor))
+            captured.append((view, view.listing(path, find)))
+            writes.clear()
+
+        def after() -> Row:
+            view, listing = captured[0]
+            view.finish(*self._instance(actor), writes)
+            return view.describe(path, find, listing)
+
+        with noting_writes() as writes:
+            return self._around(position, before, after).after
+
+    def last_write(self, position: Position, actor: list[str], path: list[str]) -> Row:
+        """Like `last_change`, for an actor with shared or undeclared objects."""
+        search, results = LastWrite(partial(self._instance, actor), path), list[Row]()
+
+        def finished(running: Position) -> None:
+            search.note_step(running, writes)
+            if running == tuple(position):  # Later steps of its entry may still change the value.
+                results.append(search.result())
+
+        with noting_writes() as writes:
+            self._replay_steps(position, finished)
+        return results[-1] if results else search.result()
 
     def peek(self, actor: list[str], path: list[str]) -> Row:
         """A hash of a value at this checkpoint; all checkpoints have the same hash seed."""
@@ -81,29 +120,18 @@ class TimeTravel:
 
     def last_change(self, position: Position, actor: list[str], path: list[str]) -> Row:
         """The last step from here up to a position that changed a value."""
-        read, end = self._reader(actor, path), tuple(position)
+        read, state = self._reader(actor, path), self.machine.state
         last = values.fingerprint(read())
         change: Row = {}
-        running: Position = (0, 0)
 
-        def finished() -> None:
-            nonlocal last, change
-            if running <= end and (now := values.fingerprint(read())) != last:
+        def finished(running: Position) -> None:
+            nonlocal read, state, last, change
+            if self.machine.state is not state:
+                read, state = self._reader(actor, path), self.machine.state
+            if (now := values.fingerprint(read())) != last:
                 change, last = {"position": running, "bodies": (last, now)}, now
 
-        def watch(ordinal: int) -> None:
-            nonlocal running
-            finished()
-            running = self.machine.state.index, ordinal
-
-        self._watch(watch)
-        while self.machine.state.index < end[0]:
-            entry, state = next(self._entries), self.machine.state
-            running = entry.index, 0
-            self.machine.apply_entry(*entry)
-            if self.machine.state is not state:
-                read = self._reader(actor, path)
-            finished()
+        self._replay_steps(position, finished)
         if change:
             change["was"], change["text"] = map(_text_of_body, change.pop("bodies"))
         return change
@@ -112,11 +140,12 @@ class TimeTravel:
         self,
         position: Position,
         large: list[list[str]],
+        graphs: list[list[str]],
         owners: list[list[str]] | None,
         finds_owners: bool = False,
     ) -> Row:
-        """The trace and the outputs of a step, and how it changed these [actor, key, field]. `owners`
-        are the [actor, key] whose timers it may have changed, or None for all. `finds_owners` adds
+        """The trace and the outputs of a step, and how it changed these [actor, key, field], and
+        the actors with objects in `graphs`. `owners` are the [actor, key] whose timers it may have changed, or None for all. `finds_owners` adds
         the actors that it has used."""
         entry, tracers = self._advance(position[0]), list[Tracer]()
         used = self._used_actors(entry, position[1]) if finds_owners else []
@@ -132,26 +161,31 @@ class TimeTravel:
 
         def before() -> Any:
             captured = capture()
+            views.extend(ObjectView(*self._instance(actor)) for actor in graphs)
+            writes.clear()
             tracers.append(Tracer(self.machine.app, self._sources()))
             tracers[0].start()
             return captured
 
         def after() -> Any:
             tracers[0].stop()
+            for actor, view in zip(graphs, views, strict=True):
+                view.finish(*self._instance(actor), writes)
+                rows = view.change_rows(values.DIFFERENCES_MAX)
+                changes.extend({"actor": actor[0], "key": actor[1]} | row for row in rows)
             return capture()
 
-        (old_timers, old), (new_timers, new), outputs, _ = self._run(
-            entry, position[1], before, after
-        )
+        views, changes = list[ObjectView](), list[Row]()
+        with noting_writes() as writes:
+            run = self._run(entry, position[1], before, after)
+        (old_timers, old), (new_timers, new), outputs, _ = run
         described = [describe(slot, self.machine.app) for slot in outputs]
-        changes: list[Row] = []
+        has_more = any(len(view.changes) > values.DIFFERENCES_MAX for view in views)
         for (actor, key, name), was, now in zip(large, old, new, strict=True):
-            if was != now:
-                rows: Iterator[Row] = iter([{"path": [name], "was": "…", "text": "(changed)"}])
-                if len(was) + len(now) <= 2 * values.COMPARED_BYTES_MAX:
-                    rows = values.differences(values.decoded(was), values.decoded(now), (name,))
-                shown = islice(rows, values.DIFFERENCES_MAX)
-                changes += [{"actor": actor, "key": key} | row for row in shown]
+            rows = _field_differences(name, was, now)
+            shown = islice(rows, values.DIFFERENCES_MAX)
+            changes += [{"actor": actor, "key": key} | row for row in shown]
+            has_more |= next(rows, None) is not None
         timers = [
             *(("removed", timer) for id, timer in old_timers.items() if id not in new_timers),
             *(("added", timer) for id, timer in new_timers.items() if id not in old_timers),
@@ -160,6 +194,7 @@ class TimeTravel:
             "calls": tracers[0].report(),
             "truncated": tracers[0].is_truncated,
             "changes": changes,
+            "more_changes": has_more,
             "events": [
                 {
                     "actor": output["actor"],
@@ -187,6 +222,26 @@ class TimeTravel:
 
         run = self._run(entry, position[1], before, test.after)
         return {"source": test.source(run.step, run.outputs)}
+
+    def _replay_steps(self, last: Position, finished: Callable[[Position], None]) -> None:
+        """Replay up to a position, and call `finished` at least once after each step up to there."""
+        running: Position = (0, 0)
+
+        def finish() -> None:
+            if running <= tuple(last):
+                finished(running)
+
+        def watch(ordinal: int) -> None:
+            nonlocal running
+            finish()
+            running = self.machine.state.index, ordinal
+
+        self._watch(watch)
+        while self.machine.state.index < last[0]:
+            entry = next(self._entries)
+            running = entry.index, 0
+            self.machine.apply_entry(*entry)
+            finish()
 
     def _used_actors(self, entry: Entry, ordinal: int) -> list[Actor]:
         """The actors that a step of the next entry reads or changes."""
@@ -258,6 +313,11 @@ class TimeTravel:
         instances = self.machine.state.actors[stored[0]]
         return lambda: values.value_at(instances.get(stored[1], ABSENT), path)
 
+    def _instance(self, actor: list[str]) -> tuple[App, Any]:
+        """Return the active App, and the actor [type, key] or None."""
+        stored = self._stored_name(actor)
+        return self.machine.app, stored and self.machine.state.actors[stored[0]].get(stored[1])
+
     def _stored_name(self, actor: list[str]) -> tuple[int, bytes] | None:
         """The type's id and the key's bytes for [type, key]; None if the build has no such type."""
         app, (name, label) = self.machine.app, actor
@@ -289,6 +349,14 @@ class TimeTravel:
             "text": values.call_text(app.messages[id].__name__, body),
             "due_ms": timer.deadline_ns // 1_000_000,
         }
+
+
+def _field_differences(name: str, was: bytes, now: bytes) -> Iterator[Row]:
+    if was == now:
+        return iter(())
+    if len(was) + len(now) > 2 * values.COMPARED_BYTES_MAX:
+        return iter([{"path": [name], "was": "…", "text": "(changed)"}])
+    return values.differences(values.decoded(was), values.decoded(now), (name,))
 
 
 def _text_of_body(body: bytes) -> str | None:

@@ -28,7 +28,7 @@ ABSENT: Final[Any] = object()
 """The value at a path that leads nowhere."""
 ROWS_MAX = 200
 TEXT_MAX = 400
-PREVIEW_ITEMS, PREVIEW_DEPTH = 6, 2
+PREVIEW_ITEMS, PREVIEW_DEPTH, PREVIEW_MAX = 6, 2, 200
 DIFFERENCES_MAX = 100
 MARKED_ITEMS_MAX = 5
 COMPARED_BYTES_MAX = 2 << 20
@@ -41,11 +41,19 @@ _NOT_ASCII = re.compile(r"(?!(?<=[^ -~])[\u200c\u200d][^ -~])[^ -~]")
 _SPACE_BEFORE_SPACE = re.compile(" (?= )")
 SET_EXTENSION = 127
 """In a fingerprint, the msgpack extension that holds the array of a set's members."""
+PREVIEW_EXTENSION = 126
+"""The one that holds the text of a field with objects."""
 ARRAY_32, MAP_32 = b"\xdd", b"\xdf"
 
 
 class Members(list[Any]):
     """A decoded set, in sorted order. A decoded member may not be hashable."""
+
+
+class Preview(str):
+    """The text of a value, in place of the value."""
+
+    __slots__ = ()
 
 
 SETS = set, frozenset, Members
@@ -197,7 +205,15 @@ def decoded(body: bytes) -> Any:
         return _with_objects_as_keys(body)
 
 
+def encode_preview(text: str) -> bytes:
+    """Return what the index records in place of a field with objects."""
+    encoded = text[:PREVIEW_MAX].encode(errors="backslashreplace")
+    return encode_64_bits(msgspec.msgpack.Ext(PREVIEW_EXTENSION, encoded))
+
+
 def _read_extension(code: int, data: memoryview) -> object:
+    if code == PREVIEW_EXTENSION:
+        return Preview(bytes(data).decode())
     return Members(decoded(bytes(data))) if code == SET_EXTENSION else read_extension(code, data)
 
 
@@ -232,16 +248,18 @@ def text_of(value: Any, depth: int = 0) -> str | None:
     """A short form of a value, whatever its size; None for ABSENT."""
     if value is ABSENT:
         return None
+    if type(value) is Preview:
+        return value
     value = glimpse(value)
     if not is_container(value):
         scalar = to_plain(value, STATE)
         text = json.dumps(scalar, ensure_ascii=False) if isinstance(scalar, str) else str(scalar)
-        return _visible(text if len(text) <= TEXT_MAX or not depth else f"{text[:TEXT_MAX]}…")
+        return visible(text if len(text) <= TEXT_MAX or not depth else f"{text[:TEXT_MAX]}…")
     is_named = isinstance(value, Mapping) or is_record(value.__class__)
     count = PREVIEW_ITEMS if depth < PREVIEW_DEPTH else 0
     first = list(islice(children(value, glimpse), count + 1))
     parts = [
-        (f"{_visible(label)}: " if is_named else "") + str(text_of(item, depth + 1))
+        (f"{visible(label)}: " if is_named else "") + str(text_of(item, depth + 1))
         for label, item in first[:count]
     ]
     if len(first) > len(parts):
@@ -249,7 +267,7 @@ def text_of(value: Any, depth: int = 0) -> str | None:
     return ("{%s}" if is_named else "[%s]") % ", ".join(parts)
 
 
-def _visible(text: str) -> str:
+def visible(text: str) -> str:
     """Escape what a browser would not show, or show as one plain space, as JSON would."""
     if not text.isprintable():
         text = _NOT_ASCII.sub(_escape_unless_printable, text)
@@ -274,8 +292,9 @@ def listing(
     items: Iterable[tuple[str, Any]] = children(value)
     if search:
         exact = child(value, search)
-        items = [(search, exact)] if exact is not ABSENT and size_of(value) > ROWS_MAX else items
-        items = ((label, item) for label, item in items if search in label)
+        first = [(search, exact)] if exact is not ABSENT and size_of(value) > ROWS_MAX else []
+        others = (each for each in items if search in each[0] and not (first and each[0] == search))
+        items = chain(first, others)
     return {
         label: (text_of(item), size_of(item), encoded(item))
         for label, item in islice(items, ROWS_MAX)

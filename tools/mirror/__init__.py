@@ -11,6 +11,9 @@ selection.py    the classes and fields that the user has named, across renames
 layout.py       the tables and columns of a build
 column_types.py the type of each column, and its values as text for COPY
 rows.py         the rows of some actors
+object_layouts.py the tables of stored objects, and what `omit` hides among them
+object_copy.py  follows those objects, at a cost that depends on what has changed
+object_rows.py  their rows, and the types of their columns
 statements.py   the SQL that stores them
 constraints.py  the foreign keys, unique indexes and policies that this SQL must allow for
 writer.py       one batch: whose tables these are, their position, and their rows

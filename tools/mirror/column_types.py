@@ -253,6 +253,9 @@ _SCALARS = (
     ColumnType("uuid", (UUID,), str, lambda values: map(str, values)),
 )
 SCALARS: dict[type | None, ColumnType] = {each.classes[0]: each for each in _SCALARS}
+TEXT = SCALARS[str]
+JSONB = ColumnType("jsonb", (object,), _json)
+"""For values that are trees already."""
 
 
 def column_type(kind: info.Type) -> ColumnType:

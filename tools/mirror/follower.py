@@ -15,7 +15,7 @@ from contextlib import redirect_stdout, suppress
 from hashlib import blake2b
 from pathlib import Path
 
-from ...actors import App
+from ...actors import App, _native
 from ...actors.errors import StateNotEncodable
 from ...actors.machine.recording.change_log import OBSERVED_MAX
 from ...actors.protocol.slot_layout import EntryKind
@@ -29,12 +29,15 @@ from ..history.log_reader import open_history
 from ..history.log_tail import LogReplaced, close_removed, read_on
 from ..history.open_files import open_snapshots
 from ..history.start_point import snapshot_content
+from ..objects.graph import Writes
 from ..replicas.status_file import read_process
 from ..terminal.progress_bar import progress
 from .layout import Layout, layouts_of
 
 CHANGED_MAX = 500_000
 """Beyond this many actors, all count as changed."""
+WRITTEN_MAX = 2_000_000
+"""The same limit for their objects."""
 AWAITED_SNAPSHOTS_MAX = 4
 Actor = tuple[int, bytes]
 Digests = dict[int, bytes]
@@ -71,7 +74,13 @@ class Follower:
         self._digests: dict[int, Digests] = {}
         self._observed: set[Actor] = set()
         self._changed: set[Actor] | None = None
+        self.writes: Writes = {}
+        """The objects of those actors that were written, once `follow_objects` has been called."""
         self.machine.observe(changed=self._observed)
+
+    def follow_objects(self) -> None:
+        """Fill `writes` from now on."""
+        _native.note_writes_in(self.writes)
 
     def catch_up(self) -> None:
         """Apply what the replica has applied."""
@@ -105,6 +114,7 @@ class Follower:
     def clear_changes(self) -> None:
         """Count no actor as changed."""
         self._changed = set()
+        self.writes.clear()
 
     def forget_changes(self) -> None:
         """Count all actors as changed."""
@@ -148,8 +158,10 @@ class Follower:
             self._changed = None
         elif self._changed is not None:
             self._changed |= observed
-            if len(self._changed) > CHANGED_MAX:
+            if len(self._changed) > CHANGED_MAX or len(self.writes) > WRITTEN_MAX:
                 self._changed = None
+        if self._changed is None:
+            self.writes.clear()
         observed.clear()
 
     def _note_digests(self) -> None:

@@ -5,7 +5,9 @@ Each table and column also has *labels*: its names in the app, the current one f
 former ones. By these it is selected, and recognized after a release has renamed it.
 """
 
+from collections import Counter
 from collections.abc import Iterable, Mapping
+from functools import cached_property
 from hashlib import sha256
 
 from attrs import frozen
@@ -13,11 +15,13 @@ from msgspec import inspect as info
 
 from ...actors import App
 from ...actors.codec.former_names import former_names_of
+from ..objects.cells import ItemRow, named_attributes
+from ..objects.values import Values
 from ..sql.actor_tables import ActorTable, actor_tables
-from ..sql.declared_types import simplified
+from ..sql.declared_types import JSON, simplified
 from ..sql.names import Names
 from ..sql.statement import EVERYTHING
-from .column_types import ColumnType, column_type
+from .column_types import JSONB, TEXT, ColumnType, column_type
 
 POSITION_TABLE, LONG_KEYS_TABLE = "_mirror", "_mirror_long_keys"
 NAME_BYTES_MAX = 63
@@ -36,6 +40,23 @@ class Column:
     parentheses."""
     field: str = ""
     """The attribute of a row that it shows; empty for the row itself, or for a key."""
+    is_reference: bool = False
+    """Whether it shows an actor's field as the tables of objects would."""
+
+
+OTHERS = "_other"
+OTHERS_COLUMN = Column(OTHERS, JSONB, (OTHERS,), OTHERS)
+"""The attributes of an object that its class's code does not name."""
+
+
+@frozen
+class ObjectTable:
+    """The table of a stored class, or of the items in one of its attributes."""
+
+    cls: type
+    path: tuple[str, ...] = ()
+    """That attribute."""
+    kind: info.Type = JSON
 
 
 @frozen
@@ -43,7 +64,7 @@ class Layout:
     """The table of a class, or of one of its dicts."""
 
     name: str
-    source: ActorTable
+    source: ActorTable | ObjectTable
     scopes: tuple[Labels, ...]
     """The labels of the class, and then the labels of each field on the way to the dict."""
     keys: tuple[Column, ...]
@@ -54,6 +75,21 @@ class Layout:
     def labels(self) -> Labels:
         """The table's labels, such as `Ledger.accounts`."""
         return self.scopes[-1]
+
+    @property
+    def is_of_objects(self) -> bool:
+        """Whether its rows are stored objects or their items (object_rows.py)."""
+        return isinstance(self.source, ObjectTable)
+
+    @property
+    def has_others(self) -> bool:
+        """Whether its last column is `_other`."""
+        return bool(self.values) and self.values[-1].labels == (OTHERS,)
+
+    @cached_property
+    def fields(self) -> tuple[str, ...]:
+        """The attributes that have a column of their own."""
+        return tuple(column.field for column in self.values[: len(self.values) - self.has_others])
 
     @property
     def columns(self) -> tuple[Column, ...]:
@@ -76,7 +112,67 @@ def layouts_of(app: App) -> list[Layout]:
     for own in (POSITION_TABLE, LONG_KEYS_TABLE):
         names.prefixed(own, f"({own})", is_ours=True)
     tables = actor_tables(app, names).items()
-    return [_layout(name, source) for name, source in tables if not source.actor.is_keyless]
+    layouts = [_layout(name, source) for name, source in tables if not source.actor.is_keyless]
+    if not any(actor.heaps.is_always for actor in app.actor_types.values()):
+        return layouts
+    classes = Values(app).stored_classes()
+    counts = Counter([*(cls.__name__ for cls in classes), *(each.labels[0] for each in layouts)])
+    for cls in classes:
+        module = f"{cls.__module__}." if counts[cls.__name__] > 1 else ""
+        labels = tuple(module + name for name in class_names(app, cls))
+        name = names.spare(cls.__name__, f"{cls.__module__}.{cls.__qualname__}")
+        layouts.append(_class_layout(app, name, cls, labels))
+    return layouts
+
+
+def class_names(app: App, cls: type) -> Labels:
+    """Return the name of a stored class, and then its former ones."""
+    names = app.shapes.names
+    renamed = (old for old, new in names.renames.classes.items() if new == cls.__name__)
+    aliases = (
+        alias
+        for module in names.modules.values()
+        for alias, value in vars(module).items()
+        if value is cls
+    )
+    return tuple(dict.fromkeys((cls.__name__, *renamed, *aliases)))
+
+
+def items_layout(owner: Layout, cls: type, column: Column, prefix: str, names: Names) -> Layout:
+    """Return the table for the items of the container in one of the owner's columns."""
+    labels = owner.labels_of(column)
+    scopes = (*owner.scopes, labels, tuple(f"{label}[]" for label in labels))
+    id = Column("_id", ColumnType("uuid", (str,), str), ("(id)",))
+    keys = id, _own_column("_holder"), _own_column("_key")
+    values = [Column(name, TEXT, (name,)) for name in ItemRow._fields]
+    name = _folded(names.spare(f"{prefix}_{column.name}", labels[0]))
+    return Layout(name, ObjectTable(cls, (column.field,)), scopes, keys, (*values, OTHERS_COLUMN))
+
+
+def _own_column(name: str) -> Column:
+    return Column(name, TEXT, (f"({name.removeprefix('_')})",))
+
+
+def _class_layout(app: App, name: str, cls: type, labels: Labels) -> Layout:
+    """Its columns are text until object_rows.py has seen their values."""
+    names = Names(EVERYTHING, [])
+    for own in "_id", "_key", OTHERS, *SYSTEM_COLUMNS:
+        names.spare(own, f"({own})")
+    renames = app.shapes.names.renames.attributes
+    columns: list[Column] = []
+    for attribute in named_attributes(cls):
+        former = (
+            old
+            for base in cls.__mro__
+            for old, new in renames.get(base.__name__, {}).items()
+            if new == attribute
+        )
+        its_labels = tuple(dict.fromkeys((*field_labels(cls, attribute), *former)))
+        columns.append(
+            Column(_folded(names.spare(attribute, attribute)), TEXT, its_labels, attribute)
+        )
+    keys = _own_column("_id"), _own_column("_key")
+    return Layout(_folded(name), ObjectTable(cls), (labels,), keys, (*columns, OTHERS_COLUMN))
 
 
 def predecessors(wanted: Mapping[str, Labels], stored: Mapping[str, Labels]) -> dict[str, str]:
@@ -101,7 +197,7 @@ def _layout(name: str, source: ActorTable) -> Layout:
         for column, declared in zip(given, kind.fields, strict=True):
             if column.lower() in SYSTEM_COLUMNS:
                 column = names.prefixed(f"_{column}", column, is_ours=True)
-            labels = _field_labels(kind.cls, declared.name)
+            labels = field_labels(kind.cls, declared.name)
             values.append(Column(_folded(column), column_type(declared.type), labels, labels[0]))
 
     def own(column: str, declared: info.Type) -> Column:
@@ -122,12 +218,13 @@ def _scopes(source: ActorTable) -> tuple[Labels, ...]:
     owner = info.type_info(cls)
     for step in source.path:
         assert isinstance(owner, info.DataclassType)
-        scopes.append(_joined(scopes[-1], _field_labels(owner.cls, step)))
+        scopes.append(_joined(scopes[-1], field_labels(owner.cls, step)))
         owner = simplified(next(each.type for each in owner.fields if each.name == step))
     return tuple(scopes)
 
 
-def _field_labels(cls: type, name: str) -> Labels:
+def field_labels(cls: type, name: str) -> Labels:
+    """Return the name of a record's field, and then its former ones."""
     return name, *former_names_of(getattr(cls, "__origin__", cls)).get(name, ())
 
 

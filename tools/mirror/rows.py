@@ -6,7 +6,7 @@ by their hashes, which still takes a pass over the dict.
 """
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from hashlib import blake2b, sha256
 from itertools import chain, compress, islice, repeat
 from typing import Any, NamedTuple
@@ -15,8 +15,9 @@ from attrs import define, field
 
 from ...actors.codec.cells import PlaceOf, within
 from ...actors.codec.unfolding import key_text
-from ...actors.schema.routes import decode_key
+from ...actors.schema.routes import ActorType, decode_key
 from ...actors.table import Table
+from ..sql.actor_tables import ActorTable
 from ..sql.declared_types import attribute
 from ..terminal.plurals import counted
 from .column_types import escaped
@@ -55,12 +56,20 @@ class Rows:
     they were not, call `forget_lines`."""
 
     layout: Layout
+    reference_text: Callable[[ActorType, bytes, str], str]
+    """Given an actor and a field, it returns the text for a column of references."""
     long_keys: dict[str, str] = field(factory=dict[str, str], init=False)
     """The whole keys in the last lines, by their shortened form."""
     _misfits: dict[bytes, set[str]] = field(factory=dict[bytes, set[str]], init=False)
     """The labels of the columns in which each actor has misfits."""
     _hashes: dict[bytes, dict[str, int]] = field(factory=dict[bytes, dict[str, int]], init=False)
     """The hash of each stored line by its id, for each actor with a large dict."""
+
+    @property
+    def actor(self) -> ActorType:
+        """The class of its actors."""
+        assert isinstance(self.layout.source, ActorTable)
+        return self.layout.source.actor
 
     def all_lines(self, actors: Mapping[bytes, Any]) -> Iterator[str]:
         """The lines of all actors, in chunks."""
@@ -101,14 +110,14 @@ class Rows:
         counts = Counter(chain.from_iterable(self._misfits.values()))
         for label, count in sorted(counts.items()):
             first = next(key for key, labels in self._misfits.items() if label in labels)
-            example = decode_key(self.layout.source.actor.key, first)
+            example = decode_key(self.actor.key, first)
             yield (
                 f"{label} is NULL for {counted(count, 'actor')}, such as {example!r:.100}, because "
                 "the value does not fit its column."
             )
 
     def _key_texts(self, encoded: list[bytes]) -> list[str]:
-        kind = self.layout.source.actor.key
+        kind = self.actor.key
         keys = map(bytes.decode, encoded) if kind is str else map(decode_key, repeat(kind), encoded)
         texts = list(self.layout.actor_key.type.texts(list(keys))[0])
         if max(map(len, texts)) <= KEY_BYTES_MAX // 4:  # A character has up to four bytes.
@@ -117,7 +126,7 @@ class Rows:
 
     def _indexable(self, key: bytes, text: str) -> str:
         """A shortened key equals no other: its escape is invalid, or its bytes are too many."""
-        if self.layout.source.actor.key is bytes:
+        if self.actor.key is bytes:
             if len(key) <= KEY_BYTES_MAX:
                 return text
             short = self.layout.actor_key.type.text_of(key[:KEY_BYTES_MAX] + sha256(key).digest())
@@ -195,6 +204,8 @@ class Rows:
     def _texts(
         self, column: Column, keys: list[bytes], values: Sequence[Any], place_of: PlaceOf
     ) -> Iterable[str]:
+        if column.is_reference:
+            return [self.reference_text(self.actor, key, column.field) for key in keys]
         texts, misfits = column.type.texts(values, place_of)
         for position in misfits:
             label = f"{self.layout.labels[0]}.{column.field or column.name}"

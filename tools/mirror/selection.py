@@ -22,6 +22,8 @@ class Selection:
     omitted: tuple[str, ...]
     aliases: Mapping[str, list[str]] = field(factory=dict[str, list[str]])
     """The aliases of each selected or omitted name that some build has had."""
+    has_references: bool = field(default=False, kw_only=True)
+    """Whether an actor's fields with undeclared values are references instead of JSON."""
 
     def learning(self, stored: Mapping[str, list[str]], layouts: list[Layout]) -> Selection:
         """Return this selection with the stored aliases, and with the aliases that these tables
@@ -57,6 +59,10 @@ class Selection:
         """The names that mean nothing in these tables."""
         present = set[str]().union(*(layout.labels for layout in layouts), *_field_labels(layouts))
         return [name for name, aliases in self.aliases.items() if present.isdisjoint(aliases)]
+
+    def omitted_labels(self) -> set[str]:
+        """Return all names under which the omitted fields have been known."""
+        return self._expanded(self.omitted)
 
     def _expanded(self, names: Iterable[str]) -> set[str]:
         return {alias for name in names for alias in self.aliases[name]}

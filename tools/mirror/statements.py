@@ -16,6 +16,7 @@ from psycopg.errors import ExclusionViolation, UniqueViolation
 from .alterations import create_indexes, definitions
 from .constraints import TableConstraints, nullable_unique_columns
 from .layout import LONG_KEYS_TABLE, Column
+from .object_rows import ObjectRows
 from .rows import Removals, Rows
 from .session import Obstacle, Session, quoted
 
@@ -29,7 +30,7 @@ class Statements:
     """The statements for one table."""
 
     session: Session
-    rows: Rows
+    rows: Rows | ObjectRows
     constraints: TableConstraints
 
     def fill(self, lines: Iterable[str]) -> None:

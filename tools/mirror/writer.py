@@ -8,6 +8,7 @@ After a batch that has failed, the next one has its actors too.
 import secrets
 import time
 from collections.abc import Iterable
+from contextlib import nullcontext
 
 import msgspec
 import psycopg
@@ -19,6 +20,9 @@ from .alterations import Alteration, StoredTable, create_guard, guard_table
 from .constraints import prepare_constraints
 from .follower import Follower
 from .layout import LONG_KEYS_TABLE, POSITION_TABLE, layouts_of
+from .object_copy import ObjectCopy
+from .object_layouts import ObjectLayouts
+from .object_rows import ObjectRows
 from .rows import Removals, Rows
 from .selection import Selection
 from .session import Obstacle, Session, quoted
@@ -45,6 +49,7 @@ TABLES_CHANGED = (
     psycopg.errors.DatatypeMismatch,
 )
 """Somebody may have dropped or retyped what is the mirror's, which writing all rows undoes."""
+NEW_TYPE_REFUSED = Obstacle, psycopg.ProgrammingError, psycopg.DataError, psycopg.IntegrityError
 
 
 class AnotherWrites(Exception):
@@ -77,6 +82,8 @@ class StoredLayout(msgspec.Struct):
     aliases: dict[str, list[str]] = {}
     omitted: list[str] = []
     """The omitted fields that the build has."""
+    types: dict[str, str] = {}
+    """The type of each column in the tables of objects, under each of its labels."""
 
 
 def read_position(session: Session, *, for_update: bool = False) -> Position | None:
@@ -131,6 +138,10 @@ class Writer:
     """The name of the last batch that was tried. A connection may fail after the commit."""
     _locks: ExclusiveLocks = field(factory=ExclusiveLocks, init=False)
     _tables: list[Rows] = field(factory=list[Rows], init=False)
+    _objects: ObjectCopy | None = field(default=None, init=False)
+    _object_tables: list[ObjectRows] = field(factory=list[ObjectRows], init=False)
+    _mixed: set[str] = field(factory=set[str], init=False)
+    """The columns of objects that have got a value of a second type."""
     _absent_classes: list[str] = field(factory=list[str], init=False)
 
     def has_written(self, position: Position | None) -> bool:
@@ -155,6 +166,8 @@ class Writer:
                 self.follower.forget_changes()
             raise
         self.follower.clear_changes()
+        for rows in self._object_tables:
+            rows.pending.clear()
         self._locks = ExclusiveLocks()
 
     def _write_batch(
@@ -170,7 +183,9 @@ class Writer:
             if not is_replaced:
                 self._check_history(position)
         self._tried_batch = secrets.token_hex(8)
-        if (changes := follower.changes()) is None:
+        changes = follower.changes()
+        if changes is None or not self._follow_objects(changes):
+            follower.forget_changes()
             self._write_all(session)
         else:
             self._write_changes(session, changes)
@@ -207,61 +222,113 @@ class Writer:
                 f"the cluster has lost that entry, run once with --replace {position.id}."
             )
 
+    def _follow_objects(self, changes: dict[int, list[bytes]]) -> bool:
+        """Make the changed objects pending. Returns False if they need other tables or types."""
+        assert self._objects is not None
+        self._objects.catch_up(changes, self.follower.writes)
+        tables = self._objects.tables()
+        outgrown = {label for rows in tables for label in rows.outgrown_columns() - rows.misfits}
+        self._mixed |= outgrown
+        return not outgrown and len(tables) == len(self._object_tables)
+
     def _write_all(self, session: Session) -> None:
         machine, position = self.follower.machine, session.qualified(POSITION_TABLE)
         encoded = session.value(f"SELECT layout::text FROM {position}")
         stored = msgspec.json.decode(encoded or "{}", type=StoredLayout)
         layouts = layouts_of(machine.app)
         selection = self.selection.learning(stored.aliases, layouts + self.follower.local_layouts)
-        chosen, absent = selection.chosen(layouts), selection.absent(layouts)
-        alteration = Alteration(session)
-        alteration.plan(stored.tables, chosen)
-        _refuse_successors(selection, set(stored.omitted) & set(absent), alteration.added)
-        _identify_long_keys(session, self._locks)
-        # This may have to wait for locks too.
-        prepare_constraints(session, self._locks, alteration.staying)
-        tables = alteration.apply(self._locks)
-        omitted = [name for name in selection.omitted if name not in absent]
-        layout = StoredLayout(tables, stored.aliases | dict(selection.aliases), omitted)
-        session.run(f"UPDATE {position} SET layout = %s", [msgspec.json.encode(layout).decode()])
-        session.run(f"DISCARD TEMP; DELETE FROM {session.qualified(LONG_KEYS_TABLE)}")
-        self._tables = list(map(Rows, chosen))
-        created = {layout.name for layout in alteration.created}
-        for statements in self._statements(session):
-            rows = statements.rows
-            lines = rows.all_lines(machine.state.actors[rows.layout.source.actor.id])
-            if rows.layout.name in created:
-                statements.fill(lines)
-            else:
-                statements.replace_all(lines)
+        self._objects, self._object_tables, self._tables = None, [], []  # They may be large.
+        objects = ObjectCopy(ObjectLayouts(machine.app, selection, layouts), machine.state)
+        objects.keep_stored_tables(stored.types)
+        if objects.layouts.actors:
+            self.follower.follow_objects()
+        self._objects, self._object_tables = objects, objects.tables()
+        self._tables = [Rows(each, objects.reference_text) for each in objects.layouts.of_actors]
+        absent, types = selection.absent(layouts), self._choose_types(stored, may_change=True)
+        is_retyped = any(stored.types.get(label, name) != name for label, name in types.items())
+        try:
+            with session.savepoint() if is_retyped else nullcontext():
+                alteration = self._store_all(session, stored, selection, absent, types)
+        except NEW_TYPE_REFUSED:
+            if not is_retyped:
+                raise
+            types = self._choose_types(stored, may_change=False)  # No value may stop the copy.
+            alteration = self._store_all(session, stored, selection, absent, types)
+        self._mixed.clear()
         self.notices = [("info", text) for text in alteration.removals()]
         if encoded:  # The first tables are what the user has asked for.
             self.notices += [("warning", text) for text in alteration.widenings()]
         self._absent_classes = [name for name in selection.classes if name in absent]
 
+    def _choose_types(self, stored: StoredLayout, *, may_change: bool) -> dict[str, str]:
+        types: dict[str, str] = {}
+        for rows in self._object_tables:
+            types |= rows.choose_types(stored.types, self._mixed, may_change)
+        return types
+
+    def _store_all(
+        self,
+        session: Session,
+        stored: StoredLayout,
+        selection: Selection,
+        absent: list[str],
+        types: dict[str, str],
+    ) -> Alteration:
+        """Alter the tables to fit the chosen layouts, and replace all of their rows."""
+        alteration, position = Alteration(session), session.qualified(POSITION_TABLE)
+        alteration.plan(stored.tables, [rows.layout for rows in self._all_tables])
+        _refuse_successors(selection, set(stored.omitted) & set(absent), alteration.added)
+        _identify_long_keys(session, self._locks)
+        prepare_constraints(session, self._locks, alteration.staying)  # It may have to wait too.
+        tables = alteration.apply(self._locks)
+        omitted = [name for name in selection.omitted if name not in absent]
+        layout = StoredLayout(tables, stored.aliases | dict(selection.aliases), omitted, types)
+        session.run(f"UPDATE {position} SET layout = %s", [msgspec.json.encode(layout).decode()])
+        session.run(f"DISCARD TEMP; DELETE FROM {session.qualified(LONG_KEYS_TABLE)}")
+        created = {layout.name for layout in alteration.created}
+        for statements in self._statements(session):
+            rows = statements.rows
+            if isinstance(rows, Rows):
+                lines = rows.all_lines(self.follower.machine.state.actors[rows.actor.id])
+            else:
+                lines = rows.lines()
+            if rows.layout.name in created:
+                statements.fill(lines)
+            else:
+                statements.replace_all(lines)
+        return alteration
+
     def _write_changes(self, session: Session, changes: dict[int, list[bytes]]) -> None:
-        layouts = (rows.layout for rows in self._tables)
-        changed = [layout.name for layout in layouts if layout.source.actor.id in changes]
+        changed = [rows.layout.name for rows in self._tables if rows.actor.id in changes]
+        changed += (rows.layout.name for rows in self._object_tables if rows.pending)
         if not changed:
             return
         lock_for_writing(session, changed)
         for statements in self._statements(session):
             rows, removals = statements.rows, Removals()
-            actor_type = rows.layout.source.actor.id
-            if keys := changes.get(actor_type):
-                actors = self.follower.machine.state.actors[actor_type]
+            if isinstance(rows, ObjectRows):
+                if rows.pending:
+                    statements.replace_some(rows.lines(), rows.removals())
+            elif keys := changes.get(rows.actor.id):
+                actors = self.follower.machine.state.actors[rows.actor.id]
                 statements.replace_some(rows.changed_lines(actors, keys, removals), removals)
 
+    @property
+    def _all_tables(self) -> list[Rows | ObjectRows]:
+        return [*self._tables, *self._object_tables]
+
     def _statements(self, session: Session) -> list[Statements]:
-        """Return the statements for each table, in the order in which to write the tables."""
-        tables = {rows.layout.name: rows for rows in self._tables}
+        """For each table, in the order in which to write them."""
+        tables = {rows.layout.name: rows for rows in self._all_tables}
         constraints = prepare_constraints(session, self._locks, tables)
         return [Statements(session, tables[name], its) for name, its in constraints.items()]
 
     def _table_warnings(self) -> Iterable[str]:
         for name in self._absent_classes:
             yield f"The active build has no class {name}, so it has no table."
-        for rows in self._tables:
+        if self._object_tables and self._objects and not self._objects.layouts.actors:
+            yield "The tables of objects are empty, since no mirrored actor class can hold such objects."
+        for rows in (*self._tables, *self._object_tables):
             yield from rows.warnings()
 
 

@@ -5,6 +5,7 @@ worker.py        the process that replays the log and runs one statement in Duck
 statement.py     which tables and columns a statement needs
 actor_tables.py  a table for each actor type, and one for each of its dicts
 actor_rows.py    the rows of those tables
+object_tables.py a table for each class of stored objects, and one for each container in them
 log_tables.py    the tables `commands` and `events`
 timer_table.py   the table `timers`
 message_json.py  their messages as JSON

@@ -56,6 +56,12 @@ class Names:
             self._report(name, label, new, is_refused=not is_ours, is_shown=False)
         return new
 
+    def spare(self, name: str, label: str) -> str:
+        """Take a name as `prefixed` does, but without a note, since no statement could expect it."""
+        while not self._take(name, label):
+            name = f"_{name}"
+        return name
+
     def _take(self, name: str, label: str) -> bool:
         return self._holders.setdefault(_folded(name), (name, label)) == (name, label)
 

@@ -41,6 +41,8 @@ from .actor_rows import load_table
 from .actor_tables import actor_tables
 from .columns import Converter
 from .log_tables import JSON, LOG_TABLES, LogTable, Recorder
+from .names import Names
+from .object_tables import ObjectTables
 from .rounding import find_rounding
 from .runner import EARLIEST, Column, Job, Report, Result, out_of_memory, resident_bytes
 from .statement import EVERYTHING, Needs, analyze
@@ -253,7 +255,24 @@ class Loader:
             for column, kind in columns.items():
                 if kind == JSON and name in filled:
                     converter.check_unsorted(column, f"{name}.{column}")
-        return tables
+        return tables | self._object_tables(builds, app, machine, converter, names, tables)
+
+    def _object_tables(
+        self,
+        builds: Builds,
+        app: App,
+        machine: Replay | None,
+        converter: Converter,
+        names: Names,
+        others: dict[str, Any],
+    ) -> dict[str, Any]:
+        """These come last, so that a stored class takes no name from any other table."""
+        is_listing, read = self.job.statement is None, self.needs.tables
+        if is_listing and any(actor.heaps.is_always for actor in app.actor_types.values()):
+            machine = self._replay(builds, {})
+        elif machine is None or (read is not None and read <= {*map(str.lower, others)}):
+            return {}
+        return ObjectTables(machine, converter).load(names, is_listing=is_listing)
 
     def with_marked_decimals(self, tables: dict[str, Any], converter: Converter) -> dict[str, Any]:
         """The same tables, as a statement would get them that only lists their columns."""

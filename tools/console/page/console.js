@@ -9,6 +9,7 @@ const tabButtons = $("nav").children;
 const filterInputs = [...document.querySelectorAll("input"), $("select")].filter(({ name }) => name);
 const POLL_MS = 1000;
 const PRESS_POLL_MS = 50;
+const PROGRESS_AFTER_MS = 300;
 const TABS = ["actors", "commands", "sql", "live"];
 
 // at: a step, or null to follow the end of the log. step: the command that is shown in detail.
@@ -203,6 +204,9 @@ function markChosen(row) {
   row.ariaCurrent = actor ? actor === JSON.stringify([state.actor, state.key]) : Number(step) === state.step;
 }
 
+// A step of a path that has led to an object ends with that object's number, so that the path stays with it.
+const stepName = (label) => named(label.replace(/\0\d+$/, ""));
+
 const drawTitle = pane("#actor-title", async ({ actor, key, path }) => {
   if (actor === null) return [];
   const crumb = (text, length) => link(text, () => openActor(actor, key, { path: path.slice(0, length) }));
@@ -211,18 +215,18 @@ const drawTitle = pane("#actor-title", async ({ actor, key, path }) => {
     { title: "Back to the grid", ariaLabel: "Close", onclick: () => openActor(null, null, { step: null }) },
     "×",
   );
-  const below = path.map((label, at) => [" › ", crumb(named(label), at + 1)]);
+  const below = path.map((label, at) => [" › ", crumb(stepName(label), at + 1)]);
   return [close, h("h2", {}, crumb(`${actor} ${named(key)}`, 0), below)];
 });
 
 // A line may break between the labels of a path, but never within one.
 const labels = (path) =>
-  path.map(named).flatMap((label, at) => [at > 0 && " › ", h("span.label", { title: label }, label)]);
+  path.map(stepName).flatMap((label, at) => [at > 0 && " › ", h("span.label", { title: label }, label)]);
 const marked = (text, was) => [h("mark", {}, text ?? "(removed)"), was && " ", was && h("del", {}, was)];
 
 const drawFields = pane("#fields", async ({ field, waits, ...query }) => {
   if (query.actor === null) return [];
-  const { exists, rows, size, step } = await api("actor", query);
+  const { exists, rows, size, step, title, referrers, referrers_count } = await api("actor", query);
   $("#item-search").hidden = size < 20 && !query.search;
   if (!exists) return nothing("It does not exist at this position.", waits);
   const item = ({ path, text, was }) => h("span.item", {}, labels(path), ": ", marked(text, was));
@@ -231,7 +235,7 @@ const drawFields = pane("#fields", async ({ field, waits, ...query }) => {
     : changed ? marked(text, was) : text);
   const row = (content) => {
     const { label } = content;
-    const openInside = () => openActor(query.actor, query.key, { path: [...query.path, label] });
+    const openInside = () => openActor(query.actor, query.key, { path: [...query.path, content.open ?? label] });
     return h("div.field", {},
       h("button.row.mono", {
         title: "Find the command that last changed this",
@@ -240,9 +244,14 @@ const drawFields = pane("#fields", async ({ field, waits, ...query }) => {
       }, h("span.dim", {}, named(label)), h("span.grow", {}, value(content))),
       content.size > 0 && link(`${count(content.size)} ›`, openInside));
   };
+  const referrer = (path) =>
+    h("div.mono", {}, link(labels(path), () => openActor(query.actor, query.key, { path: path.slice(0, -1) })));
   return [
+    title && h("h3.mono", { id: "object" }, title),
     rows.map(row),
     size > rows.length && h("p.dim", {}, `${count(rows.length)} of ${count(size)} items; search for others.`),
+    referrers && h("div", { id: "referrers" }, h("h3", {}, "Referred to by"), referrers.map(referrer),
+      referrers_count > referrers.length && h("p.dim", {}, `and ${count(referrers_count - referrers.length)} more`)),
     h("p.dim", {}, step && `Marked: what ${step.position} changed. `,
       "Click a field to find the command that last changed it."),
   ];
@@ -327,15 +336,25 @@ const drawDetail = pane("#detail", async ({ step, field, actor, key, path }, isW
   if (step === null) return [];
   let note;
   if (field !== null) {
-    const name = [...path, field].map(named).join(" › ");
+    const name = [...path, field].map(stepName).join(" › ");
     let change = { resume: step };
-    while ("resume" in change && isWanted()) {
-      change = await api("change", { at: change.resume, actor, key, path: [...path, field] });
+    const progress = h("progress", { ariaLabel: "Share of the log that has been searched" });
+    const searching = h("p.empty", { id: "searching", role: "status" }, `Searching for the last change of ${name}… `, progress);
+    const showing = setTimeout(() => isWanted() && $("#detail").replaceChildren(searching), PROGRESS_AFTER_MS);
+    try {
+      while ("resume" in change && isWanted()) {
+        if (change.resume < step) progress.value = 1 - change.resume / step;
+        change = await api("change", { at: change.resume, actor, key, path: [...path, field] });
+      }
+    } finally {
+      clearTimeout(showing);
     }
     if (!change.step) return empty(`No earlier command in the log changed ${name}.`);
     step = change.step;
-    note = h("p.note", {}, "This command changed ", h("code", {}, name), ` of ${actor} ${named(key)} from `,
-      h("code", {}, change.was ?? "nothing"), " to ", h("code", {}, change.text ?? "nothing"), ". ",
+    note = h("p.note", {}, change.is_inside ? "This command wrote inside " : "This command changed ",
+      h("code", {}, name), ` of ${actor} ${named(key)}`,
+      !change.is_inside && [" from ", h("code", {}, change.was ?? "nothing"), " to ", h("code", {}, change.text ?? "nothing")],
+      ". ",
       h("button.link", { id: "earlier", onclick: () => findChange(field, step - 1) }, "Previous change"));
   }
   const detail = await api("explain", { step });
@@ -363,6 +382,7 @@ const drawDetail = pane("#detail", async ({ step, field, actor, key, path }, isW
     test,
     part("Changes", detail.changes.map((change) => [actorLink(change), labels(change.path),
       [change.was && [h("del", {}, change.was), " → "], h("mark", {}, change.text ?? "(removed)")]])),
+    detail.more_changes && h("p.dim", {}, "It made more changes than are listed. Open an actor to see what is marked."),
     part("Events", detail.events.map((event) => [actorLink(event), event.text,
       event.audience && h("span.dim", {}, `private, to ${event.audience.join(", ") || "nobody"}`)])),
     part("Timers", scheduled("timer", { added: (timer) => `due ${time(timer.due_ms)}`, removed: () => "cancelled" })),
@@ -413,7 +433,7 @@ const drawResult = pane("#result", async ({ statement, step }) => {
   const at =
     step === null ? null : step ? (await api("summary", { step })).position : String(overview.first_entry || 1);
   const { columns, rows, truncated, position, notes } = await api("sql", { statement, at });
-  const cell = (text) => (text === null ? h("span.dim", {}, "null") : text);
+  const cell = (text) => (text === null ? h("span.dim", {}, "null") : /^$|^\s|\s$/.test(text) ? named(text) : text);
   const size = `${truncated ? "The first " : ""}${count(rows.length)} ${rows.length === 1 ? "row" : "rows"}`;
   return [table("table.grid.values", columns, rows.map((row) => row.map(cell))),
     [`${size} at ${position}`, ...notes].map((text) => h("p.dim", {}, text))];

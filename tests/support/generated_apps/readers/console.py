@@ -14,6 +14,9 @@ from .registry import compare_runs, reader
 
 READY = re.compile(r"http://127\.0\.0\.1:(\d+)(/\w+/)")
 CONSOLE = evolve(STATE, is_text=True, is_for_people=True)
+TITLED = re.compile(r"(?:(\w+) (?:([#(]\d+\)?) )?(?=[\[{]))?(.*)", re.DOTALL)
+"""An object's class, its number and the rest. Any other text has only the rest."""
+MEMBER = re.compile(r"([A-Z]\w*)\.(\w+)")
 
 
 class Console:
@@ -21,6 +24,8 @@ class Console:
         self.program = Program("console", world.directory, "--port", 0)
         link = self.program.wait_for(READY)
         self.port, self.root = int(link[1]), link[2]
+        self.shows_objects = False
+        """Whether the last actor had shared or undeclared objects."""
 
     def ask(self, route, **arguments):
         status, text = fetch(self.port, f"{self.root}api/{route}", arguments)
@@ -31,19 +36,50 @@ class Console:
 
     def value(self, path, text, **actor):
         """The value at a path as JSON would have it, from a click on everything inside it."""
-        if text[0] not in "[{":
+        if member := MEMBER.fullmatch(text):
+            return {"$class": member[1], "$value": member[2]}
+        cls, number, body = TITLED.match(text).groups()
+        if body[:1] not in ("[", "{"):
             with suppress(Wrong):
                 return parse_json(text)
             return ast.literal_eval(text) if text in ("True", "False", "None") else text
-        if text.startswith('{$class: "Kit"'):  # The app checks it, and each click replays the log.
+        if cls == "Kit":  # The app checks it, and each click replays the log.
             return {"$class": "Kit"}
+        if cls and path[-1] in ("before", "after"):
+            return {"$ref": number}
         rows = self.ask("actor", path=path, **actor)["rows"]
+        self.shows_objects |= any("open" in row for row in rows)
         items = {
             row["label"]: self.value([*path, row["label"]], row["text"], **actor)
             for row in rows
             if row["text"] is not None
         }
-        return items if text[0] == "{" else [*items.values()]
+        if body[0] == "[":
+            return _as_diary([*items.values()])
+        if cls and cls not in ("dict", "defaultdict", "Counter", "Table"):
+            return {"$class": cls, **items} | ({"$id": number} if "kit" in items else {})
+        if self.shows_objects and any(MEMBER.fullmatch(key) or key[:1] in '$"' for key in items):
+            return [[self._key(key), item] for key, item in items.items()]
+        return items
+
+    def _key(self, label):
+        if MEMBER.fullmatch(label):
+            return self.value([], label)
+        return parse_json(label) if label.startswith('"') else label
+
+
+def _as_diary(items):
+    """Give a diary's entries the marks that they have in JSON. Any other list stays as it is."""
+    if not all(isinstance(item, dict) and "$id" in item for item in items):
+        return items
+    places = {entry["$id"]: {"$ref": f"[{at}]"} for at, entry in enumerate(items)}
+    return [
+        {name: item for name, item in entry.items() if name != "$id"}
+        | {name: entry[name] and places[entry[name]["$ref"]] for name in ("before", "after")}
+        | {name: {"$value": entry[name]} for name in ("id", "at")}
+        | {"secret": {"$class": "SecretStr", "$value": entry["secret"]}}
+        for entry in items
+    ]
 
 
 def _name(row):
@@ -88,17 +124,8 @@ def _check_steps(world, console, last):
 
 
 def _check_exported_test(world, console, step):
-    """The console writes none for an actor that holds undeclared objects."""
-    actors = world.model.actors
-    has_diary = any(actor.diary for actor in actors)
-    parts = (part for actor in actors for field in actor.fields for part in field.type.walk())
-    try:
-        test = console.ask("pytest", step=step)["source"]
-    except Wrong as error:
-        may_hold_objects = has_diary or any(part.is_open for part in parts)
-        if may_hold_objects and "shared or undeclared objects" in error.detail:
-            return
-        raise
+    has_diary = any(actor.diary for actor in world.model.actors)
+    test = console.ask("pytest", step=step)["source"]
     if "does not reproduce" in test and not has_diary:  # Its entries have other readings and draws.
         raise Wrong("the exported test does not reproduce its step", test)
 
@@ -109,7 +136,9 @@ def _check_actor(world, console, last, name):
     address = {"at": last, "actor": actor.name, "key": key_text(name[1])}
     type_, state = model.record(name[0], model.state[name])
     with world.checking():
-        type_.check(state, console.value([], "{", **address), CONSOLE)
+        console.shows_objects = False
+        shown = console.value([], "{", **address)
+        type_.check(state, shown, CONSOLE.under_any() if console.shows_objects else CONSOLE)
     for number, field in enumerate(actor.fields):
         run = model.last_writes[*name, number]
         if run.version == model.version and world.is_retained(run):

@@ -1,0 +1,158 @@
+"""The console shows a model's objects, by their identity and their keys."""
+
+import pytest
+from browsers.chromium import browser
+from browsers.gestures import click, shows
+from object_book import Shelf, Venue, app
+from processes.console_server import console, save_log
+
+from leftfold import Folded
+
+pytestmark = pytest.mark.campaign
+
+
+@pytest.fixture(scope="module")
+def running(tmp_path_factory):
+    fold = Folded(app)
+    venue, shelf = fold.at(Venue, "ACME"), fold.at(Shelf, "s")
+    for name, price in ("a", 100), ("b", 101), ("c", 102), ("d", 102):
+        venue.offer(name, price, 5)
+    for size in 5, 12:
+        venue.buy(size)
+    venue.label("$ref")
+    shelf.grow()
+    shelf.share()
+    shelf.copy()
+    fold.at(Venue, "BIG").offer("o2", 100, 1)
+    fold.at(Venue, "BIG").offer_many(3, 300)
+    with console(save_log(fold, "object_book:app", tmp_path_factory.mktemp("log") / "data")) as it:
+        it.indexed()
+        yield it
+
+
+def step_of(running, text):
+    rows = running.api("steps", at=10**6)["rows"]
+    return next(row["step"] for row in rows if text in row["text"])
+
+
+def plain(path):
+    return "/".join(label.partition("\0")[0] for label in path)
+
+
+def changes(running, text):
+    rows = running.api("explain", step=step_of(running, text))["changes"]
+    return [
+        (plain(row["path"]), row["was"] and row["was"].partition(" {")[0], row["text"])
+        for row in rows
+    ]
+
+
+def view(running, *labels, at=10**6, actor="Venue", key="ACME", search=""):
+    """Open these labels as the page does, and return the path and the last answer."""
+    path, named = [], {"at": at, "actor": actor, "key": key}
+    for label in labels:
+        rows = running.api("actor", path=path, **named)["rows"]
+        path.append(next(row["open"] for row in rows if row["label"] == label))
+    return path, running.api("actor", path=path, search=search, **named)
+
+
+def test_a_dict_is_compared_by_its_keys(running):
+    assert sorted(changes(running, "buy(size=5)")) == [
+        ("book/levels/100", "[Order #2]", None),
+        ("book/orders/a", "Order #2", None),
+    ]
+
+
+def test_removing_the_first_item_of_a_list_is_one_change(running):
+    assert sorted(changes(running, "buy(size=12)")) == [
+        ("book/levels/101", "[Order #3]", None),
+        ("book/levels/102/0", "Order #4", None),
+        ("book/orders/b", "Order #3", None),
+        ("book/orders/c", "Order #4", None),
+        ("book/orders/d/size", "5", "3"),
+    ]
+
+
+def test_a_long_list_of_changes_says_that_it_is_cut_off(running):
+    assert running.api("explain", step=step_of(running, "offer_many"))["more_changes"]
+    assert not running.api("explain", step=step_of(running, "buy(size=5)"))["more_changes"]
+
+
+@pytest.mark.parametrize(
+    ("text", "assertion"),
+    [
+        ("buy(size=12)", '.book.orders["d"].size == 3'),
+        ('offer(name="a"', ".book.orders) == 1"),
+        ('offer(name="d"', '.book.orders["d"].side is object_book.SELL'),
+        ("copy", ".right.size == 1"),
+    ],
+)
+def test_copy_as_pytest_gives_a_test_that_passes(running, text, assertion):
+    source = running.api("pytest", step=step_of(running, text))["source"]
+    assert assertion in source and "does not reproduce" not in source
+    names = {}
+    exec(source, names)  # noqa: S102
+    next(test for name, test in names.items() if name.startswith("test_step"))()
+
+
+def test_a_reference_leads_to_its_object_which_shows_who_refers_to_it(running):
+    _, order = view(running, "book", "levels", "102", "0")
+    assert order["title"] == "Order #5"
+    assert {row["label"]: row["text"] for row in order["rows"]}["side"] == "SELL"
+    assert sorted(map(plain, order["referrers"])) == ["book/levels/102/0", "book/orders/d"]
+
+
+def test_the_last_change_follows_an_object_that_has_moved(running):
+    path, _ = view(running, "book", "levels", "102", "0")
+    named = {"actor": "Venue", "key": "ACME", "path": [*path, "size"]}
+    last = running.api("change", at=10**6, **named)
+    assert last == {"step": step_of(running, "buy(size=12)"), "was": "5", "text": "3"}
+    earlier = running.api("change", at=last["step"] - 1, **named)
+    assert earlier == {"step": step_of(running, 'name="d"'), "was": None, "text": "5"}
+    inside = running.api("change", at=10**6, **named | {"path": ["book"]})
+    assert inside == {"step": last["step"], "is_inside": True}
+
+
+def test_an_object_in_two_fields_is_one_until_a_copy_replaces_it(running):
+    shared = view(running, at=step_of(running, "share"), actor="Shelf", key="s")[1]
+    assert [row["text"] for row in shared["rows"]] == ["Box (1) {size: 1}"] * 2
+    assert changes(running, "share") == [("right", "Box (2)", "Box (1) {size: 1}")]
+    assert changes(running, "copy") == [("right", "Box (1)", "Box (2) {size: 1}")]
+
+
+def test_a_key_that_looks_like_a_reference_is_shown_as_it_is(running):
+    texts = {row["label"]: row["text"] for row in view(running)[1]["rows"]}
+    assert texts["labels"] == texts["extras"] == '{$ref: "book"}'
+    grid = running.api("actors", at=10**6, actor="Venue")["rows"]
+    assert grid[0]["cells"][1:] == [texts["labels"]] * 2
+
+
+def test_a_search_finds_more_than_the_exact_match(running):
+    rows = view(running, "book", "orders", key="BIG", search="o2")[1]["rows"]
+    assert rows[0]["label"] == "o2" and len(rows) == 111
+
+
+@pytest.mark.long
+def test_the_page_opens_an_order_and_follows_it_into_the_past(running):
+    with browser() as tabs:
+        page = tabs.open()
+        page.go(running.url)
+        click(page, "#actors .row", "ACME")
+        for label in "book", "levels", "102", "0":
+            row = f"[...document.querySelectorAll('.field')].find(it => it.querySelector('.dim').textContent === {label!r})"
+            page.wait(f"!document.querySelector('[aria-busy=true]') && Boolean({row})")
+            page.run(f"{row}.querySelector('.link').click()")
+        shows(page, "#object", "Order #5")
+        shows(page, "#referrers", "book \u203a orders \u203a d")
+        click(page, "#fields .row", "size")
+        shows(
+            page,
+            "#detail .note",
+            "book \u203a levels \u203a 102 \u203a 0 \u203a size of Venue ACME from 5 to 3",
+        )
+        shows(page, "#detail table", "book \u203a orders \u203a c")
+        page.run(
+            "Object.assign(document.querySelector('#slider'), {value: 2}).oninput({target: document.querySelector('#slider')})"
+        )
+        shows(page, "#fields", "It does not exist at this position.")
+        assert page.errors == []

@@ -1,0 +1,157 @@
+"""A graph that follows the undo log equals one that is built anew, and so do the mirror's rows."""
+
+import random
+from collections import OrderedDict, deque
+from dataclasses import field
+from functools import cache
+
+import pytest
+
+from leftfold import Actor, App, Folded, Rejected, command
+from leftfold.tools.mirror.layout import layouts_of
+from leftfold.tools.mirror.object_copy import ObjectCopy
+from leftfold.tools.mirror.object_layouts import ObjectLayouts
+from leftfold.tools.mirror.selection import Selection
+from leftfold.tools.objects.graph import Graph, noting_writes
+from leftfold.tools.objects.values import Values
+
+
+class Room:
+    def __init__(self, number):
+        self.number, self.door, self.secret = number, None, None
+        self.line, self.members, self.by_key = deque(), set(), {}
+        self.recent, self.pair = OrderedDict(), (number, [])
+
+
+class Hall(Room):
+    pass
+
+
+class Badge:
+    __slots__ = ("room",)
+
+    def __init__(self, room):
+        self.room = room
+
+
+def wander(room, rng):
+    for _ in range(rng.randrange(4)):
+        nested = (each for items in room.by_key.values() for each in items)
+        near = [room.door, *room.line, *room.members, *room.recent, *room.pair[1], *nested]
+        room = rng.choice([each for each in near if isinstance(each, Room)] or [room])
+    return room
+
+
+def rearrange(start, rng):
+    room, key = wander(start, rng), rng.choice(["a", 1, (1, 2)])
+    other = rng.choice([wander(start, rng), Room(rng.randrange(1_000))])
+    match rng.randrange(17):
+        case 0:
+            room.door = rng.choice([other, Badge(other), None])
+        case 1 | 2:
+            room.line.append(other)
+        case 3 if room.line:
+            room.line.popleft()
+        case 4:
+            room.members ^= {other}
+        case 5 | 6:
+            room.by_key.setdefault(key, []).insert(0, rng.choice([other, [other], key]))
+        case 7:
+            room.by_key.pop(key, None)
+        case 8:
+            room.by_key = other.by_key
+        case 9:
+            room.recent[other] = room.recent.pop(room, 0) + 1
+        case 10:
+            room.pair[1][:1] = [other]
+        case 11:
+            rng.choice([room.line, room.members, room.by_key, room.recent]).clear()
+        case 12:
+            vars(room).setdefault("unnamed", []).append(other)
+        case 13:
+            room.__class__ = rng.choice([Room, Hall])
+        case 14:
+            room.secret = other
+        case _:
+            room.number += 1
+
+
+class House(Actor[str]):
+    entrance: Room = field(default_factory=lambda: Room(0))
+    spare: list[Room] = field(default_factory=list)
+
+    @command
+    def change(self, seed: int) -> None:
+        rng = random.Random(seed)
+        for _ in range(rng.randrange(1, 5)):
+            rearrange(self.entrance, rng)
+        self.spare[:] = [wander(self.entrance, rng)]
+        if seed % 10 == 9:
+            raise Rejected("undone")
+
+
+app = App(actors=[House])
+
+
+def histories(seed):
+    """Yield the Folded and its writes, after each of many batches of commands."""
+    rng, fold = random.Random(seed), Folded(app, strict=False)
+    fold.at(House, "h").change(0)
+    with noting_writes() as writes:
+        for _ in range(60):
+            yield fold, writes
+            writes.clear()
+            for _ in range(rng.randrange(1, 4)):
+                try:
+                    fold.at(House, "h").change(rng.getrandbits(32))
+                except Rejected:
+                    continue
+
+
+def references(graph):
+    return {
+        address: {(id(holder.value), *place) for holder, *place in node.referrers}
+        for address, node in graph.nodes.items()
+    }
+
+
+@pytest.mark.parametrize("seed", range(2))
+def test_an_updated_graph_equals_a_new_one(seed):
+    graph, removed_count = None, 0
+    for fold, writes in histories(seed):
+        values, house = Values(fold.app), fold.actor(House, "h")
+        graph = graph or Graph(values, house)
+        removed_count += len(graph.update(writes).removed)
+        assert references(graph) == references(Graph(values, house))
+        assert all(graph.path_to(node)[0][0] is graph.root for node in [*graph.nodes.values()][1:])
+    assert removed_count
+
+
+@cache
+def chosen_layouts(app):
+    layouts = layouts_of(app)
+    selection = Selection(("House", "Room", "Hall", "Badge"), ("Room.secret",), has_references=True)
+    return ObjectLayouts(app, selection.learning({}, layouts), layouts)
+
+
+def copy_of(fold):
+    return ObjectCopy(chosen_layouts(fold.app), fold.machine.state)
+
+
+def store(copy, tables):
+    for rows in copy.tables():
+        for id, row in rows.pending.items():
+            tables[rows.layout.name, id] = row
+        rows.pending.clear()
+    return {name: row for name, row in tables.items() if row is not None}
+
+
+@pytest.mark.parametrize("seed", range(2))
+def test_the_mirrors_changed_rows_add_up_to_all_rows(seed):
+    copy, tables = None, {}
+    for fold, writes in histories(seed):
+        copy = copy or copy_of(fold)
+        copy.catch_up({fold.app.actor_type(House).id: [b"h"]}, writes)
+        tables = store(copy, tables)
+        assert tables == store(copy_of(fold), {})
+    assert "secret" not in repr([rows.layout.columns for rows in copy.tables()])

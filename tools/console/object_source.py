@@ -1,0 +1,248 @@
+"""Writes an actor with shared or undeclared objects as the statements of a test.
+
+    order_2 = object.__new__(Order)
+    vars(order_2).update(name="a", price=100, size=5)
+
+No constructor could make objects that refer to each other. So the test creates all objects empty, and
+then fills them, as a restart does. It asserts on what the step has changed, since `==` cannot compare
+such objects.
+"""
+
+import re
+from collections import defaultdict, deque
+from collections.abc import Iterator
+from enum import Enum
+from keyword import iskeyword
+from types import MethodType
+from typing import Any, Protocol, cast
+
+from attrs import define, field
+
+from ...actors import App
+from ...actors.graphs import kinds
+from ...actors.simulation.source import fields_of
+from ..objects.graph import Graph, Node
+from ..objects.values import ABSENT, Values, is_set, labeled
+
+NODES_MAX = 1_000
+ASSERTED_ITEMS_MAX, ASSERTED_DEPTH_MAX = 50, 4
+
+
+class Unwritable(Exception):
+    """A test cannot hold this actor. The message says why."""
+
+
+class Source(Protocol):
+    """The text of the test (`AssertingText`)."""
+
+    def name(self, module: str, qualified: str) -> str: ...
+    def module(self, name: str) -> str: ...
+    def of(self, value: Any) -> str: ...
+    def assertion(self, expression: str, value: Any) -> str: ...
+
+
+@define(eq=False)
+class ObjectSource:
+    """The statements for one actor. Its methods raise Unwritable."""
+
+    app: App
+    actor: object
+    source: Source
+    variables: set[str]
+    """The names that the test uses, for all of its actors."""
+    _graph: Graph = field(init=False)
+    _names: dict[Node, str] = field(factory=dict[Node, str], init=False)
+
+    def __attrs_post_init__(self) -> None:
+        heaps = self.app.actor_type(type(self.actor)).heaps
+        if len(heaps.entries_of(self.actor)) > NODES_MAX:
+            raise Unwritable("The actors are too large for a test.")
+        self._graph = Graph(Values(self.app), self.actor)
+
+    # Before the step
+
+    def construction(self) -> tuple[list[str], str]:
+        """Return the statements that build the objects, and the expression for the actor."""
+        values, (root, *nodes) = self._graph.values, self._graph.nodes.values()
+        if root.referrers:
+            raise Unwritable("A test cannot be written for objects that refer to their actor.")
+        lines: list[str] = []
+        for node in nodes:
+            if values.is_object(node.value) or len(node.referrers) > 1 or self._is_in_tuple(node):
+                self._names[node] = self._new_variable(node)
+                lines.append(f"{self._names[node]} = {self._empty(node)}")
+        # A key has to be complete before it is hashed, so the places with such keys are filled last.
+        for is_late in False, True:
+            for node in self._names:
+                lines += self._filling(node, is_late)
+        cls = type(self.actor)
+        arguments = ", ".join(
+            f"{getattr(each, 'alias', each.name)}={self._expression(root.attributes[each.name])}"
+            for each in fields_of(cls)
+            if each.init
+        )
+        return lines, f"{self._class(cls)}({arguments})"
+
+    def _is_in_tuple(self, node: Node) -> bool:
+        """The graph counts one reference for a tuple, even if it holds the node twice."""
+        return any(holder.get(*place) is not node.value for holder, *place in node.referrers)
+
+    def _new_variable(self, node: Node) -> str:
+        words = re.sub(r"(?<=[a-z0-9])(?=[A-Z])", "_", node.value.__class__.__name__).lower()
+        name = f"{words}_{abs(node.number)}"
+        while name in self.variables:
+            name += "_"
+        self.variables.add(name)
+        return name
+
+    def _empty(self, node: Node) -> str:
+        if not self._graph.values.is_object(node.value):
+            return self._container(node.value, [])
+        base = "dict" if node.items is not None else "object"
+        return f"{base}.__new__({self._class(cast(type, type(node.value)))})"
+
+    def _filling(self, node: Node, is_late: bool) -> Iterator[str]:
+        name, value = self._names[node], node.value
+        if self._graph.values.is_object(value):
+            slots = kinds.slot_owners(cast(type, type(value)))
+            keywords: list[str] = []
+            for attribute, part in self._graph.values.all_attributes(value).items():
+                if self._has_object_keys(part) != is_late:
+                    continue
+                is_word = attribute.isidentifier() and not iskeyword(attribute)
+                if is_word and attribute not in slots:
+                    keywords.append(f"{attribute}={self._expression(part)}")
+                else:
+                    yield f"object.__setattr__({name}, {attribute!r}, {self._expression(part)})"
+            if keywords:
+                yield f"vars({name}).update({', '.join(keywords)})"
+        if node.items and is_late:
+            items = self._items_text(value, [*labeled(node.items)])
+            if isinstance(node.items, list):
+                yield f"{name}.extend({items})"
+            elif self._graph.values.is_object(value):
+                yield f"dict.update({name}, {items})"
+            else:
+                yield f"{name}.update({items})"
+
+    def _has_object_keys(self, value: object) -> bool:
+        values = self._graph.values
+        if not values.has_parts(value) or self._graph.nodes.get(id(value)) in self._names:
+            return False
+        return any(
+            any(True for _ in values.held_by(key)) or self._has_object_keys(item)
+            for key, item in labeled(values.items(value))
+        )
+
+    def _expression(self, value: Any) -> str:
+        values, node = self._graph.values, self._graph.nodes.get(id(value))
+        if node in self._names:
+            return self._names[node]
+        if not values.has_parts(value):
+            return self._constant(value) or self.source.of(value)
+        if type(value) is MethodType:
+            return f"{self._expression(value.__self__)}.{value.__name__}"
+        items = values.items(value)
+        if items is None:
+            return self.source.of(value)  # It is a record in which nothing can change.
+        return self._container(value, [*labeled(items)])
+
+    def _constant(self, value: object) -> str:
+        """Return the expression for what is stored by its name, or "" for any other value."""
+        try:
+            name = "" if isinstance(value, Enum | type) else self.app.shapes.names.name_of(value)
+        except TypeError:
+            return ""
+        if "<" in name:
+            raise Unwritable("A test cannot be written for a stored lambda or inner function.")
+        module, _, path = name.partition(":")
+        return name and f"{self.source.module(module)}.{path}"
+
+    def _container(self, value: Any, items: list[tuple[Any, Any]]) -> str:
+        cls, text = value.__class__, self._items_text(value, items)
+        if cls in (list, dict):
+            return text
+        if cls is defaultdict:
+            text = f"{self._expression(value.default_factory)}, {text}"
+        elif cls is deque and value.maxlen is not None:
+            text = f"{text}, {value.maxlen}"
+        elif hasattr(value, "_fields"):
+            text = text[1:-1]
+        return f"{self._class(value.__class__)}({text})"
+
+    def _items_text(self, value: object, items: list[tuple[Any, Any]]) -> str:
+        if is_set(value) or isinstance(value, list | tuple | deque):
+            return f"[{', '.join(self._expression(item) for _, item in items)}]"
+        pairs = (f"{self._expression(key)}: {self._expression(item)}" for key, item in items)
+        return f"{{{', '.join(pairs)}}}"
+
+    def _class(self, cls: type) -> str:
+        is_builtin = cls.__module__ == "builtins"
+        return cls.__name__ if is_builtin else self.source.name(cls.__module__, cls.__qualname__)
+
+    # After the step
+
+    def assertions(self, actor_expression: str) -> list[str]:
+        """Return the assertions on what has changed since `construction`."""
+        lines: list[str] = []
+        for (node, is_attribute, key), _, new in self._graph.update(None).changes:
+            holder = self._path(node, actor_expression)
+            if holder is None:
+                continue
+            if is_attribute:
+                absence = f"assert not hasattr({holder}, {key!r})"
+                lines += [absence] if new is ABSENT else self._asserting(f"{holder}.{key}", new)
+            elif isinstance(node.items, list) or is_set(node.value) or not self._is_plain(key):
+                lines += self._asserting(holder, node.value)
+            elif new is ABSENT:
+                lines.append(f"assert {self.source.of(key)} not in {holder}")
+            else:
+                lines += self._asserting(f"{holder}[{self.source.of(key)}]", new)
+        return [*dict.fromkeys(lines)]
+
+    def all_assertions(self, actor_expression: str) -> list[str]:
+        """Return the assertions on an actor that the step has created."""
+        fields = self._graph.root.attributes.items()
+        return [
+            line
+            for name, value in fields
+            for line in self._asserting(f"{actor_expression}.{name}", value)
+        ]
+
+    def _path(self, node: Node, expression: str) -> str | None:
+        """Return an expression for a node, unless it lies in a set, a tuple or under an object."""
+        for holder, is_attribute, key in self._graph.path_to(node):
+            is_direct = id(holder.get(is_attribute, key)) in self._graph.nodes
+            if not is_direct or is_set(holder.value) or not self._is_plain(key):
+                return None
+            expression += f".{key}" if is_attribute else f"[{self.source.of(key)}]"
+        return expression
+
+    def _asserting(self, expression: str, value: Any, *, is_inner: bool = False) -> list[str]:
+        values = self._graph.values
+        if self._is_plain(value):
+            return [self.source.assertion(expression, value)]
+        if not values.has_parts(value):
+            return [f"assert {expression} is {self._expression(value)}"]
+        if not values.has_identity(value):
+            return []
+        if not values.is_object(value):
+            return [f"assert len({expression}) == {len(value)}"]
+        lines = [f"assert isinstance({expression}, {self._class(value.__class__)})"]
+        for name, part in () if is_inner else values.attributes(value).items():
+            lines += self._asserting(f"{expression}.{name}", part, is_inner=True)
+        return lines
+
+    def _is_plain(self, value: Any, depth: int = 0) -> bool:
+        """Return whether `==` with a short literal compares a value."""
+        values = self._graph.values
+        if not values.has_parts(value):
+            return not self._constant(value)
+        if type(value) is MethodType or (values.has_identity(value) and values.is_object(value)):
+            return False
+        items = values.items(value) or []
+        return (
+            depth < ASSERTED_DEPTH_MAX
+            and len(items) <= ASSERTED_ITEMS_MAX
+            and all(self._is_plain(part, depth + 1) for pair in labeled(items) for part in pair)
+        )

@@ -1,0 +1,167 @@
+"""The labels and the short texts of an actor's objects, as the page shows them.
+
+    Order #3 {name: "a", price: 100, book: OrderBook #1}
+
+The number is the object's serial, which lasts. An object without one, and a container in several
+places, has a number in parentheses. That number only tells apart what one step shows.
+"""
+
+import json
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from datetime import datetime
+from enum import Enum
+from itertools import islice
+from types import MethodType
+from typing import Any
+
+from attrs import define, field
+
+from ...actors import _native
+from ...actors.codec.datetimes import text_with_zone
+from ..objects.cells import TYPED_CLASSES
+from ..objects.graph import FormerParts, Graph, Place
+from ..objects.values import ABSENT, Values, is_container, is_set
+from . import values as plain
+
+ANCHOR = "\0"
+"""In a path, it follows a label, and precedes the serial of the object that the label led to."""
+Part = tuple[bool, Any, Any]
+"""Whether a part is an attribute, its name, key or position, and its value."""
+
+
+def _is_mapping(value: object) -> bool:
+    return isinstance(value, Mapping)
+
+
+@define(eq=False)
+class ObjectTexts:
+    """The texts of one actor's values."""
+
+    values: Values
+    graph: Graph | None = None
+    former: FormerParts = field(factory=FormerParts)
+    """The parts to show instead of the present ones (`Update.former`)."""
+    former_numbers: dict[int, int] = field(factory=dict[int, int])
+    """By `id`, the numbers of the values that the graph no longer has."""
+    has_met_large: bool = field(default=False, init=False)
+    """Whether a text has left out most of a container."""
+
+    def parts(self, value: Any) -> Iterator[Part]:
+        """Yield the attributes and the items of a value, without copying a large container."""
+        if not self.values.has_parts(value) or type(value) is MethodType:
+            return
+        attributes, items = self.former.get(id(value)) or (self.values.attributes(value), value)
+        if self.values.is_object(value):
+            yield from ((True, name, part) for name, part in attributes.items())
+        if is_set(value):
+            members: list[Any] = [*(items or ())]
+            if {*map(type, members)} in ({str}, {int}):
+                members.sort()
+            yield from ((False, member, member) for member in members)
+        elif isinstance(items, Mapping):
+            pairs: Any = dict.items(items) if isinstance(items, dict) else items.items()  # pyright: ignore
+            yield from ((False, key, item) for key, item in pairs)
+        elif isinstance(value, tuple) and hasattr(value, "_fields"):  # pyright: ignore
+            yield from ((True, *pair) for pair in zip(value._fields, value, strict=True))  # pyright: ignore
+        elif isinstance(value, tuple) or is_container(value):
+            yield from ((False, at, item) for at, item in enumerate(items or ()))
+
+    def size(self, value: Any) -> int:
+        """Return the number of a value's parts."""
+        if self.values.has_parts(value) and not self.values.is_object(value):
+            return len(value)
+        return sum(1 for _ in self.parts(value))
+
+    def label(self, holder: object, is_attribute: bool, key: object) -> str:
+        """Return the label of a part. No two parts of one value have the same."""
+        if type(key) is str:
+            is_plain = is_attribute or not (ANCHOR in key or key.startswith('"'))
+            return key if is_plain else json.dumps(key, ensure_ascii=False)
+        is_data = self.values.has_parts(key) and not any(True for _ in self.values.held_by(key))
+        is_data = is_data and type(key) is not MethodType
+        label = plain.label_of(key) if is_data or type(key) in TYPED_CLASSES else self.text(key, 1)
+        is_ambiguous = isinstance(holder, dict | set | frozenset) and label in holder
+        return f"{label} ({type(key).__name__})" if is_ambiguous else label
+
+    def labels(self, path: list[Place]) -> list[str]:
+        """Return the path that the page uses for these places."""
+        labels: list[str] = []
+        for node, is_attribute, key in path:
+            label = self.label(node.value, is_attribute, key)
+            labels.append(self.anchored(label, node.get(is_attribute, key)))
+        return labels
+
+    def anchored(self, label: str, value: object) -> str:
+        """Return the step of a path that leads to this object at every position of the log."""
+        serial = self._serial(value)
+        return f"{label}{ANCHOR}{serial}" if serial else label
+
+    def child(self, value: Any, label: str) -> Any:
+        """Return the part with this label, or ABSENT."""
+        if _is_mapping(value) and not self.values.is_object(value):
+            keys: list[object] = [label]
+            with suppress(ValueError):
+                keys.append(int(label))
+            for key in keys:
+                if key in value and self.label(value, False, key) == label:
+                    return value[key]
+        matches = (
+            part
+            for is_attribute, key, part in self.parts(value)
+            if self.label(value, is_attribute, key) == label
+        )
+        return next(matches, ABSENT)
+
+    def title(self, value: object) -> str:
+        """Return the class and the number of a value. An unshared container has no title."""
+        name = value.__class__.__name__
+        if serial := self._serial(value):
+            return f"{name} #{serial}"
+        node = self.graph.nodes.get(id(value)) if self.graph else None
+        number = node.number if node else self.former_numbers.get(id(value), 0)
+        if self.values.is_object(value):
+            is_plain_tuple = value.__class__ in (tuple, frozenset)
+            return f"{name} ({-number})" if number else "" if is_plain_tuple else name
+        return f"{name} ({-number})" if node and len(node.referrers) > 1 else ""
+
+    def text(self, value: Any, depth: int = 0) -> str:
+        """Return a short form of a value. Inside another value, a numbered object is only named."""
+        if type(value) is datetime:
+            return str(plain.text_of(text_with_zone(value)))
+        if type(value) in TYPED_CLASSES:
+            return str(plain.text_of(value, depth))
+        if not self.values.has_parts(value):
+            name = self.values.name_of(value)
+            return plain.visible(
+                f"{type(value).__name__}.{name}" if isinstance(value, Enum) else name
+            )
+        if type(value) is MethodType:
+            return f"{self.text(value.__self__, depth + 1)}.{value.__name__}"
+        title = self.title(value)
+        if depth and self.values.is_object(value) and title.endswith((")", *"0123456789")):
+            return title
+        return f"{title} {self._parts_text(value, depth)}".lstrip()
+
+    def text_or_none(self, value: object) -> str | None:
+        """Return a value's text, or None if it is ABSENT."""
+        return None if value is ABSENT else self.text(value)
+
+    def _parts_text(self, value: Any, depth: int) -> str:
+        has_identity = self.values.has_identity(value)
+        count = plain.PREVIEW_ITEMS if depth < plain.PREVIEW_DEPTH + (not has_identity) else 0
+        first = [*islice(self.parts(value), count + 1)]
+        is_named = _is_mapping(value) or any(is_attribute for is_attribute, _, _ in first)
+        texts = [
+            f"{plain.visible(self.label(value, is_attribute, key))}: " * is_named
+            + self.text(part, depth + 1)
+            for is_attribute, key, part in first[:count]
+        ]
+        if len(first) > count:
+            texts.append("…")
+            self.has_met_large |= is_container(value) and len(value) > plain.ROWS_MAX
+        return ("{%s}" if is_named else "[%s]") % ", ".join(texts)
+
+    def _serial(self, value: object) -> int:
+        is_numbered = self.values.has_identity(value) and "__actor__" not in vars(value.__class__)
+        return _native.serial_of(value) if is_numbered else 0

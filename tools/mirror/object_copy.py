@@ -1,0 +1,200 @@
+"""Follows the objects of the mirrored actors, and turns what has changed into pending rows.
+
+A batch costs in proportion to the objects and items that its commands have written, added or dropped
+(objects/graph.py). The price is memory: a node for each object and container, and an id for each item.
+"""
+
+from collections.abc import Iterable, Iterator, Mapping
+from hashlib import blake2b
+from typing import Any
+
+import msgspec
+from attrs import define, field
+
+from ...actors.machine_state.state import State
+from ...actors.schema.routes import ActorType, decode_key
+from ..objects.cells import Cells, ItemRow, as_plain
+from ..objects.graph import Change, Graph, Node, Place, Writes
+from ..objects.values import ABSENT, Values, labeled
+from .column_types import NULL, escaped
+from .layout import Layout, ObjectTable
+from .object_layouts import ObjectLayouts
+from .object_rows import ObjectRows
+
+ItemIds = dict[Any, str | dict[Any, str]]
+"""The id of an item's row by its key. An item that is flattened has an id for each of its own keys."""
+Written = tuple[Node, str, tuple[Any, ...]]
+"""An object, one of its attributes, and up to two keys that lead to a change inside that."""
+
+
+@define(eq=False)
+class ObjectCopy:
+    """Creating it makes all rows pending."""
+
+    layouts: ObjectLayouts
+    state: State
+    _values: Values = field(init=False)
+    _cells: dict[tuple[int, bytes], Cells] = field(factory=dict, init=False)
+    _of_classes: dict[type, ObjectRows] = field(factory=dict[type, ObjectRows], init=False)
+    _of_items: dict[type, dict[str, ObjectRows]] = field(factory=dict, init=False)
+    _item_ids: dict[tuple[Node, str], ItemIds] = field(factory=dict, init=False)
+    _used: dict[ObjectRows, None] = field(factory=dict[ObjectRows, None], init=False)
+    """The tables of items whose attribute has held a container."""
+
+    def __attrs_post_init__(self) -> None:
+        layouts = self.layouts
+        self._values = Values(layouts.app, layouts.hidden)
+        for layout in layouts.of_classes:
+            self._of_classes[_source(layout).cls] = ObjectRows(layout)
+        for layout in layouts.of_items:
+            source = _source(layout)
+            self._of_items.setdefault(source.cls, {})[source.path[0]] = ObjectRows(layout)
+        for actor in layouts.actors:
+            for key in self.state.actors[actor.id]:
+                self._follow(actor, key, {})
+
+    def tables(self) -> list[ObjectRows]:
+        """Return the tables that exist, or are about to."""
+        return [*self._of_classes.values(), *self._used]
+
+    def keep_stored_tables(self, stored_types: Mapping[str, str]) -> None:
+        """Keep each table of items that exists, even while no object has such a container."""
+        for rows in (rows for of_class in self._of_items.values() for rows in of_class.values()):
+            if not stored_types.keys().isdisjoint(rows.layout.labels_of(rows.layout.values[0])):
+                self._used[rows] = None
+
+    def catch_up(self, changed: Mapping[int, list[bytes]], writes: Writes) -> None:
+        """Follow the writes to these actors. Repeating a call changes nothing."""
+        for actor in self.layouts.actors:
+            for key in changed.get(actor.id, ()):
+                self._follow(actor, key, writes)
+
+    def reference_text(self, actor: ActorType, key: bytes, name: str) -> str:
+        """Return the text for COPY of an actor's field in a column of references."""
+        cells = self._cells[actor.id, key]
+        plain = as_plain(cells.of_attribute(cells.graph.root, name))
+        if plain is None:
+            return NULL
+        return escaped(plain if type(plain) is str else msgspec.json.encode(plain).decode())
+
+    def _follow(self, actor: ActorType, key: bytes, writes: Writes) -> None:
+        instance, cells = self.state.actors[actor.id].get(key), self._cells.get((actor.id, key))
+        if cells is not None and cells.graph.root.value is instance:
+            update = cells.graph.update(writes)
+            self._remove(cells, {node: node.cls for node in update.removed} | update.former_classes)
+            reclassed = (
+                node for node in update.former_classes if id(node.value) in cells.graph.nodes
+            )
+            self._add(cells, [*update.added, *reclassed])
+            for node, name, keys in _written_attributes(update.changes):
+                self._refresh(cells, node, name, keys)
+            return
+        if cells is not None:
+            self._remove(cells, {node: node.cls for node in cells.graph.nodes.values()})
+            del self._cells[actor.id, key]
+        if instance is not None:
+            graph = Graph(self._values, instance)
+            cells = Cells.of_actor(graph, actor.name, decode_key(actor.key, key))
+            self._cells[actor.id, key] = cells
+            self._add(cells, graph.nodes.values())
+
+    def _remove(self, cells: Cells, classes: dict[Node, type]) -> None:
+        for node, cls in classes.items():
+            if rows := self._of_classes.get(cls):
+                rows.pending[cells.id_of(node)] = None
+            for name, rows in self._of_items.get(cls, {}).items():
+                _forget(rows, self._item_ids.pop((node, name), {}))
+
+    def _add(self, cells: Cells, nodes: Iterable[Node]) -> None:
+        for node in nodes:
+            self._put_object(cells, node)
+            for name, rows in self._of_items.get(node.cls, {}).items():
+                self._put_items(cells, node, name, rows)
+
+    def _refresh(self, cells: Cells, node: Node, name: str, keys: tuple[Any, ...]) -> None:
+        rows, container = self._of_items.get(node.cls, {}).get(name), cells.container_in(node, name)
+        if rows is None or container is None or not keys:
+            self._put_object(cells, node)
+        if rows is None:
+            return
+        ids = self._item_ids.get((node, name))
+        if ids is None or container is None or not keys:
+            _forget(rows, self._item_ids.pop((node, name), {}))
+            self._put_items(cells, node, name, rows)
+            return
+        key, holder = keys[0], cells.id_of(node)
+        item, inner_ids = container.get(False, key), ids.get(key)
+        inner = cells.flattened(item)
+        if len(keys) == 1 or inner is None or not isinstance(inner_ids, dict):
+            _forget(rows, {key: ids.pop(key)} if key in ids else {})
+            if item is not ABSENT:
+                ids[key] = _put_item(rows, cells, holder, key, item)
+            return
+        if keys[1] in inner_ids:
+            rows.pending[inner_ids.pop(keys[1])] = None
+        if (value := inner.get(False, keys[1])) is not ABSENT:
+            row = ItemRow(*map(cells.of, (key, keys[1], value)))
+            inner_ids[keys[1]] = _put_row(rows, cells, holder, row)
+
+    def _put_object(self, cells: Cells, node: Node) -> None:
+        rows = self._of_classes.get(node.cls)
+        if rows is None:
+            return
+        names, id = rows.layout.fields, cells.id_of(node)
+        unnamed = node.attributes.keys() - names if rows.layout.has_others else ()
+        others = {name: cells.plain(node.attributes[name]) for name in unnamed}
+        rows.pending[id] = (
+            id,
+            cells.key,
+            *(cells.of_attribute(node, name) for name in names),
+            others,
+        )
+
+    def _put_items(self, cells: Cells, node: Node, name: str, rows: ObjectRows) -> None:
+        if container := cells.container_in(node, name):
+            self._used[rows], holder = None, cells.id_of(node)
+            self._item_ids[node, name] = {
+                key: _put_item(rows, cells, holder, key, item)
+                for key, item in labeled(container.items)
+            }
+
+
+def _source(layout: Layout) -> ObjectTable:
+    assert isinstance(layout.source, ObjectTable)
+    return layout.source
+
+
+def _put_item(
+    rows: ObjectRows, cells: Cells, holder: str, key: object, item: object
+) -> str | dict[Any, str]:
+    ids = [_put_row(rows, cells, holder, row) for row in cells.item_rows(key, item)]
+    inner = cells.flattened(item)
+    if inner is None:
+        return ids[0]
+    return {inner_key: id for (inner_key, _), id in zip(labeled(inner.items), ids, strict=True)}
+
+
+def _put_row(rows: ObjectRows, cells: Cells, holder: str, row: ItemRow) -> str:
+    name = repr((holder, row.item_key, row.inner_key)).encode(errors="backslashreplace")
+    id = blake2b(name, digest_size=16).hexdigest()
+    rows.pending[id] = id, holder, cells.key, *row, {}
+    return id
+
+
+def _forget(rows: ObjectRows, ids: ItemIds) -> None:
+    for each in ids.values():
+        rows.pending |= dict.fromkeys(each.values() if isinstance(each, dict) else [each])
+
+
+def _written_attributes(changes: list[Change]) -> Iterator[Written]:
+    """Follow each change in a container up to the attributes that hold that container."""
+    waiting: list[tuple[Place, tuple[Any, ...]]] = [(change.place, ()) for change in changes]
+    seen: set[tuple[Place, tuple[Any, ...]]] = set()
+    for (node, is_attribute, label), keys in waiting:  # It grows.
+        if is_attribute:
+            yield node, label, keys
+            continue
+        for place in node.referrers:
+            if (step := (place, (label, *keys)[:2])) not in seen:
+                seen.add(step)
+                waiting.append(step)

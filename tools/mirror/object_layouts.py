@@ -1,0 +1,185 @@
+"""Which tables the stored objects get, and which of their attributes stay hidden. No I/O.
+
+Guarantee: an omitted attribute is in no column. It is hidden in its class, in the subclasses, and in
+every class of the same name. A column that would show whole objects with such an attribute is refused.
+"""
+
+from collections.abc import Iterator
+
+from attrs import define, evolve, field
+from msgspec import inspect as info
+
+from ...actors import App
+from ...actors.fields.constraints import all_members
+from ...actors.schema.routes import ActorType
+from ...runtime.errors import OperatorError
+from ..sql.actor_tables import ActorTable
+from ..sql.declared_types import simplified
+from ..sql.names import Names
+from ..sql.statement import EVERYTHING
+from .column_types import TEXT
+from .layout import Column, Layout, ObjectTable, class_names, field_labels, items_layout
+from .selection import Selection
+
+
+@define(eq=False)
+class ObjectLayouts:
+    """The tables of one build for one selection. Creating it raises OperatorError."""
+
+    app: App
+    selection: Selection
+    all: list[Layout]
+    """The tables of all classes, with all fields."""
+    actors: list[ActorType] = field(init=False)
+    """The mirrored actor classes whose objects are followed."""
+    of_actors: list[Layout] = field(init=False)
+    of_classes: list[Layout] = field(init=False)
+    of_items: list[Layout] = field(init=False)
+    """A table for each attribute. It exists only once that attribute has held a container."""
+    _hidden_fields: set[tuple[type, str]] = field(init=False)
+    """The omitted fields of the actors and of their records."""
+
+    def __attrs_post_init__(self) -> None:
+        chosen = self.selection.chosen(self.all)
+        chosen_whole = evolve(self.selection, omitted=()).chosen(self.all)
+        of_actors = [layout for layout in chosen if not layout.is_of_objects]
+        omitted = _fields_in(chosen_whole) - _fields_in(chosen)
+        self._hidden_fields = {(cls, name) for _, cls, name in omitted}
+        self.of_classes = [self._visible(layout) for layout in chosen if layout.is_of_objects]
+        mirrored = dict.fromkeys(_source(layout).actor for layout in of_actors)
+        is_needed = self.of_classes or self.selection.has_references
+        self.actors = [actor for actor in mirrored if is_needed and actor.heaps.is_always]
+        self.of_actors = of_actors
+        if self.selection.has_references:
+            self.of_actors = [*filter(None, map(self._with_references, of_actors))]
+        self.of_items = [*self._items_layouts()]
+        self._refuse_whole_objects()
+
+    def hidden(self, cls: type) -> frozenset[str]:
+        """Return the attributes of a class that are not mirrored, and not followed."""
+        fields = {name for owner, name in self._hidden_fields if issubclass(cls, owner)}
+        return self._omitted_attributes(cls) | fields
+
+    def _omitted_attributes(self, cls: type) -> frozenset[str]:
+        if "__actor__" in vars(cls):
+            return frozenset()
+        names = {name for base in cls.__mro__ for name in class_names(self.app, base)}
+        omitted = (label.rpartition(".") for label in self.selection.omitted_labels())
+        labels = {name for owner, _, name in omitted if owner.rpartition(".")[2] in names}
+        renamed = (
+            name
+            for layout in self.all
+            if isinstance(layout.source, ObjectTable) and layout.source.cls is cls
+            for column in layout.values
+            if not labels.isdisjoint(column.labels)
+            for name in column.labels
+        )
+        return frozenset(labels.union(renamed))
+
+    def _visible(self, layout: Layout) -> Layout:
+        assert isinstance(layout.source, ObjectTable)
+        hidden = self.hidden(layout.source.cls)
+        return evolve(layout, values=tuple(one for one in layout.values if one.field not in hidden))
+
+    def _with_references(self, layout: Layout) -> Layout | None:
+        """Give each field with undeclared values a column of references, in place of all others."""
+        source = _source(layout)
+        cls = source.actor.cls
+        open_fields = _open_fields(cls) if source.actor in self.actors else ()
+        if source.path:
+            return None if source.path[0] in open_fields else layout
+        by_field = {column.field: column for column in layout.values}
+        for name in (name for name in open_fields if name not in self.hidden(cls)):
+            column = by_field.get(name) or Column(name.lower(), TEXT, field_labels(cls, name), name)
+            by_field[name] = evolve(column, type=TEXT, is_reference=True)
+        return evolve(layout, values=tuple(by_field.values()))
+
+    def _items_layouts(self) -> Iterator[Layout]:
+        names = Names(EVERYTHING, [])
+        for layout in self.all:
+            names.spare(layout.name, layout.name)
+        for layout in self.of_classes:
+            assert isinstance(layout.source, ObjectTable)
+            for column in layout.values[: len(layout.values) - layout.has_others]:
+                yield items_layout(layout, layout.source.cls, column, layout.name, names)
+        for layout in self.of_actors:
+            cls = _source(layout).actor.cls
+            for column in (column for column in layout.values if column.is_reference):
+                yield items_layout(layout, cls, column, f"_{layout.name}", names)
+
+    def _refuse_whole_objects(self) -> None:
+        classes = [each.source.cls for each in self.all if isinstance(each.source, ObjectTable)]
+        omitting = [cls for cls in classes if self._omitted_attributes(cls)]
+        for layout in self.of_actors if omitting else ():
+            source = _source(layout)
+            kind = simplified(source.kind)
+            fields = kind.fields if isinstance(kind, info.DataclassType) else ()
+            types = {each.name: each.type for each in fields}
+            for column in (column for column in layout.values if not column.is_reference):
+                shown = [types.get(column.field, kind), source.item_key or info.StrType()]
+                cls = next(
+                    (cls for cls in omitting if self._shows(layout, column, shown, cls)), None
+                )
+                if cls is not None:
+                    label = layout.labels_of(column)[0] if column.field else layout.labels[0]
+                    has_remedy = source.actor.heaps.is_always and not self.selection.has_references
+                    raise OperatorError(
+                        f"{label} would show the omitted attributes of {cls.__name__}. "
+                        + (
+                            f"Omit {label} too, or add --references."
+                            if has_remedy
+                            else "Omit it too."
+                        )
+                    )
+
+    def _shows(self, layout: Layout, column: Column, types: list[info.Type], cls: type) -> bool:
+        """Return whether a column may show an omitted attribute of this class."""
+        row = simplified(_source(layout).kind)
+        is_row = isinstance(row, info.DataclassType) and _may_be(row, cls)
+        if is_row and column.field in self._omitted_attributes(cls):
+            return True
+        return any(
+            isinstance(member.info, info.AnyType)
+            or (isinstance(member.info, info.DataclassType) and _may_be(member.info, cls))
+            for kind in types
+            for member in all_members(kind)
+        )
+
+
+def _source(layout: Layout) -> ActorTable:
+    assert isinstance(layout.source, ActorTable)
+    return layout.source
+
+
+def _class_of(kind: info.DataclassType) -> type:
+    return getattr(kind.cls, "__origin__", kind.cls)
+
+
+def _may_be(kind: info.DataclassType, cls: type) -> bool:
+    return issubclass(cls, _class_of(kind))
+
+
+def _open_fields(cls: type) -> tuple[str, ...]:
+    kind = info.type_info(cls)
+    assert isinstance(kind, info.DataclassType)
+    return tuple(
+        each.name
+        for each in kind.fields
+        if any(isinstance(member.info, info.AnyType) for member in all_members(each.type))
+    )
+
+
+def _fields_in(layouts: list[Layout]) -> set[tuple[tuple[str, ...], type, str]]:
+    """Return each field that the actors' tables show or lead through: where, its class and its name."""
+    fields: set[tuple[tuple[str, ...], type, str]] = set()
+    for layout in layouts:
+        if not isinstance(source := layout.source, ActorTable):
+            continue
+        owner = info.type_info(source.actor.cls)
+        for depth, step in enumerate(source.path):
+            assert isinstance(owner, info.DataclassType)
+            fields.add((layout.scopes[depth], _class_of(owner), step))
+            owner = simplified(next(each.type for each in owner.fields if each.name == step))
+        if isinstance(row := simplified(source.kind), info.DataclassType):
+            fields.update((layout.labels, _class_of(row), one.field) for one in layout.values)
+    return fields

@@ -1,0 +1,121 @@
+"""The rows of one table of objects or of their items, as lines for COPY.
+
+Only the values say what type a column has. A column keeps its type while its values fit. A value
+that does not fit never stops the copy: it waits in the column `_other`, under its column's name, until
+the column can be given another type.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+from decimal import Decimal
+from itertools import batched
+from typing import Any
+
+from attrs import define, evolve, field
+
+from ..objects.cells import NUMBERS, Json, as_plain, classes_of
+from .column_types import JSONB, SCALARS, TEXT, ColumnType
+from .layout import Column, Layout
+from .rows import CHUNK_ROWS, Removals
+
+Cells = tuple[Any, ...]
+"""A cell for each column. That of `_other` is a dict."""
+UNKNOWN = ""
+"""The stored type of a column that has had no values yet. It is `text` meanwhile."""
+TYPES = {kind.name: kind for kind in (*SCALARS.values(), TEXT, JSONB)}
+
+
+def _fits(kind: ColumnType, classes: set[type]) -> bool:
+    return kind is JSONB or classes.issubset(kind.classes)
+
+
+def _common_type(classes: set[type]) -> ColumnType:
+    if classes <= NUMBERS:  # An attribute that begins as 0 often becomes a float.
+        return SCALARS[Decimal]
+    return SCALARS.get(next(iter(classes)), JSONB) if len(classes) == 1 else JSONB
+
+
+@define(eq=False)
+class ObjectRows:
+    """The rows that have changed since they were last stored."""
+
+    layout: Layout
+    pending: dict[str, Cells | None] = field(factory=dict[str, Cells | None], init=False)
+    """By id. A row that is gone has None."""
+    long_keys: dict[str, str] = field(factory=dict[str, str], init=False)
+    """It stays empty, since an id is never long."""
+    misfits: set[str] = field(factory=set[str], init=False)
+    """The labels of the columns that have had to leave a value out."""
+
+    def choose_types(
+        self, stored: Mapping[str, str], mixed: set[str], may_change: bool
+    ) -> dict[str, str]:
+        """Give each column a type for the pending rows, and return the types' names by label.
+
+        `stored` is the result of the last call. The columns in `mixed` become JSON.
+        """
+        chosen: dict[str, str] = {}
+        columns = [*self.layout.values]
+        for at, column, classes in self._classes():
+            labels = self.layout.labels_of(column)
+            name = next((stored[label] for label in labels if label in stored), None)
+            is_fixed = name is not None and not may_change
+            if classes and not is_fixed and not (name and _fits(TYPES[name], classes)):
+                name = (JSONB if name and labels[0] in mixed else _common_type(classes)).name
+            chosen |= dict.fromkeys(labels, name or UNKNOWN)
+            columns[at] = evolve(column, type=TYPES[name or TEXT.name])
+        self.layout = evolve(self.layout, values=tuple(columns))
+        return chosen
+
+    def outgrown_columns(self) -> set[str]:
+        """Return the labels of the columns whose type does not fit a pending row."""
+        return {
+            self.layout.labels_of(column)[0]
+            for _, column, classes in self._classes()
+            if not _fits(column.type, classes)
+        }
+
+    def _classes(self) -> Iterator[tuple[int, Column, set[type]]]:
+        layout, rows = self.layout, [row for row in self.pending.values() if row is not None]
+        for at, column in enumerate(layout.values[: len(layout.values) - layout.has_others]):
+            yield at, column, classes_of(row[len(layout.keys) + at] for row in rows)
+
+    def removals(self) -> Removals:
+        """Return the pending rows that are gone."""
+        key = self.layout.keys[0].type
+        return Removals(ids=[key.text_of(id) for id, row in self.pending.items() if row is None])
+
+    def lines(self) -> Iterator[str]:
+        """Yield the lines of the other pending rows, in chunks."""
+        for rows in batched(filter(None, self.pending.values()), CHUNK_ROWS, strict=False):
+            cells = [*zip(*rows, strict=True)]
+            others: list[dict[str, Any]] = [dict(each) for each in cells.pop()]
+            columns = zip(self.layout.columns, cells, strict=False)
+            texts = [self._texts(column, of_column, others) for column, of_column in columns]
+            if self.layout.has_others:
+                texts.append([*JSONB.texts([each or None for each in others])[0]])
+            yield "\n".join([*map("\t".join, zip(*texts, strict=True)), ""])
+
+    def _texts(
+        self, column: Column, cells: Sequence[Any], others: list[dict[str, Any]]
+    ) -> list[str]:
+        kind, fitting = column.type, cells
+        if kind is JSONB:
+            fitting = [*map(as_plain, cells)]
+        elif not _fits(kind, classes_of(cells)):  # `texts` would take a bool for an int.
+            fitting = [
+                cell if cell is None or type(cell) in kind.classes else Json(0) for cell in cells
+            ]
+        texts, misfits = kind.texts(fitting)
+        for at in misfits:
+            others[at][column.field or column.name] = as_plain(cells[at])
+            self.misfits.add(self.layout.labels_of(column)[0])
+        return [*texts]
+
+    def warnings(self) -> Iterator[str]:
+        """Yield a sentence for each column that has had to leave a value out."""
+        for label in sorted(self.misfits):
+            where = "is in _other instead" if self.layout.has_others else "is left out"
+            yield (
+                f"{label} is NULL where a value does not fit the column's type, and that value {where}. "
+                "If a view or a constraint of yours needs that type, drop it and restart the mirror."
+            )
