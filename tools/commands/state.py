@@ -155,7 +155,8 @@ def _replay(
     try:  # Reject a wrong name now, not after a long replay.
         _check_name(builds.at(index), actor, key)
     except OperatorError:
-        leave_out_refused(builds, history, index, index)  # It may take a replay too.
+        # Finding the refused builds may take a replay too.
+        leave_out_refused(builds, history, index, index)
         _check_name(builds.at(index), actor, key)
     machine = fold(history, builds.app, index, ordinal, builds.load)
     builds.warn_if_not_local(machine.build)

@@ -31,8 +31,9 @@ Actor = tuple[int, bytes]
 Known = tuple[int, dict[str, bytes | None]]
 """An actor's id in the index, and its fields as they were last recorded."""
 Described = tuple[Callable[[bytes], object], tuple[str, ...], Callable[[Any], bytes]] | None
-"""For an actor type: what finds an instance, the names of its fields, and a function that gives the
-`fingerprint` of a value or else raises. None for the stand-in of functions."""
+"""What is needed to record an actor type: a function that finds an instance, the names of its
+fields, and a function that gives the `fingerprint` of a value or else raises. None for the stand-in
+of functions."""
 
 
 class Recording(NamedTuple):
@@ -52,11 +53,11 @@ class Recording(NamedTuple):
 
 @define(eq=False)
 class FieldChanges:
-    """Follows a machine, and adds to all `rows` but those of steps."""
+    """Follows a machine, and adds to all of `rows` except the rows of steps."""
 
     machine: Machine
     position: memoryview
-    """The machine's."""
+    """The machine's current position."""
     rows: Rows
     first_step: int | None = field(default=None, init=False)
     """A change belongs to this step plus its ordinal. While it is None, nothing is recorded."""

@@ -1,8 +1,8 @@
 """The index of a log: an SQLite database, and a flat copy of the entries, in a private directory.
 
-Only the indexer writes them. A step is one of history/steps.py, an upgrade or a quarantine. Steps are
-numbered from 1 in log order, and step 0 is the state in which the retained log begins. Only those
-up to `steps` in the metadata are indexed completely.
+Only the indexer writes them. A step is one of history/steps.py, an upgrade or a quarantine. Steps
+are numbered from 1 in log order, and step 0 is the state in which the retained log begins. Only the
+steps up to `steps` in the metadata are indexed completely.
 """
 
 import sqlite3

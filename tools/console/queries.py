@@ -52,12 +52,12 @@ class Grid(NamedTuple):
 
 @define
 class Queries:
-    """Each public method is a route of the API."""
+    """The queries of one request. Each public method is a route of the API."""
 
     database: sqlite3.Connection
     work: Path
     orders: dict[Grid, Sorted] = Factory(dict[Grid, Sorted])
-    """All requests to one index share it."""
+    """The cached orders of grids, which all requests to one index share."""
 
     def overview(self) -> Row:
         """The indexer's progress, the actor types, and the one with the most to show."""
@@ -247,7 +247,8 @@ class Queries:
         return _page([rows[step] for step in sorted(rows, reverse=True)])
 
     def visits(self, at: int, job: str, failed: bool = False) -> Row:
-        """The steps of one job up to `at`, newest first. `failed` lists only those rolled back."""
+        """List the steps of one job up to `at`, newest first. With `failed`, list only the steps
+        that were rolled back."""
         rows = self.database.execute(
             f"select {STEP_COLUMNS} from job_steps cross join steps using (step) "
             "where job = ? and step <= ? and (not ? or status != 'OK') order by step desc limit ?",
@@ -299,7 +300,7 @@ class Queries:
         if summary["kind"] in ("command", "timer", "effect"):
             request["owners"] = [named for _, *named in touched]
             is_refused = summary["kind"] == "command" and summary["status"] != "OK"
-            # It may still have cancelled a timer.
+            # A step that has touched no actor may still have cancelled a timer.
             request["finds_owners"] = not touched and not is_refused
         replayed = self._ask(step, request)
         has_more = has_more or replayed.get("more_changes", False)
@@ -322,8 +323,8 @@ class Queries:
         )
 
     def _sorted(self, grid: Grid, at: int, wanted: int) -> list[int]:
-        """At least so many ids, if there are, by the grid's column and then by key. It reads all
-        actors only if the order that it has kept is of no use."""
+        """Return at least `wanted` ids, if there are that many, ordered by the grid's column and
+        then by key. All actors are read only if the cached order is of no use."""
         count, kept = max(FIRST_SORTED, SORTED_GROWTH * wanted), self.orders.get(grid)
         if kept is not None and kept.step != at:
             kept = self._corrected(grid, kept, at, count)
@@ -482,7 +483,8 @@ def _step_row(row: tuple[Any, ...]) -> Row:
     body, outcome, via, result = row[10:]
     if isinstance(outcome, bytes):
         reply = values.decoded(outcome)
-        is_boxed = values.size_of(reply) == 1 and "value" in reply  # As a plain method's reply is.
+        # A plain method's reply is boxed like this.
+        is_boxed = values.size_of(reply) == 1 and "value" in reply
         outcome = values.text_of(reply["value"] if is_boxed else reply) or ""
     return {
         "step": step,

@@ -56,7 +56,7 @@ def timers_of(machine: Machine, actors: Sequence[Actor]) -> list[Timer]:
 
 @define
 class AssertingText(FunctionText):
-    """Also writes the values that a test compares with."""
+    """The text of a test, which also writes the values that the test compares with."""
 
     _is_expected: bool = field(default=False, init=False)
 
@@ -129,7 +129,8 @@ class Reproduction:
             fired = self.machine.fired[self.ordinal]
             self._timer = self.machine.state.timers.by_id.get(fired.id, fired)
         elif self.entry.kind == EntryKind.TIME:
-            with suppress(ContextMisuse, AttributeError):  # It is not the final method of a job.
+            # The step may not be the final method of a job.
+            with suppress(ContextMisuse, AttributeError):
                 self._ended = self.machine.context.job
 
     def after(self) -> None:
@@ -240,7 +241,7 @@ class Reproduction:
         return "".join(f"# {line}\n" for line in lines)
 
     def _consequences(self, outputs: Sequence[memoryview]) -> list[str]:
-        """Assertions on the step's events, posts, effects and timers, for those that it had."""
+        """Write assertions on whichever events, posts, effects and timers the step had."""
         app = self.machine.app
         events: list[tuple[Any, tuple[str, ...] | None]] = []
         clusters: list[str] = []

@@ -42,7 +42,7 @@ class Run(NamedTuple):
     after: Any
     outputs: list[memoryview]
     step: Step | None
-    """None for an upgrade or a quarantine."""
+    """The step that ran, or None for an upgrade or a quarantine."""
 
 
 @define(eq=False)
@@ -73,7 +73,7 @@ class TimeTravel:
         return methods[request.pop("ask")](**request)
 
     def view(self, position: Position | None, actor: list[str], path: list[str], find: str) -> Row:
-        """The children of a value after a step, marking those that the step changed."""
+        """Return the children of a value after a step, and mark the ones that the step changed."""
 
         def capture() -> tuple[Any, int, bool]:
             value = self._reader(actor, path)()
@@ -292,7 +292,7 @@ class TimeTravel:
         elif entry.kind != EntryKind.TIME:
             watch(ordinal)
         egress = self.machine.apply_entry(entry.index, entry.time_ns, entry.kind, body)
-        watch(ordinal)  # For a command that reached no handler.
+        watch(ordinal)  # This call is for a command that reached no handler.
         watch(ordinal + 1)
         header = EntryHeader(entry.index, 0, entry.time_ns, entry.kind)
         step = next(

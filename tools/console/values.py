@@ -40,7 +40,7 @@ _NOT_ASCII = re.compile(r"(?!(?<=[^ -~])[\u200c\u200d][^ -~])[^ -~]")
 """Except for a joiner within a word or an emoji, which changes how its neighbors look."""
 _SPACE_BEFORE_SPACE = re.compile(" (?= )")
 SET_EXTENSION = 127
-"""In a fingerprint, the msgpack extension that holds the array of a set's members."""
+"""The msgpack extension that holds the array of a set's members in a fingerprint."""
 PREVIEW_EXTENSION = 126
 """The one that holds the text of a field with objects."""
 ARRAY_32, MAP_32 = b"\xdd", b"\xdf"
@@ -72,7 +72,7 @@ def is_container(value: object) -> bool:
 
 
 def glimpse(value: Any) -> Any:
-    """As much of a graph as `text_of` shows."""
+    """Return as much of a graph as `text_of` shows."""
     return glimpsed(value, PREVIEW_ITEMS + 1, PREVIEW_DEPTH)
 
 
@@ -129,7 +129,7 @@ def child(value: Any, label: str) -> Any:
 
 
 def _child_by_search(value: Any, label: str) -> Any:
-    """It unfolds no other field."""
+    """Find a child by its label, without unfolding any other field."""
     found = next((item for name, item in children(value, _as_it_is) if name == label), ABSENT)
     return unfolded(found) if is_record(value.__class__) else found
 

@@ -57,7 +57,7 @@ class ColumnType:
     """The type's name, as PostgreSQL's `format_type` spells it."""
     classes: tuple[type, ...]
     text_of: Callable[[Any], str]
-    """Raises Misfit."""
+    """Converts a value to its text. Raises Misfit."""
     in_bulk: Callable[[Sequence[Any]], Iterable[str] | None] = lambda values: None
     """A shortcut for values of exactly the first class; None if some of them need `text_of`."""
     as_trees: Callable[[Sequence[Any], PlaceOf], Sequence[Any]] = lambda values, place_of: values

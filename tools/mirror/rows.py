@@ -214,7 +214,8 @@ class Rows:
 
 
 def _ids(names: list[str]) -> list[str]:
-    """A hash is the same in every mirror, and fits an index however long the item's key is."""
+    """Return an id for each name: its hash. A hash is the same in every mirror, and fits an index
+    however long the item's key is."""
     if len(set(names)) < len(names):  # A dict can have several keys that are NaN, or misfits.
         seen: Counter[str] = Counter()
         for position, name in enumerate(names):

@@ -109,7 +109,8 @@ class Statements:
         self._check_triggers(f"{self._table} t WHERE {condition}")
 
     def _check_triggers(self, wrong_rows: str) -> None:
-        """A user's trigger can skip a row or change it, without an error."""
+        """Raise Obstacle if a trigger keeps a row wrong. A user's trigger can skip a row or change
+        it, without an error."""
         has_triggers = self.constraints.has_triggers
         if has_triggers and self.session.value(f"SELECT true FROM {wrong_rows} LIMIT 1"):
             raise Obstacle(

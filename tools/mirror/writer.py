@@ -356,7 +356,8 @@ def _identify_long_keys(session: Session, locks: ExclusiveLocks) -> None:
 
 
 def _refuse_successors(selection: Selection, vanished: set[str], added: list[str]) -> None:
-    """A migration can move an omitted field's values to a new one, which no declaration shows."""
+    """Refuse new fields in a class from which an omitted field has vanished. A migration can move
+    the omitted field's values to a new one, which no declaration shows."""
     for name in sorted(vanished):
         classes = tuple(f"{alias.partition('.')[0]}." for alias in selection.aliases[name])
         if new := ", ".join(label for label in added if label.startswith(classes)):

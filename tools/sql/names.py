@@ -1,7 +1,8 @@
 """Gives tables, columns and fields names that DuckDB can tell apart: it ignores case even in quotes.
 
-No statement reads the wrong one in silence. One that spells a name of the application's which had
-to change is refused, and one that may mean a name which leftfold had to give up gets a warning.
+No statement reads the wrong one in silence. A statement is refused if it spells a name of the
+application's that had to change. It gets a warning if it may mean a name that leftfold had to give
+up.
 """
 
 from collections.abc import Sequence
@@ -12,11 +13,11 @@ from ...runtime.errors import OperatorError
 from .statement import Needs
 
 CONSTANTS = frozenset(("null", "true", "false"))
-"""Without quotes, these are no syntax error, as other keywords are, but a value."""
+"""The keywords that, without quotes, are read as a value instead of causing a syntax error."""
 
 
 def _folded(name: str) -> bytes:
-    """As DuckDB compares names: only ASCII letters have a case."""
+    """Fold a name as DuckDB does when it compares names: only ASCII letters have a case."""
     return name.encode().lower()
 
 
@@ -27,7 +28,7 @@ class Names:
     needs: Needs
     notes: list[str]
     _holders: dict[bytes, tuple[str, str]] = field(factory=dict[bytes, tuple[str, str]], init=False)
-    """By folded name: how it is spelled, and what it stands for."""
+    """How each name is spelled and what it stands for, by its folded form."""
 
     def fields(self, names: Sequence[str], owner: str) -> list[str]:
         """The names of a class's fields in SQL. Of `t` and `T`, the later one becomes `T_1`."""

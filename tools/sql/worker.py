@@ -93,7 +93,8 @@ def _report(job: Job, report: Report) -> None:
 
 
 def _sandbox(job: Job) -> duckdb.DuckDBPyConnection:
-    """Use it for parsing too, which for some statements already opens files."""
+    """Open a database that cannot reach files. Use it for parsing too, which for some statements
+    already opens files."""
     database = duckdb.connect(config={**SANDBOX, "memory_limit": f"{job.memory_bytes}B"})
     database.execute("set enable_progress_bar = false; set TimeZone = 'UTC'")
     database.execute("set enable_external_access = false; set lock_configuration = true")
@@ -174,7 +175,7 @@ def _log_tables(needs: Needs) -> list[str]:
 
 @define
 class Loader:
-    """Makes the Arrow tables. Those that the statement does not read have columns, but no rows."""
+    """Makes the Arrow tables. Tables that the statement does not read have columns, but no rows."""
 
     job: Job
     history: History
@@ -190,7 +191,7 @@ class Loader:
     """How to load each table again that has padded Decimals."""
 
     def find_position(self) -> None:
-        """On a running replica, only committed entries count."""
+        """Find the position to read at. On a running replica, only committed entries count."""
         history, at, progress = self.history, self.job.at, self.job.progress
         is_named = at is not None and POSITION.fullmatch(at) is not None
         wanted = position_at(history, at)[0]
@@ -275,7 +276,7 @@ class Loader:
         return ObjectTables(machine, converter).load(names, is_listing=is_listing)
 
     def with_marked_decimals(self, tables: dict[str, Any], converter: Converter) -> dict[str, Any]:
-        """The same tables, as a statement would get them that only lists their columns."""
+        """Return the tables as they would be for a statement that only lists their columns."""
         needs = evolve(converter.needs, computed=frozenset(), if_keys_differ=None)
         listing = Converter(needs, keeps_places=True)
         return tables | {name: load(listing) for name, load in self._padded.items()}

@@ -46,7 +46,7 @@ from .places import MISSING, Place, ScalarField, digest_of, field_refusing, scal
 from .terminal_queries import Edits, TerminalQueries, change_row, first_fitting, key_of, split_place
 
 EXAMPLES_MAX = 3
-"""For each outcome."""
+"""The most examples that are shown for each outcome."""
 SEQUENCES = (list, tuple, deque)
 SET = CellOutcome.SET
 
@@ -66,7 +66,8 @@ class RowQueries:
     _outcomes: Counter[CellOutcome] = Factory(Counter[CellOutcome])
 
     def describe(self, request: DescribeColumns) -> Columns:
-        """A place that does not exist counts as text, and is refused with its first row."""
+        """Return what kind of cell each column holds. A place that does not exist counts as text,
+        and is refused with its first row."""
         actor = self._actor(request.actor)
         info = type_info(actor.cls)
         kinds = [kind_of(info, split_place(place)[0]) for place in request.places]
@@ -74,7 +75,8 @@ class RowQueries:
         return Columns([*field_names(actor.cls)], key, kinds)
 
     def prepare(self, request: PrepareRows) -> PreparedRows:
-        """A mistake in one row does not hide those in the others."""
+        """Turn each row into a correction. A mistake in one row does not hide those in the
+        others."""
         actor = self._actor(request.actor)
         instances = self.state.actors[actor.id]
         is_literal = actor.key is str and not actor.has_text_keys
@@ -157,7 +159,8 @@ def _scalar_reader(cls: type, request: PrepareRows) -> Callable[[object, list[Ce
 
 
 def _read_scalar(text: str | None, field: ScalarField, is_json: bool) -> object:
-    """None if the cell is left to `_read`, which knows more spellings and explains mistakes."""
+    """Parse a cell of a scalar field quickly. Returns None to leave it to `_read`, which knows more
+    spellings and explains mistakes."""
     if text is None:
         return None
     try:
@@ -189,7 +192,8 @@ def _outcome(cell: Cell, place: Place, value: object, request: PrepareRows) -> C
 
 
 def _check_usual(value: object, path: list[Place], name: str) -> None:
-    """The correction would be refused, but only after the rows before it were applied."""
+    """Refuse an extreme number now. The correction would be refused anyway, but only after the rows
+    before it were applied."""
     if field_refusing(value, path):
         raise Rejected(f"{name} takes no NaN, infinity or extreme Decimal: {REMEDY}")
 
