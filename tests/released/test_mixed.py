@@ -1,5 +1,6 @@
 """Replicas and clients of the latest release interoperate with the current ones."""
 
+import itertools
 import json
 import os
 import platform
@@ -322,4 +323,70 @@ def test_a_replica_can_go_back_while_a_voter_has_the_previous_release(
         running.transfer(1)
         work.wait_for_more()
     work.check()
+    running.agree()
+
+
+CLUB = """
+from pydantic import BaseModel, Field
+from leftfold import Actor, App, command, event
+
+@event
+class Joined(BaseModel):
+    name: str = Field(min_length=1)
+
+class Club(Actor[str]):
+    members: int = 0
+
+    @command
+    def join(self, name: str) -> int:
+        self.members += 1
+        self.context.emit(Joined(name=name))
+        return self.members
+
+app = App(actors=[Club])
+"""
+
+
+@pytest.mark.long
+def test_a_rolling_restart_activates_the_build_that_no_longer_holds_pydantic(
+    release: Path, tmp_path: Path, cleanup: list[Any], capsys: pytest.CaptureFixture[str]
+) -> None:
+    """In 0.12.0, pydantic's sources were a part of such a build, and so of its name."""
+    running = Mixed(tmp_path, "club:app")
+    cleanup.append(running)
+    running.folder = tmp_path / "project"
+    running.folder.mkdir()
+    (running.folder / "club.py").write_text(CLUB)
+    connect = "--connect=" + ",".join(f"{host}:{port}" for host, port in running.addresses)
+    counts = itertools.count(1)
+
+    def join() -> None:
+        capsys.readouterr()
+        assert call(["call", "Club", "main", "join", "name=ann", connect]) == 0
+        assert capsys.readouterr().out.split() == [str(next(counts))]
+
+    def active() -> set[tuple[str, int]]:
+        statuses = [running.control(id, CONTROL_STATUS) for id in running.initial_members]
+        return {(status["build"], status["rules"]) for status in statuses}
+
+    for id in running.initial_members:
+        running.start(id, release)
+    running.wait_ready()
+    join()
+    ((old_build, _),) = active()
+    for id in running.initial_members:
+        assert running.stop(id) == 0
+        running.start(id)
+        running.wait_ready(id)
+        join()
+        running.transfer(id)
+        join()
+    wait_until(lambda: {rules for _, rules in active()} == {NEWEST}, "the newest version")
+    ((new_build, _),) = active()
+    assert new_build != old_build
+    join()
+
+    assert call(["upgrade", "--back", connect]) == 0
+    wait_until(lambda: active() == {(old_build, NEWEST)}, "the stored build is active again")
+    join()
     running.agree()
