@@ -1,28 +1,33 @@
 """Sorts the members of a set in an app that stores undeclared values, where they may be any objects.
 
-For the members that a declared set can hold, it is the order of set_order.py. Any other object counts by
-those of its own attributes that are plain values. If those are alike in two members, nothing but their
-addresses could decide, so that is an error.
+For the members that a declared set can hold, it is the order of set_order.py. A stored object that is hashed
+by its address counts by its serial (transaction/serials.c), and comes before the others. Any other object
+counts by those of its own attributes that are plain values, and then by its serial. If two members are
+alike in all that, nothing but their addresses could decide, so that is an error.
 """
 
 # pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
 # pyright: reportUnknownVariableType=false
 
+from collections.abc import Iterator
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
-from itertools import pairwise
-from operator import itemgetter
-from types import BuiltinFunctionType, FunctionType, MemberDescriptorType
+from functools import lru_cache
+from itertools import pairwise, repeat
+from operator import attrgetter, itemgetter
+from types import BuiltinFunctionType, FunctionType, MemberDescriptorType, NoneType
 from typing import Any
 from uuid import UUID
 
 from .. import _native
 from .datetimes import rank_in_set
-from .records import field_names, is_frozen, is_record
+from .records import CLASSES_MAX, field_names, is_frozen, is_record
 
 SELF_ORDERED = frozenset((int, str, bytes, date, timedelta, UUID))
 COMPARABLE = (str, bytes, float, Decimal, date, timedelta, UUID)
+PLAIN = (NoneType, int, Enum, time, tuple, *COMPARABLE)
+CODE = (type, FunctionType, BuiltinFunctionType)
 WRITTEN_AS_TEXT = ("builtins", "datetime", "fractions", "ipaddress", "pathlib", "zoneinfo")
 """The modules whose other values are told apart by their `str`."""
 Key = tuple[Any, ...]
@@ -30,24 +35,82 @@ Key = tuple[Any, ...]
 
 def ordered(members: set[Any] | frozenset[Any]) -> list[Any]:
     """The members of any set, without a method of its class."""
-    base: Any = set if isinstance(members, set) else frozenset
-    return in_total_order([*base.__iter__(members)])
+    order, listed = _native.LOCAL_ORDERS.get(id(members)), _native.unsorted_members(members)
+    return in_total_order(listed) if order is None else order.arranged(listed)
 
 
 def in_total_order(members: list[Any]) -> list[Any]:
-    """Sorted. Raises TypeError if two members cannot be told apart."""
-    kinds = set(map(type, members))
-    if len(members) < 2 or (len(kinds) == 1 and kinds <= SELF_ORDERED):
-        return sorted(members)
-    keyed = sorted(((_key(member), member) for member in members), key=itemgetter(0))
+    """Sort the members. Raises TypeError if two cannot be told apart."""
+    numbered, others = _native.split_by_serials(members)
+    if numbered is None:  # Objects of two actors have one serial.
+        return _sorted_by_keys(members)
+    if len(others) > 1:
+        others = _sorted_by_columns(others) or _sorted_by_keys(others)
+    nones = 1 if others and others[0] is None else 0
+    return [*others[:nones], *numbered, *others[nones:]] if others else numbered
+
+
+def tie_between(member: object) -> TypeError:
+    """Make the error for a member that has the same key as another."""
+    return TypeError(
+        f"a set has two {member.__class__.__qualname__} objects whose plain attributes are "
+        "alike, so its order would differ between replicas: use a list or the keys of a "
+        "dict, or give them an id"
+    )
+
+
+def _sorted_by_keys(members: list[Any]) -> list[Any]:
+    keyed = sorted(((key_of(member), member) for member in members), key=itemgetter(0))
     for (key, member), (following, _) in pairwise(keyed):
         if key == following:
-            raise TypeError(
-                f"a set has two {member.__class__.__qualname__} objects whose plain attributes are "
-                "alike, so its order would differ between replicas: use a list or the keys of a "
-                "dict, or give them an id"
-            )
+            raise tie_between(member)
     return [member for _, member in keyed]
+
+
+def _sorted_by_columns(members: list[Any]) -> list[Any] | None:
+    """Give the result of `_sorted_by_keys` without a Python call for each member, or None.
+
+    That works for members of one class whose first parts compare as they are, and tell them apart.
+    """
+    (cls, *other_classes) = set(map(type, members))
+    if other_classes:
+        return None
+    if cls in SELF_ORDERED:
+        return sorted(members)
+    columns: list[list[Any]] = []
+    for column in _columns(members, cls):
+        kinds = set(map(type, column))
+        if len(kinds) == 1 and (kinds <= SELF_ORDERED or kinds == {bool}):
+            columns.append(column)
+            keys = column if len(columns) == 1 else [*zip(*columns, strict=True)]
+            if len(set(keys)) == len(members):
+                return [*map(members.__getitem__, sorted(range(len(keys)), key=keys.__getitem__))]
+        elif cls is tuple or _is_frozen_record(cls) or any(map(_may_be_plain, kinds)):
+            break
+    return None
+
+
+def _columns(members: list[Any], cls: type) -> Iterator[list[Any]]:
+    """Yield each part of all members, in the order of their keys, as far as all have the same parts."""
+    if cls is tuple:
+        yield from map(list, zip(*members, strict=False))
+        return
+    has_own_key = issubclass(cls, (*PLAIN, frozenset, *CODE, _native.ActorBase))
+    if has_own_key or members[0].__class__ is not cls or _is_written_as_text(cls):
+        return
+    if _has_fields(cls) or not cls.__dictoffset__:
+        names = field_names(cls) if _has_fields(cls) else sorted(_slot_names(cls))
+        yield from ([*map(getattr, members, repeat(name), repeat(None))] for name in names)
+        return
+    rows = [] if _slot_names(cls) else [*map(attrgetter("__dict__"), members)]
+    if len(layouts := set(map(tuple, rows))) == 1:
+        yield from ([*map(itemgetter(name), rows)] for name in sorted(*layouts))
+
+
+def key_of(value: Any) -> Key:
+    """Compute what a member is sorted by."""
+    serial = _native.sorting_serial(value)
+    return ("", serial, _key(value)) if serial else _key(value)
 
 
 def _key(value: Any) -> Key:
@@ -64,7 +127,7 @@ def _key(value: Any) -> Key:
     if isinstance(value, COMPARABLE):
         is_nan = value != value  # noqa: PLR0124
         return (f"{cls.__name__}~",) if is_nan else (cls.__name__, _bare(value))
-    if isinstance(value, type | FunctionType | BuiltinFunctionType):
+    if isinstance(value, CODE):
         return "~code", str(value.__module__), value.__qualname__
     if isinstance(value, _native.ActorBase):
         return cls.__name__, _key(getattr(value, "key", None))
@@ -87,12 +150,12 @@ def _clock_key(value: datetime | time) -> Key:
 def _key_of_parts(value: Any) -> Key:
     cls = value.__class__
     if isinstance(value, tuple):
-        return "tuple", *map(_key, value)  # pyright: ignore
+        return "tuple", *map(key_of, value)  # pyright: ignore
     if isinstance(value, frozenset):
-        return "frozenset", *sorted(map(_key, frozenset.__iter__(value)))  # pyright: ignore
+        return "frozenset", *sorted(map(key_of, frozenset.__iter__(value)))  # pyright: ignore
     if _is_frozen_record(cls):
-        return cls.__name__, *(_key(part) for _, part in _attributes(value))
-    if cls.__module__.partition(".")[0] in WRITTEN_AS_TEXT:
+        return cls.__name__, *(key_of(part) for _, part in _attributes(value))
+    if _is_written_as_text(cls):
         has_text = cls.__hash__ not in (None, object.__hash__) and not callable(value)
         return (
             (cls.__name__, str(value))
@@ -100,19 +163,37 @@ def _key_of_parts(value: Any) -> Key:
             else (cls.__name__,)
         )
     plain = [(name, part) for name, part in _attributes(value) if _is_plain(part)]
-    return cls.__name__, *((name, _key(part)) for name, part in plain)
+    serial = _native.serial_of(value)
+    last = [("", ("", serial))] if serial else []  # It sorts as the end of the key does.
+    return cls.__name__, *((name, _key(part)) for name, part in plain), *last
+
+
+def _is_written_as_text(cls: type) -> bool:
+    return cls.__module__.partition(".")[0] in WRITTEN_AS_TEXT
 
 
 def _attributes(value: Any) -> list[tuple[str, Any]]:
     """In the order of the fields of a record, and otherwise by name."""
     cls = type(value)
-    if is_record(cls) and not hasattr(cls, "model_fields"):
+    if _has_fields(cls):
         return [(name, getattr(value, name, None)) for name in field_names(cls)]
-    members = (item for base in cls.__mro__ for item in vars(base).items())
-    slots = {
-        name: getattr(value, name, None) for name, m in members if type(m) is MemberDescriptorType
-    }
+    slots = {name: getattr(value, name, None) for name in _slot_names(cls)}
     return sorted((slots | getattr(value, "__dict__", {})).items(), key=itemgetter(0))
+
+
+@lru_cache(CLASSES_MAX)
+def _slot_names(cls: type) -> set[str]:
+    members = (item for base in cls.__mro__ for item in vars(base).items())
+    return {name for name, member in members if type(member) is MemberDescriptorType}
+
+
+def _may_be_plain(cls: type) -> bool:
+    return issubclass(cls, PLAIN) or _is_frozen_record(cls)
+
+
+def cannot_change(key: object, is_whole: bool) -> bool:
+    """Tell whether a key is frozen, and with `is_whole`, whether all its parts are too."""
+    return _is_plain(key) if is_whole else _is_frozen_record(key.__class__)
 
 
 def _is_plain(value: object) -> bool:
@@ -125,5 +206,9 @@ def _is_plain(value: object) -> bool:
     return _is_frozen_record(cls) and all(_is_plain(part) for _, part in _attributes(value))
 
 
+def _has_fields(cls: type) -> bool:
+    return is_record(cls) and not hasattr(cls, "model_fields")
+
+
 def _is_frozen_record(cls: type) -> bool:
-    return is_record(cls) and not hasattr(cls, "model_fields") and is_frozen(cls)
+    return _has_fields(cls) and is_frozen(cls)

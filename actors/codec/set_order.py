@@ -17,10 +17,13 @@ from typing import Any, cast
 from .. import _native
 from ..protocol.entry_rules import RUNNING_ENTRY
 from ..table import Table
+from . import local_sets
 from .datetimes import MOMENTS, rank_in_set
 from .member_order import SELF_ORDERED, in_total_order
 from .records import field_names, is_record
 
+SMALL_SET = 4
+"""Up to this size, `pop` searches a set that has no order yet."""
 _iterate_unsorted = set[Any].__iter__
 
 
@@ -40,7 +43,8 @@ def install() -> None:
     joins = "".join, b"".join, bytearray().join
     for function in (sorted, *joins, *(mapping.fromkeys for mapping in mappings)):
         _native.intercept(function, _native.SORTED_SETS, None)  # C sorts their first argument.
-    _native.intercept(set[object]().pop, _native.SORTED_SETS, _pop)
+    _native.watch_local_sets(_pop)
+    _native.intercept(set[object]().pop, _native.SORTED_SETS, _native.pop_local_set)
     _native.intercept(list[object]().extend, _native.SORTED_SETS, _extend)
     RUNNING_ENTRY.sorts_sets = True
 
@@ -114,14 +118,24 @@ def convert_sorted(convert: Callable[[Any], Any], value: Any) -> Any:
 def iterate(self: set[Any]) -> Iterator[Any]:
     """`__iter__` for the sets in the state, in any mode. One in an open place keeps its own order."""
     order = _native.known_order(self)
-    if order is None:
+    if order is None and id(self) in _native.LOCAL_ORDERS:  # This command has stored it.
+        order = _native.sorted_members(self)
+    elif order is None:
         order = in_order(list(_iterate_unsorted(self)))
         _native.keep_sorted(self, order)
     return iter(order)
 
 
 def least(members: set[Any]) -> Any:
-    """The first in sorted order of a set that is not empty."""
+    """Find the first member of a set that is not empty. The caller must remove it."""
+    may_queue = type(members) is set or "__shape__" in vars(type(members))
+    is_large = len(members) > SMALL_SET or id(members) in _native.LOCAL_ORDERS
+    if may_queue and is_large and _native.keeps_local_orders():
+        try:
+            return local_sets.take_first(members)
+        except TypeError:
+            if _native.runs_open_app():  # Any other app leaves such members as they are.
+                raise
     listed = [*_iterate_unsorted(members)]
     kinds = set(map(type, listed))
     return min(listed) if len(kinds) == 1 and kinds <= SELF_ORDERED else in_order(listed)[0]
@@ -135,4 +149,5 @@ def _pop(original: Any) -> Any:
 
 
 def _extend(original: Any, members: set[Any]) -> None:
-    original(in_order(list(members)))
+    has_order = id(members) in _native.LOCAL_ORDERS
+    original(_native.sorted_members(members) if has_order else in_order(list(members)))

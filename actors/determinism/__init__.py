@@ -17,5 +17,6 @@ portable_math.py   `**` and `math` with the same results on every machine
 nearest_float.c    its fast path: a proof that the C library has given that result
 portable_sum.c     `sum` with the results of a chosen Python
 python_versions.py which Python's results an entry gets
+local_sets.c       `pop` and serials, for codec/local_sets.py and codec/member_order.py
 sorted_sets.c      sets in sorted order, for codec/set_order.py
 """

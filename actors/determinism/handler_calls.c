@@ -456,7 +456,7 @@ static PyObject *with_sorted_sets(PyObject *module, PyObject *const *arguments, 
     if (count != 2)
         return PyErr_Format(PyExc_TypeError, "it takes two arguments");
     int mode = running.mode;
-    running.mode |= SORTED_SETS;
+    running.mode |= SORTED_SETS | ENCODING;
     PyObject *new_result = PyObject_Vectorcall(arguments[0], arguments + 1, 1, NULL);
     running.mode = mode;
     return new_result;

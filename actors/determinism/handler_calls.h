@@ -29,6 +29,7 @@ enum {
     ANY_SUM = SUM_3_11 | SUM_3_12 | SUM_3_14,
     BREAKPOINTS = 512,
     LOGGED_SOURCES = 1024, /* see logged_sources.py */
+    ENCODING = 2048,       /* a value is being encoded, which sorts even the sets that have inherited an order */
 };
 
 /* The mode of this thread's handler; 0 without one. */
@@ -61,6 +62,8 @@ static inline PyObject *call_in_thread(struct running_handler *running, int mode
 
 /* sorted_sets.c */
 
+/* In an order that depends on the process. */
+PyObject *members_in_table_order(PyObject *set);
 /* The members of a set or a frozenset, as a new list; sorted if any app declares a set. */
 PyObject *sorted_members(PyObject *set);
 /* PySequence_List, which keeps the order that a handler sees in a set. */

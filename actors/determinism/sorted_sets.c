@@ -5,6 +5,7 @@
  * The instruction for `*members` has no slot, so it stays an exception.
  */
 #include "handler_calls.h"
+#include "tracked.h"
 #include "type_object.h"
 
 static PyObject *sort_members, *reverse_members;
@@ -16,9 +17,10 @@ static struct {
     objobjargproc assign;
 } original;
 
-static PyObject *members_in_table_order(PyObject *set)
+PyObject *members_in_table_order(PyObject *set)
 {
-    PyObject *new_iterator = original.iterate(set), *new_members = new_iterator ? PySequence_List(new_iterator) : NULL;
+    PyObject *new_iterator = (original.iterate ? original.iterate : PySet_Type.tp_iter)(set);
+    PyObject *new_members = new_iterator ? PySequence_List(new_iterator) : NULL;
     Py_XDECREF(new_iterator);
     return new_members;
 }
@@ -27,7 +29,10 @@ PyObject *sorted_members(PyObject *set)
 {
     if (!sort_members)
         return PySequence_List(set);
-    PyObject *new_members = members_in_table_order(set);
+    PyObject *new_members = running_mode() & ENCODING ? NULL : in_local_order(set);
+    if (new_members || PyErr_Occurred())
+        return new_members;
+    new_members = members_in_table_order(set);
     if (!new_members || Py_SIZE(new_members) < 2)
         return new_members;
     return call_unintercepted(sort_members, Py_BuildValue("(N)", new_members), NULL);
@@ -149,10 +154,16 @@ static PyObject *intercept_unsorted_sets(PyObject *module, PyObject *reverse)
     Py_RETURN_NONE;
 }
 
+static PyObject *sorted_from_python(PyObject *Py_UNUSED(module), PyObject *set)
+{
+    return PyAnySet_Check(set) ? sorted_members(set) : PyErr_Format(PyExc_TypeError, "it takes a set");
+}
+
 int add_sorted_sets(PyObject *module)
 {
     static PyMethodDef functions[] = {
         {"intercept_set_iteration", intercept_set_iteration, METH_O, "(sort): in SORTED_SETS, sets iterate over sort(members)."},
+        {"sorted_members", sorted_from_python, METH_O, "(set): a list of its members, as a handler sees those of a set that is not stored."},
         {"intercept_unsorted_sets", intercept_unsorted_sets, METH_O,
          "(reverse): in REVERSED_SETS, they iterate over reverse(members), unless that is None."},
         {NULL, NULL, 0, NULL},

@@ -9,7 +9,7 @@ paths.py        the names of the instances that modules hold at any depth
 succession.py   what becomes of a stored constant in another build
 lambdas.py      the names of the functions that are defined inside of others
 stand_ins.py    the classes that replace others in the state
-stored_random.py  the one for a Random
+stored_random.py  the one for a Random, whose draws are in random_draws.c
 conflicts.py    the errors for objects that could not stay what they are
 
 transaction/graph.h says how commands change such state, and heaps/ writes and reads it.

@@ -3,10 +3,11 @@
 import re
 from collections import OrderedDict
 from functools import partial
-from itertools import count
+from itertools import count, islice
 from random import Random
 from typing import Any, Self
 
+from ..protocol.entry_rules import RUNNING_ENTRY
 from .stored_random import StoredRandom
 
 
@@ -22,6 +23,10 @@ class StoredOrder(dict[Any, Any]):
         """As in an OrderedDict. Moving a key to the front moves all others."""
         if type(key) not in (int, str, bytes) and key in self:  # An equal key may differ from it.
             key = self._stored(key)
+        if RUNNING_ENTRY.rules.builtins_followed and [
+            *islice(reversed(self) if last else self, 1)
+        ] == [key]:
+            return  # A loop over it goes on.
         self[key] = self.pop(key)
         for other in () if last else [*self][:-1]:
             self[other] = self.pop(other)

@@ -38,6 +38,20 @@ static int are_dict_iterators_known(void)
     return 1;
 }
 
+/* A dict with the keys 0, 1 and 2 has eight slots of one byte, and then each entry's hash, key and value. */
+static int are_dict_keys_known(void)
+{
+    PyObject *new_dict = Py_BuildValue("{iOiOiO}", 0, Py_None, 1, Py_None, 2, Py_True);
+    if (!new_dict)
+        return 0;
+    const struct dict_keys *keys = (struct dict_keys *)((PyDictObject *)new_dict)->ma_keys;
+    int are_known = keys->log2_slots == 3 && keys->log2_slots_bytes == 3 && keys->kind == 0 && keys->entries_count == 3;
+    const uintptr_t *entries = (const uintptr_t *)(keys->slots + 8);
+    are_known = are_known && keys->slots[2] == 2 && keys->slots[3] == (char)-1 && entries[6] == 2 && entries[8] == (uintptr_t)Py_True;
+    Py_DECREF(new_dict);
+    return are_known;
+}
+
 int require_known_layouts(void)
 {
     static int are_known;
@@ -49,6 +63,8 @@ int require_known_layouts(void)
         return refuse_python("its descriptors have an unknown layout");
     if (!are_dict_iterators_known())
         return refuse_python("its dict iterators have an unknown layout");
+    if (!are_dict_keys_known())
+        return refuse_python("its dicts have an unknown layout");
     return are_known = 1;
 }
 

@@ -32,6 +32,15 @@ struct dict_iterator {
     Py_ssize_t remaining;
 };
 
+/* The table of a dict. Its entries follow the slots, which hold their positions. */
+struct dict_keys {
+    Py_ssize_t references;
+    uint8_t log2_slots, log2_slots_bytes, kind;
+    uint32_t version;
+    Py_ssize_t usable, entries_count;
+    char slots[];
+};
+
 struct number_methods {
     void *before[5];
     ternaryfunc power;

@@ -5,11 +5,14 @@ tracked_fields.c   fields of actors and of nested state objects
 tracked_list.c, tracked_dict.c, tracked_set.c, tracked_table.c   containers in the state
 tracked_deque.c, tracked_collections.py   a deque, a defaultdict and a Counter
 tracked.py         their less common methods, heapq, and `decimal`
+priority_queues.c  heapq for a list in the state
 set_pop.py         `pop` of a large set
 instance_dicts.c   the __dict__ of such an object
 attributes.py      its attributes that are not fields
 finalizers.py, finalizers.c   run the finalizers of a failed handler before its rollback
 savepoint.c        covers containers that are new in this transaction
+dict_positions.c   puts a deleted key back at its position
+dict_loops.c       fails a loop over a dict that has gained a key
 dict_iterators.c   lets loops over a dict continue after a rollback to a savepoint
 trial_rollback.c   a rollback without a machine, for the self-test
 shapes.py          an app's declared types, for C; shape.c is their class
@@ -39,6 +42,7 @@ stored_keys.c      the order of sets, and keys whose hash may change
 deep_hashes.c      finds the keys whose hash reads inside their parts
 cached_results.py, cache_keys.c   drop what a function has cached for an object that can change
 placement.c        finds what could not stay what it is
+moves.c            proves that a moved object has left its former actor
 adopt_graph.c      makes a value a part of a graph
 graph_commit.c     the steps of a transaction that concern graphs
 unreached.c        finds the objects that have left them

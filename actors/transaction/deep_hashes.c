@@ -8,11 +8,11 @@
 
 /* Owners share a mark if they are equal modulo this. */
 enum { MARKS = 1 << 24 };
-static uint8_t marks[MARKS / CHAR_BIT];
+static uint8_t marks[KEY_MARKS_COUNT][MARKS / CHAR_BIT];
 
-void mark_deep_keys(owner_id owner) { marks[owner % MARKS / CHAR_BIT] |= (uint8_t)(1 << owner % CHAR_BIT); }
+void mark_keys(owner_id owner, enum key_mark mark) { marks[mark][owner % MARKS / CHAR_BIT] |= (uint8_t)(1 << owner % CHAR_BIT); }
 
-int may_have_deep_keys(owner_id owner) { return marks[owner % MARKS / CHAR_BIT] >> owner % CHAR_BIT & 1; }
+int may_have_keys(owner_id owner, enum key_mark mark) { return marks[mark][owner % MARKS / CHAR_BIT] >> owner % CHAR_BIT & 1; }
 
 /* Decoys */
 
@@ -119,10 +119,10 @@ static PyObject *copy_with_decoys(PyObject *key)
 
 int try_hash(PyObject *key)
 {
-    if (may_have_deep_keys(owner_number(key)))
+    if (may_have_keys(owner_number(key), DEEP_KEYS))
         return 1;
     if (PyDict_Check(key) || Py_TYPE(key)->tp_finalize) { /* a copy would lack the entries, or be finalized */
-        mark_deep_keys(owner_number(key));
+        mark_keys(owner_number(key), DEEP_KEYS);
         return 1;
     }
     PyObject *new_copy = copy_with_decoys(key);
@@ -131,7 +131,7 @@ int try_hash(PyObject *key)
     was_decoy_read = 0;
     int has_failed = PyObject_Hash(new_copy) == -1;
     if (has_failed || was_decoy_read)
-        mark_deep_keys(owner_number(key));
+        mark_keys(owner_number(key), DEEP_KEYS);
     int done = !has_failed || ignore_wrong_value();
     Py_DECREF(new_copy);
     return done;

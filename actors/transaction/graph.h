@@ -120,12 +120,17 @@ PyObject *misplaced_key(PyObject *container);
 
 /* Mark the owner of an adopted key if its hash reads inside its parts. */
 int try_hash(PyObject *key);
-void mark_deep_keys(owner_id owner);
-int may_have_deep_keys(owner_id owner);
+/* What an actor's keys may have. Marks are never removed. */
+enum key_mark { DEEP_KEYS, FROZEN_COLLISIONS, KEY_MARKS_COUNT };
+void mark_keys(owner_id owner, enum key_mark mark);
+int may_have_keys(owner_id owner, enum key_mark mark);
 
 /* twin_keys.c */
 
-enum twins { NO_TWINS, UNEQUAL_TWINS, EQUAL_TWIN };
+/* In ascending order of danger. FROZEN_TWINS: neither the key nor any of its twins can change. */
+enum twins { NO_TWINS, FROZEN_TWINS, UNEQUAL_TWINS, EQUAL_TWIN };
+/* Whether its class refuses assignments. Sets no exception. */
+int is_frozen_key(PyObject *key);
 /* For a key of a dict or a set. Sets no exception. */
 enum twins twins_of(PyObject *container, PyObject *key, Py_hash_t hash);
 int add_twin_keys(PyObject *module);
@@ -146,6 +151,18 @@ int are_placed_well(struct undo_log *log, PyObject *const *instances, size_t cou
 /* Whether today's bytes for trees cannot hold this actor. Negative: an exception is set. */
 int needs_heap(const struct shape *shape, PyObject *instance);
 int add_placement(PyObject *module);
+
+/* moves.c */
+
+/* What a glance has found in a command that touches several actors. The maps have each value's receiver as its owner. */
+struct moves {
+    struct object_map moved;   /* the objects that another actor had, and that only one may hold; the tag is the shape */
+    struct object_map brought; /* all values with parts that are new to their receiver; the tag is the shape */
+    struct object_map places;  /* the values in the places that were written; the tag is the object that has the place */
+};
+
+/* 0: a former actor may still hold one of the moved objects, or an exception is set. */
+int have_left_their_actors(const struct moves *moves, const struct undo_log *log);
 
 /* adopt_graph.c */
 

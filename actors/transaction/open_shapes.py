@@ -32,6 +32,7 @@ from ..graphs.stand_ins import STAND_INS, Gone, StoredOrder
 from .attributes import check_attributes, is_undeclared
 from .bare_values import check_new_function, copy_of_library_value, copy_of_subclass
 from .definitions import CONTAINERS, OPEN_FLAGS, Kind, Part, Trait, define
+from .tracked import keep_order_in_copies
 from .tracked_collections import check_counter
 
 READING_METHODS = frozenset(
@@ -99,6 +100,8 @@ class OpenShapes(dict[type, Shape | None]):
         shape = self.dict if cls is dict else Shape()
         if tracked := define(shape, kind, cls, parts, function=check):
             self.tracked.add(tracked)
+        if tracked and cls is set:
+            keep_order_in_copies(tracked)
         shape.set_flags(0 if kind is Kind.LEAF else OPEN_FLAGS)
         shape.extend(traits=traits | Trait.IS_UNDECLARED, open_dict=self.dict)
         return shape

@@ -7,7 +7,7 @@
  * - a key whose hash has changed
  *
  * One walk serves four purposes. A *glance* enters only what a command has brought into an actor. It misses no conflict, but
- * may suspect one where an object has only moved. The *verdict* then enters everything in the touched actors, in an order that
+ * may suspect one in vain (moves.c). The *verdict* then enters everything in the touched actors, in an order that
  * depends only on them. A *survey* tells whether one actor is a tree. A walk along the *border* enters nothing that
  * heaps/heap_copy.c has adopted, and suspects a conflict where such a value has a declared type or a hook.
  */
@@ -38,6 +38,8 @@ struct placement {
     struct step here;
     struct step *steps;
     size_t count, capacity, taken;
+    struct moves moves;     /* of a glance at several actors */
+    const struct change *change; /* the one that such a glance is at */
     struct object_map seen; /* under an owner: by that actor. Under 0: by any */
 };
 
@@ -92,8 +94,8 @@ static int check_one_actor(struct placement *self, const struct shape *shape, Py
 {
     if (!self->has_several_actors || (shape->traits & (IS_UNDECLARED | IS_CHANGELESS)) != IS_UNDECLARED)
         return 1;
-    if (self->purpose == GLANCE && is_actors(owner_number(object)))
-        return conflict(self, TWO_ACTORS, object, NULL);
+    if (self->purpose == GLANCE && is_actors(owner_number(object)) && !map_object(&self->moves.moved, object, self->here.owner, shape))
+        return 0;
     const struct mapped *other = find_object(&self->seen, object, 0, NULL);
     return other ? conflict(self, TWO_ACTORS, object, step_of(self, other)) : remember(self, object, 0);
 }
@@ -270,7 +272,13 @@ int fail_for_constant(PyObject *object, PyObject *name)
 
 int place_written(struct placement *placement, const struct shape *declared, PyObject *value)
 {
-    return !may_conflict(declared, value) || place_value(placement, declared, value);
+    if (!may_conflict(declared, value))
+        return 1;
+    const struct change *change = placement->change;
+    int may_be_move = placement->has_several_actors && value != change->key && owner_number(value) != placement->here.owner;
+    if (may_be_move && !map_object(&placement->moves.places, value, placement->here.owner, change->owner))
+        return 0;
+    return place_value(placement, declared, value);
 }
 
 int place_inside(struct placement *placement, const struct shape *shape, PyObject *object)
@@ -286,7 +294,18 @@ static int place_change(struct placement *self, struct undo_log *log, struct cha
     if (!change.is_pending || !is_actors(self->here.owner))
         return 1;
     struct check check = {.log = log, .placement = self};
-    return change.kind->check(&check, &change) && take_steps(self);
+    self->change = &change;
+    int done = change.kind->check(&check, &change);
+    self->change = NULL;
+    return done && take_steps(self);
+}
+
+static int list_brought(struct placement *self)
+{
+    for (const struct step *step = self->steps; step < self->steps + self->count; step++)
+        if (!map_object(&self->moves.brought, step->value, step->owner, step->shape))
+            return 0;
+    return 1;
 }
 
 int are_placed_well(struct undo_log *log, PyObject *const *instances, size_t count)
@@ -298,7 +317,14 @@ int are_placed_well(struct undo_log *log, PyObject *const *instances, size_t cou
     for (size_t at = 0; done && at < count; at++)
         if (!is_actors(owner_number(instances[at]))) /* nothing says which changes are its own */
             done = place_actor(&self, NULL, class_shape(log, Py_TYPE(instances[at])), instances[at], OWNER_MAX + 1 + (owner_id)at);
-    end_placement(&self);
+    done = done && (!self.moves.moved.count || list_brought(&self));
+    end_placement(&self); /* its references would count as those of the former actor */
+    done = done && (!self.moves.moved.count || have_left_their_actors(&self.moves, log));
+    if (self.has_several_actors) {
+        free_objects(&self.moves.moved);
+        free_objects(&self.moves.brought);
+        free_objects(&self.moves.places);
+    }
     return !done && PyErr_Occurred() && !ignore_wrong_value() ? -1 : done;
 }
 

@@ -34,7 +34,11 @@ class _Order:
 
 def least(members: set[Any]) -> Any:
     """The first in sorted order of a set that is not empty. The caller must remove it."""
-    if len(members) <= SMALL_SET or _may_hold_objects(members):
+    if (
+        len(members) <= SMALL_SET
+        or _may_hold_objects(members)
+        or id(members) in _native.LOCAL_ORDERS
+    ):
         return set_order.least(members)
     try:
         order = _order_of(members)

@@ -520,6 +520,7 @@ def prepare_process() -> None:
 def _prepare_graphs() -> None:
     """A heap may be read before any transaction runs."""
     _native.prepare_graphs(member_order.ordered)
+    _native.judge_keys_with(member_order.cannot_change)
     _native.describe_conflicts_with(conflicts.error_for)
     anything: Part = Shape(), "", None
     define(anything[0], Kind.ANYTHING, None, holds=sum(KINDS.values()))

@@ -63,30 +63,32 @@ static int is_rehashed(PyObject *noted)
 /* An object with a note has become a key again. With the second kind, it had another hash then. */
 static const struct change_kind reused = {.undo = undo_reuse}, reused_rehashed = {.undo = undo_reuse};
 
-static int has_twins(PyObject *container, PyObject *key)
+static enum twins find_twins(PyObject *container, PyObject *key)
 {
     if (!may_be_rehashed(key))
-        return 0;
+        return NO_TWINS;
     PyObject *noted = PyDict_Check(key) ? NULL : noted_for(key);
     Py_hash_t hash = noted ? PyLong_AsSsize_t(note_of(noted)) : PyObject_Hash(key);
     PyErr_Clear();
-    return hash == -1 || twins_of(container, key, hash) != NO_TWINS;
+    return hash == -1 ? UNEQUAL_TWINS : twins_of(container, key, hash);
 }
 
 /* A `visitproc`. */
-static int mark_owner_within(PyObject *key, void *unused)
+static int mark_owner_within(PyObject *key, void *mark)
 {
     if (PyTuple_Check(key) || PyFrozenSet_Check(key))
-        return Py_TYPE(key)->tp_traverse(key, mark_owner_within, unused);
+        return Py_TYPE(key)->tp_traverse(key, mark_owner_within, mark);
     if (!kind_of(key) && is_actors(owner_number(key)))
-        mark_deep_keys(owner_number(key));
+        mark_keys(owner_number(key), *(enum key_mark *)mark);
     return 0;
 }
 
 void note_twins(PyObject *container, PyObject *key)
 {
-    if (has_twins(container, key))
-        mark_owner_within(key, NULL);
+    enum twins twins = find_twins(container, key);
+    enum key_mark mark = twins == FROZEN_TWINS ? FROZEN_COLLISIONS : DEEP_KEYS;
+    if (twins != NO_TWINS)
+        mark_owner_within(key, &mark);
 }
 
 /* A `visitproc`. */
@@ -150,13 +152,17 @@ int watch_new_key(struct undo_log *log, PyObject *key)
 
 int may_misplace_key(const struct change *change)
 {
-    if (change->kind == &reused_rehashed || may_have_deep_keys(owner_number(change->owner)))
+    if (change->kind == &reused_rehashed || may_have_keys(owner_number(change->owner), DEEP_KEYS))
         return 1;
     int has_new_key = change->added && change->key && (PyDict_Check(change->owner) || PyAnySet_Check(change->owner));
-    if (has_new_key && has_twins(change->owner, change->key))
+    if (has_new_key && find_twins(change->owner, change->key) > FROZEN_TWINS)
         return 1;
     PyObject *noted = noted_for(change->owner);
-    return noted && is_rehashed(noted);
+    if (!noted)
+        return 0;
+    /* `object.__setattr__` changes even a frozen key. A new attribute, as from a `cached_property`, is no field of it. */
+    int may_meet_twin = !change->added && may_have_keys(owner_number(noted), FROZEN_COLLISIONS) && is_frozen_key(noted);
+    return may_meet_twin || is_rehashed(noted);
 }
 
 int renew_note(const struct change *change)
@@ -270,8 +276,13 @@ static int is_found_in(PyObject *container, PyObject *set, const struct object_m
     return PySet_Contains(set, key);
 }
 
+/* A `visitproc`. */
+static int is_member_with_own_hash(PyObject *member, void *Py_UNUSED(unused)) { return may_be_rehashed(member); }
+
 PyObject *misplaced_key(PyObject *container)
 {
+    if (PyAnySet_Check(container) && !PySet_Type.tp_traverse(container, is_member_with_own_hash, NULL))
+        return NULL;
     PyObject *new_keys = PyDict_Check(container) ? PyDict_Keys(container) : ordered_members(container);
     PyObject *new_set = NULL, *misplaced = NULL;
     struct object_map stored = {0};

@@ -20,7 +20,19 @@ extern const struct splice_kinds list_kinds;
 int log_sequence_splice(struct undo_log *log, const struct splice_kinds *kinds, PyObject *sequence, Py_ssize_t at,
                         Py_ssize_t removed, PyObject *new_old, Py_ssize_t added, PyObject *written, int is_single);
 int undo_nothing(struct change *change);
+/* The same for a list, whose removed items it finds itself. Outside of a transaction it does nothing. */
+int log_splice(PyObject *list, Py_ssize_t at, Py_ssize_t removed, Py_ssize_t added, PyObject *written, int is_single);
+/* Have the commit check and adopt the item that has come to this position. */
+int log_moved_item(struct undo_log *log, PyObject *list, Py_ssize_t at, PyObject *item);
+/* Logged writes. `items` may be NULL. */
+int set_item(PyObject *list, Py_ssize_t at, PyObject *item);
+int set_slice(PyObject *list, Py_ssize_t start, Py_ssize_t end, PyObject *items);
+
+/* priority_queues.c */
+
 int add_list_functions(PyObject *module);
+/* The function of heapq with this name, before the rule `builtins_followed`. NULL without an exception: it worked on a copy. */
+PyObject *call_former_heapq(const char *name, PyObject *heap, PyObject *item, Py_ssize_t count);
 
 /* tracked_dict.c */
 
@@ -41,6 +53,27 @@ int has_only_settled_entries(const struct shape *shape, PyObject *container);
  * exception is set. */
 PyObject *dicts_rearranged_since(const struct undo_log *log, size_t mark);
 
+/* The list in which a large dict keeps the order of its keys, borrowed; or NULL. */
+PyObject *key_order_of(PyObject *dict);
+/* Whether that list surely refers to the very key that this change has added or deleted. */
+int is_in_key_order(const struct change *change);
+
+/* dict_positions.c */
+
+/* The position of the entry with this key and this value, whose own key it puts into `stored`. -1: it is not known. */
+Py_ssize_t position_of(PyObject *dict, PyObject *key, Py_hash_t hash, PyObject *value, PyObject **stored);
+/* Move the entry that was added last into a hole. 0, without an exception: there is no hole at this position. */
+int move_newest_to(PyObject *dict, Py_ssize_t hole);
+/* After the newest entry was deleted. */
+void drop_final_hole(PyObject *dict);
+int add_dict_positions(PyObject *module);
+
+/* dict_loops.c */
+
+void watch_dict_loops(void);
+/* The dict is about to gain a key. */
+int spoil_loops_over(struct undo_log *log, PyObject *dict);
+
 /* dict_iterators.c */
 
 /* After the rollback of those changes. */
@@ -59,6 +92,20 @@ int start_order(const struct shape *shape, PyObject *set, PyObject *members);
 /* The same with the order of `original`, which may be the set itself. */
 int keep_order_of(const struct shape *shape, PyObject *set, PyObject *original);
 int add_pop_orders(PyObject *module);
+
+/* determinism/local_sets.c */
+
+/* The members of a set in the order that the transaction keeps for it, as a new list. NULL without an exception: it keeps none. */
+PyObject *in_local_order(PyObject *set);
+/* A member has entered a set. */
+int report_addition(PyObject *set, PyObject *member);
+/* The transaction has ended. */
+void forget_local_orders(void);
+int add_local_sets(PyObject *module);
+
+/* graphs/random_draws.c */
+
+int add_random_draws(PyObject *module);
 
 /* tracked_deque.c */
 

@@ -1,28 +1,46 @@
 """The methods of tracked lists, dicts and sets that are not performance-critical, built from those
-that C logs. Also replaces the standard library functions that would bypass the undo log."""
+that C logs. Also replaces the standard library functions that would bypass the undo log.
+
+Each method reads its arguments when the built-in one does, and keeps what that keeps if it fails halfway.
+tests/actors/transaction/test_builtin_methods.py compares them."""
 
 import decimal
 import heapq
 from collections import Counter, defaultdict, deque
-from collections.abc import Callable, Iterable
-from functools import cache
+from collections.abc import Callable, Iterable, Iterator
+from copy import deepcopy
+from functools import cache, partial
 from itertools import chain
 from types import BuiltinFunctionType
 from typing import Any, Self, cast
 
 from .. import _native
-from ..codec import set_order
+from ..codec import local_sets, set_order
+from ..protocol.entry_rules import RUNNING_ENTRY
 from . import set_pop
 from .tracked_collections import Counts, DefaultDict, Deque, reduced
 
-_in_any_order = set[Any].__iter__
+_SET: Any = set
 HEAP_FUNCTIONS = ("heappush", "heappop", "heapreplace", "heappushpop", "heapify")
 
 
 class _Any:
     def __reduce_ex__(self, protocol: object) -> tuple[Any, ...]:
         plain: Any = self.__class__
-        return plain, (plain(self),)
+        if not RUNNING_ENTRY.rules.builtins_followed:
+            return plain, (plain(self),)
+        items: Any = self
+        if plain is set:
+            return set, ([*items],)
+        # The copy has to exist before its items, which may lead back to it.
+        return (
+            (list, (), None, iter(items))
+            if plain is list
+            else (dict, (), None, None, iter(items.items()))
+        )
+
+    def __copy__(self: Any) -> Any:
+        return self.copy()
 
     def __init__(self, *arguments: Any, **named: Any) -> None:
         raise TypeError("a container in the state cannot be initialized again")
@@ -39,7 +57,18 @@ class _List(list[Any]):
         self[:] = self[::-1]
 
     def sort(self, **options: Any) -> None:
-        self[:] = sorted(self, **options)
+        if not RUNNING_ENTRY.rules.builtins_followed:
+            self[:] = sorted(self, **options)
+            return
+        items = self[:]
+        del self[:]  # A list is empty while it is sorted.
+        try:
+            items.sort(**options)
+        finally:
+            was_changed = bool(self)
+            self[:] = items
+        if was_changed:
+            raise ValueError("list modified during sort")
 
     def __imul__(self, times: Any, /) -> Self:
         self[:] = self * times
@@ -48,12 +77,35 @@ class _List(list[Any]):
 
 class _Dict(dict[Any, Any]):
     def update(self, items: Any = (), /, **named: Any) -> None:
-        for key, value in dict[Any, Any](items, **named).items():
-            self[key] = value
+        if not RUNNING_ENTRY.rules.builtins_followed:
+            _move_entries(dict[Any, Any](items, **named), self)
+            return
+        # A plain dict reads the argument, and so raises Python's own errors.
+        staged: dict[Any, Any] = {}
+        is_inert = isinstance(items, dict) or items.__class__ in (list, tuple)
+        try:
+            staged.update(items if is_inert else _each_entry(items, staged, self))
+            staged.update(named)
+        finally:
+            _move_entries(staged, self)
 
     def __ior__(self, items: Any, /) -> Self:  # type: ignore[override]
         self.update(items)
         return self
+
+
+def _move_entries(staged: dict[Any, Any], target: dict[Any, Any]) -> None:
+    for key, value in staged.items():
+        target[key] = value
+    staged.clear()
+
+
+def _each_entry(items: Any, staged: dict[Any, Any], target: dict[Any, Any]) -> Iterator[Any]:
+    """Yield the entries for `staged`, and move each to the target before the next is read."""
+    is_mapping = hasattr(items, "keys")
+    for entry in [*items.keys()] if is_mapping else items:
+        yield (entry, items[entry]) if is_mapping else entry
+        _move_entries(staged, target)
 
 
 class _Set(set[Any]):
@@ -76,15 +128,22 @@ class _Set(set[Any]):
         self.difference_update(self)
 
     def update(self, *others: Iterable[Any]) -> None:
-        for member in _members_of(others):
+        is_lazy = RUNNING_ENTRY.rules.builtins_followed
+        for member in chain.from_iterable(map(_to_add, others)) if is_lazy else _members_of(others):
             self.add(member)
 
     def difference_update(self, *others: Iterable[Any]) -> None:
-        for member in _in_any_order(set[Any]().union(*others)):
-            self.discard(member)
+        for other in (
+            others if RUNNING_ENTRY.rules.builtins_followed else [set[Any]().union(*others)]
+        ):
+            is_set = isinstance(other, set | frozenset)
+            for member in _native.unsorted_members(other) if is_set else other:
+                if isinstance(member, set):
+                    hash(member)  # Only `discard` itself takes a set for a frozenset.
+                self.discard(member)
 
     def intersection_update(self, *others: Iterable[Any]) -> None:
-        self.difference_update(self - self.intersection(*others))
+        self.difference_update(_SET.difference(self, _SET.intersection(self, *others)))
 
     def symmetric_difference_update(self, other: Iterable[Any], /) -> None:
         for member in _members_of([other]):
@@ -92,6 +151,12 @@ class _Set(set[Any]):
 
     def __repr__(self) -> str:
         return f"{{{', '.join(map(repr, self))}}}" if self else "set()"
+
+
+def _to_add(other: Iterable[Any]) -> Iterable[Any]:
+    """Sorting a set is needed only where the receiver may keep the order of insertion."""
+    is_set = isinstance(other, set | frozenset)
+    return _native.unsorted_members(other) if is_set and not _native.runs_open_app() else other
 
 
 def _members_of(others: Iterable[Iterable[Any]]) -> Iterable[Any]:
@@ -107,6 +172,43 @@ def _in_place(method: Callable[[Any, Any], None]) -> Callable[[Any, Any], Any]:
         return self
 
     return operator
+
+
+def _keeping_order(name: str) -> Callable[..., Any]:
+    """Wrap a method that makes a new set, so that the result inherits the order of a stored set."""
+    method, only_removes = getattr(set, name), name in ("__and__", "intersection")
+
+    def make(self: set[Any], /, *others: Any) -> Any:
+        result = method(self, *others)
+        order = _native.known_order(self)
+        if type(result) is not set or order is None or not _native.keeps_local_orders():
+            return result
+        if only_removes:  # The result may be far smaller than the stored set.
+            members = _native.unsorted_members(result)
+            members.sort(key=partial(_native.position_in_order, order))
+            return local_sets.inherit(result, members)
+        adds = name not in ("__sub__", "difference")
+        listed = (each for each in others if adds and _has_order(each))
+        return local_sets.inherit(result, [*chain(order, *listed)])
+
+    return make
+
+
+def _has_order(items: object) -> bool:
+    return items.__class__ in (list, tuple) or isinstance(_native.known_order(items), dict)
+
+
+def _deep_copy(self: set[Any], memo: dict[int, Any]) -> set[Any]:
+    members = deepcopy([*self], memo)
+    return local_sets.inherit({*members}, members) if _native.keeps_local_orders() else {*members}
+
+
+def keep_order_in_copies(tracked: type) -> None:
+    """Complete the class of the sets in open places, which keep the order of insertion."""
+    operators = "__or__", "__and__", "__sub__", "__xor__"
+    for name in "copy", "union", "intersection", "difference", "symmetric_difference", *operators:
+        setattr(tracked, name, _keeping_order(name))
+    setattr(tracked, "__deepcopy__", _deep_copy)  # noqa: B010
 
 
 _COLLECTION = {**vars(_Any), "__reduce_ex__": reduced}

@@ -2,10 +2,10 @@
 write past the undo log. tracked_deque.c and tracked_dict.c log what these do."""
 
 from collections import Counter, defaultdict, deque
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from itertools import islice
 from operator import index
-from typing import TYPE_CHECKING, Any, Self, SupportsIndex
+from typing import TYPE_CHECKING, Any, Self, SupportsIndex, cast
 
 from .. import _native
 from ..protocol.entry_rules import RUNNING_ENTRY
@@ -20,8 +20,14 @@ def reduced(self: Any, protocol: int) -> Any:
     return self.copy().__reduce_ex__(protocol)
 
 
+def _is_read_lazily(items: object, receiver: object) -> bool:
+    """Whether reading the items may run code that fails, or that reads the receiver."""
+    is_inert = items is receiver or items.__class__ in (tuple, list, range)
+    return not is_inert and RUNNING_ENTRY.rules.builtins_followed
+
+
 class Deque(deque[Any]):
-    """Each method makes at most two splices."""
+    """Each method makes at most two splices, or as many for each item of an iterator."""
 
     if TYPE_CHECKING:
 
@@ -44,11 +50,19 @@ class Deque(deque[Any]):
         self.extendleft((item,))
 
     def extend(self, items: Iterable[Any], /) -> None:
+        if _is_read_lazily(items, self):
+            for item in items:
+                self.append(item)
+            return
         added = list(deque(items, self.maxlen))
         self._splice(0, self._excess(len(added)), [])
         self._splice(len(self), 0, added)
 
     def extendleft(self, items: Iterable[Any], /) -> None:
+        if _is_read_lazily(items, self):
+            for item in items:
+                self.appendleft(item)
+            return
         added = list(reversed(deque(items, self.maxlen)))
         excess = self._excess(len(added))
         self._splice(len(self) - excess, excess, [])
@@ -149,5 +163,14 @@ class Counts(Counter[Any]):
     __setattr__ = _refuse_attribute
 
     def update(self, items: Any = None, /, **named: Any) -> None:
-        for key, count in Counter[Any](items, **named).items():
-            self[key] = count + self[key]
+        if not RUNNING_ENTRY.rules.builtins_followed:
+            for key, count in Counter[Any](items, **named).items():
+                self[key] = count + self[key]
+            return
+        if self or not isinstance(items, Mapping):
+            Counter[Any].update(self, items)
+        else:
+            for key, count in cast("Mapping[Any, int]", items).items():
+                self[key] = count
+        if named:
+            self.update(named)

@@ -108,7 +108,7 @@ const struct splice_kinds deque_kinds = {
     .range = {.undo = undo_nothing, .check = check_range, .adopt = adopt_range},
 };
 
-static int log_splice(struct undo_log *log, PyObject *deque, Py_ssize_t at, Py_ssize_t removed, PyObject *items)
+static int log_deque_splice(struct undo_log *log, PyObject *deque, Py_ssize_t at, Py_ssize_t removed, PyObject *items)
 {
     PyObject *new_old = slice_of(deque, at, removed);
     return new_old && log_sequence_splice(log, &deque_kinds, deque, at, removed, new_old, Py_SIZE(items), items, 0);
@@ -123,7 +123,7 @@ static PyObject *deque_splice(PyObject *self, PyObject *arguments)
     if (at < 0 || removed < 0 || removed > Py_SIZE(self) - at)
         return PyErr_Format(PyExc_IndexError, "deque index out of range");
     int done = (!removed && !Py_SIZE(items)) ||
-               ((!active_log || log_splice(active_log, self, at, removed, items)) && replace(self, at, removed, items));
+               ((!active_log || log_deque_splice(active_log, self, at, removed, items)) && replace(self, at, removed, items));
     return done ? Py_NewRef(Py_None) : NULL;
 }
 

@@ -1,19 +1,20 @@
 /* A dict in the state. A write costs amortized O(1), and a rollback restores the order of the keys too.
  *
- * A dict cannot put a key back at its position, and does not expose that position. A small one is searched for it. A
- * larger one gets a key order at its first deletion: a list of its keys, to which every later insertion appends, so
- * that the last occurrence of each key gives its position. Only the rollback of a deletion reads that list, and costs
- * O(n). A key order is not state: replicas need not agree on which dicts have one. tracked.py adds the methods that are
- * not performance-critical.
+ * A rollback has to put a deleted key back at its position. A small dict is searched for that. In a larger one, the key goes
+ * back into the hole that it has left (dict_positions.c), unless the dict has been compacted since. For that case, the dict
+ * gets a key order at its first deletion: a list of its keys, to which every later insertion appends, so that the last
+ * occurrence of each key gives its position. Filling the dict from that list costs O(n), as the compaction did. A key order is
+ * not state: replicas need not agree on which dicts have one. tracked.py adds the methods that are not performance-critical.
  */
 #include "graph.h"
+#include "type_object.h"
 #include "used_items.h"
 
 #define FAST(function) ((PyCFunction)(void (*)(void))(function))
 
 enum { SMALL_MAX = 16, SPARSE_POSITIONS = 64 };
-/* In place of the rank of a deleted key. */
-enum { IN_KEY_ORDER = -1, WAS_LAST = -2 };
+/* In place of the rank of a deleted key. If its position is known, that is subtracted from IN_HOLE. */
+enum { WAS_LAST = -1, IN_KEY_ORDER = -2, IN_HOLE = -3 };
 
 /* A dict that is not tracked is watched, and is a part of an undeclared object. */
 static const struct shape *dict_shape(const struct undo_log *log, PyObject *dict) { return is_tracked(dict) ? shape_of(dict) : log->open_dict; }
@@ -29,7 +30,7 @@ static struct record *find_key_order(PyObject *dict, struct key *key)
     return hash_table_find(&key_orders, key);
 }
 
-static PyObject *key_order_of(PyObject *dict)
+PyObject *key_order_of(PyObject *dict)
 {
     struct key key;
     const struct record *record = key_orders.count ? find_key_order(dict, &key) : NULL;
@@ -101,9 +102,26 @@ static int reorder_all(void)
     return done;
 }
 
+static const struct change_kind written, deleted, cleared;
+
+/* Whether the log has no older change that would put a key back into this dict. It says no if finding out takes too long. */
+static int has_lost_no_key(const struct undo_log *log, PyObject *dict)
+{
+    if (log->count > (size_t)PyDict_GET_SIZE(dict))
+        return 0;
+    for (const struct change *change = log->changes; change < log->changes + log->count; change++)
+        if (change->owner == dict && (change->kind == &deleted || change->kind == &cleared))
+            return 0;
+    return 1;
+}
+
+/* The order stays if it can, or each failing command would list the keys again. */
 static int undo_key_order(struct change *change)
 {
-    ((struct undo_log *)change->at)->uncounted--;
+    struct undo_log *log = (struct undo_log *)change->at;
+    log->uncounted--;
+    if (has_lost_no_key(log, change->owner))
+        return 1;
     int done = reorder(change->owner);
     forget_key_order(change->owner);
     return done;
@@ -149,6 +167,7 @@ static int undo_write(struct change *change)
         return PyDict_SetItem(change->owner, change->key, change->old) == 0;
     if (PyDict_DelItem(change->owner, change->key) < 0)
         return 0;
+    drop_final_hole(change->owner);
     PyObject *keys = key_order_of(change->owner);
     return !keys || PyList_SetSlice(keys, Py_SIZE(keys) - 1, Py_SIZE(keys), NULL) == 0;
 }
@@ -215,7 +234,7 @@ static int undo_deletion(struct change *change)
     for (Py_ssize_t at = change->at; done && new_keys && at < Py_SIZE(new_keys); at++)
         done = move_key_to_end(dict, PyList_GetItem(new_keys, at), PyList_GetItem(new_keys, at));
     Py_XDECREF(new_keys);
-    if (!done || change->at != IN_KEY_ORDER)
+    if (!done || change->at > IN_KEY_ORDER || (change->at <= IN_HOLE && move_newest_to(dict, IN_HOLE - change->at)))
         return done;
     ((struct undo_log *)change->removed)->after_rollback = reorder_all;
     PyObject *new_address = PyLong_FromVoidPtr(dict);
@@ -247,6 +266,12 @@ PyObject *dicts_rearranged_since(const struct undo_log *log, size_t mark)
     return new_dicts;
 }
 
+int is_in_key_order(const struct change *change)
+{
+    int is_listed = change->kind == &deleted ? change->at <= IN_HOLE : change->kind == &written && change->removed;
+    return is_listed && key_order_of(change->owner);
+}
+
 const struct shape *shape_gaining_key(const struct undo_log *log, const struct change *change)
 {
     if (change->kind == &written)
@@ -269,12 +294,15 @@ static inline int log_entry(struct undo_log *log, PyObject *dict, PyObject *key,
     const struct shape *shape = dict_shape(log, dict);
     if (!old && may_change_as_key(log, shape->parts[0].shape, key) && !watch_new_key(log, key))
         return 0;
+    if (!old && !spoil_loops_over(log, dict))
+        return 0;
     struct change *change = log_change(log, &written, dict);
     if (!change)
         return 0;
     change->key = Py_NewRef(key);
     change->old = Py_XNewRef(old);
     change->added = !old;
+    change->removed = !old && !kind_of(key) && key_order_of(dict); /* for `is_in_key_order` */
     if (!is_settled(value_place(shape, key), value) || shape->constraint ||
         (!old && (!is_settled(shape->parts[0].shape, key) || is_limited(shape))))
         set_pending(change, value);
@@ -323,7 +351,12 @@ static int log_removal(struct undo_log *log, PyObject *dict, PyObject *key, PyOb
         if (!start_key_order(log, dict))
             return 0;
     }
-    return log_deletion(log, dict, key, value, IN_KEY_ORDER);
+    PyObject *stored = NULL;
+    Py_hash_t hash = PyObject_Hash(key);
+    if (hash == -1 && !ignore_wrong_value())
+        return 0;
+    Py_ssize_t position = hash == -1 ? -1 : position_of(dict, key, hash, value, &stored);
+    return position < 0 ? log_deletion(log, dict, key, value, IN_KEY_ORDER) : log_deletion(log, dict, stored, value, IN_HOLE - position);
 }
 
 static int delete_entry(PyObject *dict, PyObject *key, PyObject *value)
@@ -355,9 +388,20 @@ static int log_clearing(struct undo_log *log, PyObject *dict)
     return done;
 }
 
+/* Consecutive writes of scalars to one attribute share a change. */
+static int is_repeated(const struct undo_log *log, PyObject *dict, PyObject *key, PyObject *value)
+{
+    const struct change *last = log->count > log->floor && log->follows_builtins ? &log->changes[log->count - 1] : NULL;
+    if (!last || last->kind != &written || last->owner != dict || last->key != key || last->is_pending)
+        return 0;
+    return value && is_settled(dict_shape(log, dict)->parts[1].shape, value);
+}
+
 /* The entry is missed only if the app's `__hash__` or `__eq__` gives another result than a moment ago. */
 static int log_replacement(struct undo_log *log, PyObject *dict, PyObject *key, PyObject *value)
 {
+    if (is_repeated(log, dict, key, value))
+        return 1;
     PyObject *old = PyDict_GetItemWithError(dict, key);
     if (!old)
         return !PyErr_Occurred() || ignore_wrong_value();
@@ -513,6 +557,9 @@ PyObject *new_dict_class(struct shape *shape)
         {Py_mp_subscript, dict_subscript},
         {Py_tp_dealloc, dict_end},
     };
+    if (!require_known_layouts())
+        return NULL;
+    watch_dict_loops();
     plain_subscript = (binaryfunc)PyType_GetSlot(&PyDict_Type, Py_mp_subscript);
     return new_tracked_class(shape, slots, 3, methods);
 }

@@ -53,7 +53,7 @@ int add_member(PyObject *set, PyObject *member)
 {
     update_pop_order(set, member);
     forget_sorted(set);
-    return PySet_Add(set, member) == 0;
+    return PySet_Add(set, member) == 0 && report_addition(set, member);
 }
 
 /* As PySet_Discard. */
@@ -245,6 +245,12 @@ static PyObject *stored_member(PyObject *set, PyObject *value)
 
 static PyObject *set_discard(PyObject *self, PyObject *value)
 {
+    if (PySet_Check(value) && Py_TYPE(value)->tp_hash == PyObject_HashNotImplemented && (!active_log || active_log->follows_builtins)) {
+        PyObject *new_frozen = PyFrozenSet_New(value);
+        PyObject *new_none = new_frozen ? set_discard(self, new_frozen) : NULL;
+        Py_XDECREF(new_frozen);
+        return new_none;
+    }
     int is_present = PySet_Contains(self, value);
     if (is_present > 0 && active_log) {
         PyObject *new_member = stored_member(self, value);

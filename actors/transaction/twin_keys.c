@@ -3,6 +3,9 @@
  * A write may make twins equal while no hash changes, and a restore would then merge them. Twins are rare, so their actor gets
  * a whole verdict on each write, as for a deep key (deep_hashes.c). They are found by looking up a *probe* with that hash,
  * which Python compares with each of them.
+ *
+ * Frozen twins are not rare, since -1 and -2 have one hash, and so have `Pos(-1, 0)` and `Pos(-2, 0)`. Only a write to a
+ * frozen key gets a verdict for their sake.
  */
 #include "graph.h"
 
@@ -13,6 +16,19 @@ struct probe {
     enum twins found;
 };
 
+static PyObject *cannot_change; /* of codec/member_order.py */
+
+static int ask_cannot_change(PyObject *key, PyObject *is_whole)
+{
+    PyObject *new_answer = cannot_change ? PyObject_CallFunctionObjArgs(cannot_change, key, is_whole, NULL) : NULL;
+    int answer = new_answer == Py_True;
+    PyErr_Clear();
+    Py_XDECREF(new_answer);
+    return answer;
+}
+
+int is_frozen_key(PyObject *key) { return ask_cannot_change(key, Py_False); }
+
 static Py_hash_t probe_hash(PyObject *self) { return ((struct probe *)self)->hash; }
 
 /* It equals nothing, so the lookup goes on to the end. */
@@ -22,7 +38,8 @@ static PyObject *probe_compare(PyObject *self, PyObject *stored, int Py_UNUSED(o
     if (stored == probe->key || probe->found == EQUAL_TWIN)
         Py_RETURN_FALSE;
     int is_equal = PyObject_RichCompareBool(stored, probe->key, Py_EQ);
-    probe->found = is_equal > 0 ? EQUAL_TWIN : UNEQUAL_TWINS;
+    int are_frozen = !is_equal && probe->found <= FROZEN_TWINS && ask_cannot_change(stored, Py_True) && ask_cannot_change(probe->key, Py_True);
+    probe->found = is_equal > 0 ? EQUAL_TWIN : are_frozen ? FROZEN_TWINS : UNEQUAL_TWINS;
     return is_equal < 0 ? NULL : Py_NewRef(Py_False);
 }
 
@@ -68,9 +85,16 @@ static PyObject *admit_probes(PyObject *Py_UNUSED(module), PyObject *argument)
     Py_RETURN_NONE;
 }
 
+static PyObject *judge_keys_with(PyObject *Py_UNUSED(module), PyObject *function)
+{
+    Py_XSETREF(cannot_change, Py_NewRef(function));
+    Py_RETURN_NONE;
+}
+
 int add_twin_keys(PyObject *module)
 {
     static PyMethodDef functions[] = {
+        {"judge_keys_with", judge_keys_with, METH_O, "(function of a key and of whether its parts count): it tells whether that is frozen."},
         {"admit_probes", admit_probes, METH_O, "(class whose __eq__ is a Python function): let the twins of its keys be found."},
         {NULL, NULL, 0, NULL},
     };

@@ -18,6 +18,7 @@ lookups.py       `find` and `count`, against SQLite
 everyday.py      Decimals, timers, effects, lookups and new actors, next to a deposit
 options.py       each option of a class, a method and a call, next to a plain transfer
 records.py       records in a dict and in a Table
+idioms.py        everyday lines of a plain model, beside a thousand and a million objects
 memory.py        bytes for each item of state, against Redis
 game.py          a tick of the game
 

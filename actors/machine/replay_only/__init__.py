@@ -5,6 +5,7 @@ lines is a branch on a rule instead, next to today's behavior. The verdicts on b
 
 listed_timers.py     fires the timers of an entry of versions 1 to 14
 former_shortcuts.py  lookups of versions 7 to 9, for a field with a name like `x__gt`
+former_heapq.c       heapq for a stored list up to version 17, which logged each swap
 
 The rest is the executor for versions 1 to 5, which have no rollback. Its messages are replicated
 state: do not reword them.

@@ -27,6 +27,7 @@ jwt_login.py     their login in the deployment       token_issuer.py  their iden
 fix_app.py       the app of the FIX benchmark
 failover_worker.py  the faults of the benchmark of failovers    failover_page.js  its page
 grown_worker.py  the app and the steps of the benchmark of pauses
+everyday_idioms.py  the model whose lines idioms.py times
 books_app.py     order books of plain classes, and of declared records
 books_worker.py  measures them
 """

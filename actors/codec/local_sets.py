@@ -1,0 +1,121 @@
+"""What a transaction remembers about the order of a set that is not stored.
+
+Two things are kept beside such a set, until the set is freed or the transaction ends:
+
+- A copy of a stored set *inherits* that set's order. Its other members follow in sorted order.
+- A set that has been popped keeps its members in a queue, so that emptying it takes one sort.
+
+Both depend only on what the handler has done, so they are the same on all replicas.
+determinism/local_sets.c reports the members that enter such a set, and pops it while none has.
+"""
+
+from functools import partial
+from heapq import heapify, heappop, heappush
+from itertools import count
+from typing import Any
+from weakref import ref
+
+from attrs import Factory, define
+
+from .. import _native
+from . import member_order
+
+Entry = tuple[member_order.Key, int, Any]
+"""A member with its sort key. The number keeps the heap from comparing members."""
+
+
+@define(eq=False)
+class LocalOrder:
+    """The order of one set. C reads `queue`, `heap` and `added`."""
+
+    owner: object
+    """A weak reference to the set, which drops this order with it."""
+    inherited: list[Any] = Factory(list[Any])
+    queue: list[Any] = Factory(list[Any])
+    """The members at the first `pop`, last first. Those that have left the set are skipped."""
+    added: list[Any] = Factory(list[Any])
+    """The members that have entered the set since the last `pop`."""
+    heap: list[Entry] = Factory(list[Entry])
+    """The replacement of the queue, once a member has entered."""
+    _present: dict[Any, Any] = Factory(dict[Any, Any])
+    """The last to have entered of each group of equal members in the heap, such as 1 and True."""
+    _ranks: dict[Any, int] = Factory(dict[Any, int])
+    _numbers: count[int] = Factory(count)
+
+    def arranged(self, members: list[Any]) -> list[Any]:
+        """Sort the set's members. Raises TypeError if two cannot be told apart."""
+        others = dict(zip(members, members, strict=True)) if self.inherited else {}
+        if len(others) != len(members):  # Either nothing is inherited, or two have become equal.
+            return member_order.in_total_order(members)
+        first = [others.pop(member) for member in self.inherited if member in others]
+        return first + member_order.in_total_order([*others])
+
+    def forget_queue(self) -> None:
+        """Have the next `pop` sort the set again."""
+        self.queue, self.added, self.heap, self._present = [], [], [], {}
+
+    def take_first(self, members: set[Any]) -> Any:
+        """Find the first member of a set that is not empty. The caller must remove it."""
+        if self.added:
+            self._move_to_heap()
+        while self.heap:
+            if found := self._take_from_heap(members):
+                return found[0]
+        while self.queue:
+            if (member := self.queue.pop()) in members:
+                return member
+        self.forget_queue()
+        self.queue = self.arranged(_native.unsorted_members(members))[::-1]
+        return self.queue.pop()
+
+    def _move_to_heap(self) -> None:
+        if len(self._ranks) < len(self.inherited):
+            self._ranks = {member: rank for rank, member in enumerate(self.inherited)}
+            self.inherited = [*self._ranks]
+        if self.queue:
+            self.heap = [*map(self._entry, self.queue)]
+            heapify(self.heap)
+        for member in self.added:
+            heappush(self.heap, self._entry(member))
+        self.queue, self.added = [], []
+
+    def _entry(self, member: Any) -> Entry:
+        self._present[member] = member
+        rank = self._ranks.get(member)
+        key = (1, member_order.key_of(member)) if rank is None else (0, rank)
+        return key, next(self._numbers), member
+
+    def _take_from_heap(self, members: set[Any]) -> list[Any]:
+        """Remove the entries with the least key, and return the one member among them, if any."""
+        key, found = self.heap[0][0], dict[Any, None]()
+        while self.heap and self.heap[0][0] == key:
+            if (member := heappop(self.heap)[2]) in members:
+                found[self._present.get(member, member)] = None
+        if len(found) > 1:
+            raise member_order.tie_between(next(iter(found)))
+        return [*found]
+
+
+def _order_of(members: set[Any]) -> LocalOrder:
+    order = _native.LOCAL_ORDERS.get(id(members))
+    if order is None:
+        order = LocalOrder(ref(members, partial(_native.LOCAL_ORDERS.pop, id(members))))
+        _native.LOCAL_ORDERS[id(members)] = order
+    return order
+
+
+def inherit(members: set[Any], order: list[Any]) -> set[Any]:
+    """Give a new set this order for the rest of the transaction, and return the set."""
+    if len(members) > 1:
+        _order_of(members).inherited = order
+    return members
+
+
+def take_first(members: set[Any]) -> Any:
+    """Find the first member of a set that is not empty. The caller must remove it."""
+    order = _order_of(members)
+    try:
+        return order.take_first(members)
+    except BaseException:
+        order.forget_queue()
+        raise

@@ -1,0 +1,288 @@
+/* The fast paths for the order of sets that are not stored; see codec/local_sets.py and codec/member_order.py.
+ *
+ * Sets have no watcher. So the methods that add members are replaced, to report them to a set's queue. Removals need no
+ * report, since `pop` skips the members that have left.
+ */
+#include "plain.h"
+#include "graph.h"
+#include "handler_calls.h"
+#include "type_object.h"
+
+/* A `LocalOrder` by the address of each set that has one. */
+static PyObject *local_orders;
+static PyObject *queue_name, *heap_name, *added_name, *pop_in_python;
+
+/* Borrowed, or NULL. It sets no exception. */
+static PyObject *local_order_of(PyObject *set)
+{
+    if (!PyDict_GET_SIZE(local_orders))
+        return NULL;
+    PyObject *new_address = PyLong_FromVoidPtr(set);
+    if (!new_address)
+        Py_FatalError("no memory to look for the order of a set");
+    PyObject *order = PyDict_GetItem(local_orders, new_address);
+    Py_DECREF(new_address);
+    return order;
+}
+
+void forget_local_orders(void)
+{
+    if (PyDict_GET_SIZE(local_orders))
+        PyDict_Clear(local_orders);
+}
+
+PyObject *in_local_order(PyObject *set)
+{
+    PyObject *new_order = Py_XNewRef(local_order_of(set));
+    PyObject *new_method = new_order ? PyObject_GetAttrString(new_order, "arranged") : NULL;
+    PyObject *new_members = new_method ? call_unintercepted(new_method, Py_BuildValue("(N)", members_in_table_order(set)), NULL) : NULL;
+    Py_XDECREF(new_method);
+    Py_XDECREF(new_order);
+    return new_members;
+}
+
+/* One of the order's lists, which the order keeps alive. */
+static PyObject *list_in(PyObject *order, PyObject *name)
+{
+    PyObject *new_list = PyObject_GetAttr(order, name);
+    if (!new_list || !PyList_CheckExact(new_list))
+        Py_FatalError("the order of a set lacks a list");
+    Py_DECREF(new_list);
+    return new_list;
+}
+
+/* The order of a set that has been popped, borrowed; or NULL. */
+static PyObject *order_with_queue(PyObject *set)
+{
+    PyObject *order = local_order_of(set);
+    return order && (Py_SIZE(list_in(order, queue_name)) || Py_SIZE(list_in(order, heap_name))) ? order : NULL;
+}
+
+/* Additions */
+
+static struct {
+    PyCFunction add, toggle;
+    PyCFunctionFast update;
+    binaryfunc unite_in_place, toggle_in_place;
+} plain;
+
+int report_addition(PyObject *set, PyObject *member)
+{
+    PyObject *order = order_with_queue(set);
+    return !order || PyList_Append(list_in(order, added_name), member) == 0;
+}
+
+static PyObject *add_reported(PyObject *set, PyObject *member)
+{
+    Py_ssize_t size = PySet_GET_SIZE(set);
+    PyObject *new_none = plain.add(set, member);
+    if (new_none && PySet_GET_SIZE(set) > size && !report_addition(set, member))
+        Py_CLEAR(new_none);
+    return new_none;
+}
+
+static int add_each(PyObject *set, PyObject *items)
+{
+    PyObject *new_items = PyAnySet_Check(items) ? members_in_table_order(items) : Py_NewRef(items);
+    PyObject *new_iterator = new_items ? PyObject_GetIter(new_items) : NULL, *new_item;
+    while (new_iterator && !PyErr_Occurred() && (new_item = PyIter_Next(new_iterator))) {
+        Py_XDECREF(add_reported(set, new_item));
+        Py_DECREF(new_item);
+    }
+    Py_XDECREF(new_iterator);
+    Py_XDECREF(new_items);
+    return !PyErr_Occurred();
+}
+
+static PyObject *update_reported(PyObject *set, PyObject *const *others, Py_ssize_t count)
+{
+    if (!order_with_queue(set))
+        return plain.update(set, others, count);
+    for (Py_ssize_t at = 0; at < count; at++)
+        if (!add_each(set, others[at]))
+            return NULL;
+    Py_RETURN_NONE;
+}
+
+static PyObject *unite_reported(PyObject *set, PyObject *other)
+{
+    if (!PyAnySet_Check(other) || !order_with_queue(set))
+        return plain.unite_in_place(set, other);
+    return add_each(set, other) ? Py_NewRef(set) : NULL;
+}
+
+/* Steals the result of a method that may have added members, and returns it. */
+static PyObject *without_queue(PyObject *set, PyObject *new_result)
+{
+    PyObject *order = new_result ? order_with_queue(set) : NULL;
+    PyObject *new_none = order ? PyObject_CallMethod(order, "forget_queue", NULL) : NULL;
+    if (order && !new_none)
+        Py_CLEAR(new_result);
+    Py_XDECREF(new_none);
+    return new_result;
+}
+
+static PyObject *toggle_reported(PyObject *set, PyObject *other) { return without_queue(set, plain.toggle(set, other)); }
+
+static PyObject *toggle_in_place_reported(PyObject *set, PyObject *other) { return without_queue(set, plain.toggle_in_place(set, other)); }
+
+static PyMethodDef *method_of_sets(const char *name, int flags)
+{
+    for (PyMethodDef *method = PySet_Type.tp_methods; method->ml_name; method++)
+        if (strcmp(method->ml_name, name) == 0 && method->ml_flags == flags)
+            return method;
+    return NULL;
+}
+
+static PyObject *watch_local_sets(PyObject *Py_UNUSED(module), PyObject *pop)
+{
+    if (pop_in_python)
+        Py_RETURN_NONE;
+    PyMethodDef *add = method_of_sets("add", METH_O), *update = method_of_sets("update", METH_FASTCALL);
+    PyMethodDef *toggle = method_of_sets("symmetric_difference_update", METH_O);
+    if (!add || !update || !toggle) {
+        refuse_python("the methods of its sets take their arguments in an unknown way");
+        return NULL;
+    }
+    PyNumberMethods *operators = PySet_Type.tp_as_number;
+    pop_in_python = Py_NewRef(pop);
+    plain.add = add->ml_meth;
+    plain.toggle = toggle->ml_meth;
+    plain.update = (PyCFunctionFast)(void (*)(void))update->ml_meth;
+    plain.unite_in_place = operators->nb_inplace_or;
+    plain.toggle_in_place = operators->nb_inplace_xor;
+    add->ml_meth = add_reported;
+    toggle->ml_meth = toggle_reported;
+    update->ml_meth = (PyCFunction)(void (*)(void))update_reported;
+    operators->nb_inplace_or = unite_reported;
+    operators->nb_inplace_xor = toggle_in_place_reported;
+    Py_RETURN_NONE;
+}
+
+/* `pop` */
+
+/* NULL, without an exception: the queue has run out. */
+static PyObject *pop_from_queue(PyObject *set, PyObject *queue)
+{
+    while (Py_SIZE(queue)) {
+        PyObject *new_member = PyList_GET_ITEM(queue, Py_SIZE(queue) - 1);
+        Py_SET_SIZE(queue, Py_SIZE(queue) - 1);
+        int was_present = PySet_Discard(set, new_member);
+        if (was_present > 0)
+            return new_member;
+        Py_DECREF(new_member);
+        if (was_present < 0)
+            return NULL;
+    }
+    return NULL;
+}
+
+static PyObject *pop_local_set(PyObject *Py_UNUSED(module), PyObject *original)
+{
+    PyObject *set = PyCFunction_Check(original) ? PyCFunction_GET_SELF(original) : NULL;
+    PyObject *order = set && PySet_CheckExact(set) ? local_order_of(set) : NULL;
+    PyObject *new_queue = order && !Py_SIZE(list_in(order, added_name)) ? Py_NewRef(list_in(order, queue_name)) : NULL;
+    PyObject *new_member = new_queue ? pop_from_queue(set, new_queue) : NULL;
+    Py_XDECREF(new_queue);
+    return new_member || PyErr_Occurred() ? new_member : PyObject_CallOneArg(pop_in_python, original);
+}
+
+/* Sorting by serials */
+
+struct numbered {
+    uint64_t serial;
+    PyObject *member;
+};
+
+static uint64_t sorting_serial(PyObject *member)
+{
+    uint64_t serial = Py_TYPE(member)->tp_hash == PyBaseObject_Type.tp_hash ? serial_of(member) : 0;
+    return serial && !PyObject_TypeCheck(member, actor_base_type) ? serial : 0;
+}
+
+/* A radix sort, which is several times faster than `qsort`. `all` has room for twice the count. Returns the sorted half. */
+static struct numbered *sort_numbered(struct numbered *all, size_t count)
+{
+    uint64_t differing = 0;
+    for (size_t at = 1; at < count; at++)
+        differing |= all[at].serial ^ all[0].serial;
+    struct numbered *from = all, *to = all + count;
+    for (unsigned int shift = 0; shift < 64 && differing >> shift; shift += CHAR_BIT) {
+        size_t starts[UINT8_MAX + 2] = {0};
+        for (size_t at = 0; at < count; at++)
+            starts[(uint8_t)(from[at].serial >> shift) + 1]++;
+        for (size_t digit = 0; digit <= UINT8_MAX; digit++)
+            starts[digit + 1] += starts[digit];
+        for (size_t at = 0; at < count; at++)
+            to[starts[(uint8_t)(from[at].serial >> shift)]++] = from[at];
+        struct numbered *sorted = to;
+        to = from;
+        from = sorted;
+    }
+    return from;
+}
+
+static PyObject *list_numbered(const struct numbered *sorted, size_t count)
+{
+    for (size_t at = 1; at < count; at++)
+        if (sorted[at].serial == sorted[at - 1].serial)
+            Py_RETURN_NONE;
+    PyObject *new_list = PyList_New((Py_ssize_t)count);
+    for (size_t at = 0; new_list && at < count; at++)
+        PyList_SET_ITEM(new_list, (Py_ssize_t)at, Py_NewRef(sorted[at].member));
+    return new_list;
+}
+
+static PyObject *split_by_serials(PyObject *Py_UNUSED(module), PyObject *members)
+{
+    if (!PyList_Check(members))
+        return PyErr_Format(PyExc_TypeError, "it takes a list");
+    struct numbered *all = malloc((2 * (size_t)Py_SIZE(members) + 1) * sizeof *all);
+    PyObject *new_others = all ? PyList_New(0) : PyErr_NoMemory();
+    size_t count = 0;
+    for (Py_ssize_t at = 0; new_others && at < Py_SIZE(members); at++) {
+        PyObject *member = PyList_GET_ITEM(members, at);
+        all[count] = (struct numbered){sorting_serial(member), member};
+        if (all[count].serial)
+            count++;
+        else
+            append_or_clear(&new_others, Py_NewRef(member));
+    }
+    PyObject *new_halves = new_others ? Py_BuildValue("NO", list_numbered(sort_numbered(all, count), count), new_others) : NULL;
+    Py_XDECREF(new_others);
+    free(all);
+    return new_halves;
+}
+
+/* For Python */
+
+static PyObject *serial_from_python(PyObject *Py_UNUSED(module), PyObject *member) { return PyLong_FromUInt64(sorting_serial(member)); }
+
+static PyObject *unsorted_members(PyObject *Py_UNUSED(module), PyObject *set)
+{
+    return PyAnySet_Check(set) ? members_in_table_order(set) : PyErr_Format(PyExc_TypeError, "it takes a set");
+}
+
+static PyObject *keeps_local_orders(PyObject *Py_UNUSED(module), PyObject *Py_UNUSED(unused))
+{
+    return PyBool_FromLong(active_log && active_log->follows_builtins && pop_in_python);
+}
+
+int add_local_sets(PyObject *module)
+{
+    static PyMethodDef functions[] = {
+        {"watch_local_sets", watch_local_sets, METH_O, "(substitute for set.pop): report the additions to sets that have a queue."},
+        {"pop_local_set", pop_local_set, METH_O, "(bound set.pop): pop from the set's queue, or call that substitute."},
+        {"keeps_local_orders", keeps_local_orders, METH_NOARGS, "Whether a transaction is running whose local sets may have an order."},
+        {"unsorted_members", unsorted_members, METH_O, "(set): a list of its members, in an order that depends on the process."},
+        {"sorting_serial", serial_from_python, METH_O, "(member): its serial if it is hashed by its address, or else 0."},
+        {"split_by_serials", split_by_serials, METH_O, "(members): those with such a serial in order, or None after a tie; and the others."},
+        {NULL, NULL, 0, NULL},
+    };
+    local_orders = PyDict_New();
+    queue_name = PyUnicode_InternFromString("queue");
+    heap_name = PyUnicode_InternFromString("heap");
+    added_name = PyUnicode_InternFromString("added");
+    return local_orders && queue_name && heap_name && added_name && PyModule_AddObjectRef(module, "LOCAL_ORDERS", local_orders) == 0 &&
+           PyModule_AddFunctions(module, functions) == 0;
+}

@@ -1,0 +1,115 @@
+/* The draws of a stored Random (stored_random.py), which read its Mersenne Twister from its attributes. */
+#include "graph.h"
+
+enum { WORDS = 624, MIDDLE = 397, WORD_BYTES = 4, WORD_BITS = 32 };
+
+static PyObject *words_name, *position_name;
+
+/* The words are stored in little-endian order. */
+static uint32_t word_at(const uint8_t *words, size_t at)
+{
+    const uint8_t *bytes = words + at * WORD_BYTES;
+    return bytes[0] | (uint32_t)bytes[1] << 8 | (uint32_t)bytes[2] << 16 | (uint32_t)bytes[3] << 24;
+}
+
+static PyObject *twisted(PyObject *former)
+{
+    PyObject *new_words = PyBytes_FromStringAndSize(PyBytes_AS_STRING(former), WORDS * WORD_BYTES);
+    uint8_t *words = new_words ? (uint8_t *)PyBytes_AS_STRING(new_words) : NULL;
+    for (size_t at = 0; words && at < WORDS; at++) {
+        uint32_t joined = (word_at(words, at) & 0x80000000) | (word_at(words, (at + 1) % WORDS) & 0x7fffffff);
+        uint32_t word = word_at(words, (at + MIDDLE) % WORDS) ^ joined >> 1 ^ (joined & 1 ? 0x9908b0df : 0);
+        for (size_t byte = 0; byte < WORD_BYTES; byte++)
+            words[at * WORD_BYTES + byte] = (uint8_t)(word >> 8 * byte);
+    }
+    return new_words;
+}
+
+static uint32_t tempered(uint32_t word)
+{
+    word ^= word >> 11;
+    word ^= word << 7 & 0x9d2c5680;
+    word ^= word << 15 & 0xefc60000;
+    return word ^ word >> 18;
+}
+
+/* Steals the value, which may be NULL. */
+static int store(PyObject *attributes, PyObject *name, PyObject *new_value)
+{
+    int done = new_value && PyDict_SetItem(attributes, name, new_value) == 0;
+    Py_XDECREF(new_value);
+    return done;
+}
+
+static int draw_words(PyObject *generator, uint32_t *drawn, size_t count)
+{
+    PyObject *attributes = attributes_of(generator);
+    PyObject *words = PyDict_GetItemWithError(attributes, words_name), *stored = PyDict_GetItemWithError(attributes, position_name);
+    size_t position = stored && PyLong_CheckExact(stored) ? PyLong_AsSize_t(stored) : SIZE_MAX;
+    if (position > WORDS || !words || !PyBytes_CheckExact(words) || Py_SIZE(words) != WORDS * WORD_BYTES) {
+        PyErr_SetString(PyExc_TypeError, "the state of a stored Random was overwritten: seed it again");
+        return 0;
+    }
+    for (size_t at = 0; at < count; at++) {
+        if (position == WORDS) {
+            words = twisted(words);
+            if (!store(attributes, words_name, words))
+                return 0;
+            position = 0;
+        }
+        drawn[at] = tempered(word_at((uint8_t *)PyBytes_AS_STRING(words), position));
+        position++;
+        /* Under older rules, each word counts toward the limit of changes. */
+        int is_stored = at + 1 == count || (active_log && !active_log->follows_builtins);
+        if (is_stored && !store(attributes, position_name, PyLong_FromSize_t(position)))
+            return 0;
+    }
+    return 1;
+}
+
+static PyObject *draw_float(PyObject *self, PyObject *Py_UNUSED(unused))
+{
+    uint32_t words[2];
+    if (!draw_words(self, words, 2))
+        return NULL;
+    return PyFloat_FromDouble((double)((uint64_t)(words[0] >> 5) << 26 | words[1] >> 6) * 0x1p-53);
+}
+
+static PyObject *draw_bits(PyObject *self, PyObject *count)
+{
+    int overflows;
+    long bits = PyLong_CheckExact(count) ? PyLong_AsLongAndOverflow(count, &overflows) : 0;
+    if (bits < 1 || bits > WORD_BITS)
+        return PyObject_CallMethod(self, "_draw_many_bits", "(O)", count);
+    uint32_t word;
+    return draw_words(self, &word, 1) ? PyLong_FromUnsignedLong(word >> (WORD_BITS - bits)) : NULL;
+}
+
+static PyObject *add_draws(PyObject *Py_UNUSED(module), PyObject *class)
+{
+    static PyMethodDef methods[] = {
+        {"random", draw_float, METH_NOARGS, "Draw a float from 0 up to 1, as a Random does."},
+        {"getrandbits", draw_bits, METH_O, "Draw an int with so many random bits, as a Random does."},
+    };
+    if (!PyType_Check(class) || !((PyTypeObject *)class)->tp_dictoffset)
+        return PyErr_Format(PyExc_TypeError, "it takes a class whose instances have attributes");
+    for (size_t at = 0; at < Py_ARRAY_LENGTH(methods); at++) {
+        PyObject *new_method = PyDescr_NewMethod((PyTypeObject *)class, &methods[at]);
+        int done = new_method && PyObject_SetAttrString(class, methods[at].ml_name, new_method) == 0;
+        Py_XDECREF(new_method);
+        if (!done)
+            return NULL;
+    }
+    return Py_NewRef(class);
+}
+
+int add_random_draws(PyObject *module)
+{
+    static PyMethodDef functions[] = {
+        {"add_draws", add_draws, METH_O, "(class): give it the methods `random` and `getrandbits`, and return it."},
+        {NULL, NULL, 0, NULL},
+    };
+    words_name = PyUnicode_InternFromString("words");
+    position_name = PyUnicode_InternFromString("position");
+    return words_name && position_name && PyModule_AddFunctions(module, functions) == 0;
+}

@@ -1,0 +1,161 @@
+/* Puts a key back at the position that it has left, so that undoing a deletion does not take time in proportion to the dict.
+ *
+ * A dict keeps its entries in an array, in the order of their insertion. A deletion leaves a hole there, which stays until the
+ * dict grows and is compacted. The public API hides both, so this file reads CPython's layout. Wherever it gives up,
+ * tracked_dict.c fills the dict again from its key order.
+ */
+#include "tracked.h"
+#include "type_object.h"
+
+enum { EMPTY_SLOT = -1, PERTURB_SHIFT = 5, GENERAL_KEYS = 0 };
+
+/* An entry of a dict whose keys are all strings lacks the hash, so an entry is addressed by its key. */
+struct entry {
+    PyObject *key, *value;
+};
+
+static struct dict_keys *keys_of(PyObject *dict) { return (struct dict_keys *)((PyDictObject *)dict)->ma_keys; }
+
+/* The __dict__ of an object may share its keys with others. */
+static int owns_keys(PyObject *dict) { return !((PyDictObject *)dict)->ma_values; }
+
+static size_t hash_bytes(const struct dict_keys *keys) { return keys->kind == GENERAL_KEYS ? sizeof(Py_hash_t) : 0; }
+
+static struct entry *entry_at(struct dict_keys *keys, Py_ssize_t position)
+{
+    char *entries = keys->slots + ((size_t)1 << keys->log2_slots_bytes);
+    return (struct entry *)(entries + (size_t)position * (hash_bytes(keys) + sizeof(struct entry)) + hash_bytes(keys));
+}
+
+static Py_hash_t hash_in(const struct dict_keys *keys, const struct entry *entry)
+{
+    return hash_bytes(keys) ? ((const Py_hash_t *)entry)[-1] : PyObject_Hash(entry->key);
+}
+
+static Py_ssize_t read_slot(const struct dict_keys *keys, size_t slot)
+{
+    switch (keys->log2_slots_bytes - keys->log2_slots) {
+    case 0:
+        return ((const int8_t *)keys->slots)[slot];
+    case 1:
+        return ((const int16_t *)keys->slots)[slot];
+    case 2:
+        return ((const int32_t *)keys->slots)[slot];
+    default:
+        return (Py_ssize_t)((const int64_t *)keys->slots)[slot];
+    }
+}
+
+static void write_slot(struct dict_keys *keys, size_t slot, Py_ssize_t position)
+{
+    switch (keys->log2_slots_bytes - keys->log2_slots) {
+    case 0:
+        ((int8_t *)keys->slots)[slot] = (int8_t)position;
+        break;
+    case 1:
+        ((int16_t *)keys->slots)[slot] = (int16_t)position;
+        break;
+    case 2:
+        ((int32_t *)keys->slots)[slot] = (int32_t)position;
+        break;
+    default:
+        ((int64_t *)keys->slots)[slot] = position;
+    }
+}
+
+/* The slots that a lookup tries, in CPython's order. */
+struct probing {
+    size_t slot, perturbation, mask;
+};
+
+static struct probing first_slot(const struct dict_keys *keys, Py_hash_t hash)
+{
+    size_t mask = ((size_t)1 << keys->log2_slots) - 1;
+    return (struct probing){(size_t)hash & mask, (size_t)hash, mask};
+}
+
+static void next_slot(struct probing *probing)
+{
+    probing->perturbation >>= PERTURB_SHIFT;
+    probing->slot = (probing->slot * 5 + probing->perturbation + 1) & probing->mask;
+}
+
+/* It compares no keys, since that could run code which changes the dict. An equal key is found if no other has its hash and
+ * its value. */
+Py_ssize_t position_of(PyObject *dict, PyObject *key, Py_hash_t hash, PyObject *value, PyObject **stored)
+{
+    struct dict_keys *keys = keys_of(dict);
+    Py_ssize_t found = -1, matches = 0;
+    if (!owns_keys(dict))
+        return -1;
+    for (struct probing probing = first_slot(keys, hash); read_slot(keys, probing.slot) != EMPTY_SLOT; next_slot(&probing)) {
+        Py_ssize_t position = read_slot(keys, probing.slot);
+        const struct entry *entry = position >= 0 ? entry_at(keys, position) : NULL;
+        if (!entry || position == found || entry->value != value || hash_in(keys, entry) != hash)
+            continue;
+        found = position;
+        matches = entry->key == key ? 1 : matches + 1;
+        *stored = entry->key;
+        if (entry->key == key)
+            break;
+    }
+    return matches == 1 ? found : -1;
+}
+
+int move_newest_to(PyObject *dict, Py_ssize_t hole)
+{
+    struct dict_keys *keys = keys_of(dict);
+    Py_ssize_t newest = keys->entries_count - 1;
+    if (!owns_keys(dict) || hole < 0 || hole >= newest || entry_at(keys, hole)->key || !entry_at(keys, newest)->key)
+        return 0;
+    struct probing probing = first_slot(keys, hash_in(keys, entry_at(keys, newest)));
+    for (; read_slot(keys, probing.slot) != newest; next_slot(&probing))
+        if (read_slot(keys, probing.slot) == EMPTY_SLOT)
+            return 0;
+    char *from = (char *)entry_at(keys, newest) - hash_bytes(keys);
+    size_t bytes = hash_bytes(keys) + sizeof(struct entry);
+    memcpy((char *)entry_at(keys, hole) - hash_bytes(keys), from, bytes);
+    memset(from, 0, bytes);
+    write_slot(keys, probing.slot, hole);
+    keys->entries_count = newest; /* as in `popitem` */
+    keys->version = 0;            /* the interpreter caches positions under it */
+    return 1;
+}
+
+void drop_final_hole(PyObject *dict)
+{
+    struct dict_keys *keys = keys_of(dict);
+    if (owns_keys(dict) && keys->entries_count && !entry_at(keys, keys->entries_count - 1)->key)
+        keys->entries_count--;
+}
+
+/* For Python */
+
+static PyObject *position_from_python(PyObject *Py_UNUSED(module), PyObject *arguments)
+{
+    PyObject *dict, *key, *stored;
+    if (!PyArg_ParseTuple(arguments, "O!O", &PyDict_Type, &dict, &key))
+        return NULL;
+    Py_hash_t hash = PyObject_Hash(key);
+    if (hash == -1)
+        return NULL;
+    Py_ssize_t position = position_of(dict, key, hash, Py_None, &stored);
+    if (position >= 0)
+        return PyLong_FromSsize_t(position);
+    /* An equal key whose hash collides with another's. */
+    PyObject *new_keys = PyDict_Keys(dict);
+    Py_ssize_t rank = new_keys ? PySequence_Index(new_keys, key) : -1;
+    Py_XDECREF(new_keys);
+    for (position = 0; rank >= 0 && PyDict_Next(dict, &position, NULL, NULL);)
+        rank--;
+    return PyErr_Occurred() ? NULL : PyLong_FromSsize_t(position - 1);
+}
+
+int add_dict_positions(PyObject *module)
+{
+    static PyMethodDef functions[] = {
+        {"position_in_order", position_from_python, METH_VARARGS, "(order of a stored set, member): a number that sorts members as it does."},
+        {NULL, NULL, 0, NULL},
+    };
+    return PyModule_AddFunctions(module, functions) == 0;
+}
