@@ -159,7 +159,7 @@ def inverse(
     Each result is converted forward again. If that does not give the stored value, as with 1,050 cents
     above, the rollback is refused without `--drop-values`.
     """
-    message: Any = conversion.message if type(conversion) is _native.Method else None
+    message = cast(Any, conversion.message if isinstance(conversion, _native.Method) else None)
     upcaster: Any = getattr(conversion, "__func__", conversion)
     is_migration = message is not None and "__migration__" in vars(message)
     if not is_migration and not hasattr(upcaster, "__upcasts__"):

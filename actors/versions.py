@@ -35,6 +35,7 @@ import decimal
 import inspect
 from collections.abc import Callable, Collection, Iterable, Mapping
 from difflib import get_close_matches
+from functools import partial
 from typing import Any, TypeAlias, TypeVar, cast
 
 import msgspec
@@ -45,12 +46,13 @@ from .app_modules.class_scope import signature_of
 from .codec.former_names import former_names_of
 from .codec.integers import decoder, encode, read_extension, with_offsets
 from .codec.records import field_names, holds_undeclared, is_record
+from .determinism.handler_calls import TRIAL_MODE
 from .errors import DefinitionError, UnreadableVersion, UpcastFailed
 from .fields.field_rules import check_types
 from .fields.hooks import DataOrigin, Decoding
 from .protocol import wordings
 from .protocol.entry_rules import RUNNING_ENTRY
-from .protocol.failure import describe_error
+from .protocol.failure import RefusedCall, describe_error
 
 Fields: TypeAlias = dict[str, Any]
 """A dict from an object's field names to plain values. An `@upcast` method takes and returns one.
@@ -65,6 +67,8 @@ Lift = Callable[[Fields], Fields]
 L = TypeVar("L", bound=Lift)
 
 VERSION_MAX = 255
+INVERSE_MODE = TRIAL_MODE | _native.SORTED_SETS
+"""An inverse fails if it uses the clock, randomness or I/O, since replicas run it at different times."""
 
 _decode_fields = msgspec.msgpack.Decoder(Fields, ext_hook=read_extension).decode
 _decode_many = msgspec.msgpack.Decoder(list[Fields], ext_hook=read_extension).decode
@@ -177,6 +181,10 @@ def _under_watch(call: Callable[[Lift, Fields], Fields], upcaster: Lift, fields:
     return call(upcaster, fields) if watch is None else watch.run(call, upcaster, fields)
 
 
+def _call_inverse(inverse: Lift, fields: Fields) -> Fields:
+    return _native.create_in_mode(INVERSE_MODE, partial(inverse, fields))
+
+
 def _copied(value: Any) -> Any:
     """A copy of the dicts and lists, which the next upcaster may change in place."""
     if value.__class__ is dict:
@@ -283,14 +291,13 @@ class Versions:
         """Run the inverse that returns this version. The fields in `objects` are not plain values."""
         name, function = self.inverses[step]
         converts = getattr(function, "__converts__", {})
-
         try:
             plain = (each for each in converts if each in fields and each not in objects)
             typed = {each: converts[each](fields[each]) for each in plain}
-            result = _under_watch(_native.with_sorted_sets, function, fields | typed)
+            result = _under_watch(_call_inverse, function, fields | typed)
         except MemoryError:
             raise
-        except Exception as error:
+        except (Exception, RefusedCall) as error:
             raise UpcastFailed(f"the inverse {name} failed: {describe_error(error)}") from error
         if type(result) is not dict:
             raise UpcastFailed(f"the inverse {name} returned {type(result).__name__}, not a dict")

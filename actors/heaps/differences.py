@@ -87,7 +87,7 @@ class _Comparison:
         for label in parts | other_parts:
             role, name = label
             is_named = role is Role.ATTRIBUTE and type(one) is not MethodType
-            inner = (one.__class__.__name__, name) if is_named else where
+            inner = (str(one.__class__.__name__), name) if is_named else where
             yield parts.get(label, MISSING), other_parts.get(label, MISSING), inner
 
     def _members(self, one: Any, other: Any, where: Attribute) -> Iterator[Pair]:
@@ -124,7 +124,7 @@ def _outline(value: Any) -> object:
 
 def _are_equal(one: Any, other: Any) -> bool:
     if type(one) is type(other) is FunctionType:
-        return one.__code__ is other.__code__
+        return one.__code__ == other.__code__  # A restored lambda is compiled anew.
     if type(one) is type(other) is datetime and one.utcoffset() != other.utcoffset():
         return False
     with suppress(Exception):  # A value's `__eq__` may be the app's code.

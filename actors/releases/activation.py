@@ -464,7 +464,7 @@ class Activation:
         """A strict judge leaves some values to the decoder, which knows no remedy."""
         is_strict = self.transfer and self.transfer.judge.new.is_strict_under(self.request.rules)
         if isinstance(refused, ActorDoesNotFit) and is_strict:
-            is_going_back = bool(self.request.withdrawn)
+            is_going_back = self.request.is_rollback_of(self.old_state)
             return (
                 f"{refused}; {fitting(refused.actor, refused.version, is_rollback=is_going_back)}"
             )

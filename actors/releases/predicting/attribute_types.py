@@ -78,6 +78,8 @@ def retyped_attributes(builds: BuildPair, state: State) -> Iterator[str]:
         old, new = builds.old.actor_types[id], builds.new.actor_types[id]
         if not (state.actors.get(id) and new.heaps.may_hold_undeclared):
             continue
+        if builds.inverts_actor(id):  # The judge's round trip shows what the inverses have missed.
+            continue
         changes = _changes(old, new)
         for key, instance in state.actors[id].items() if changes else ():
             mistake = None

@@ -99,8 +99,9 @@ def stored_attributes(app: App, state: State) -> Attributes:
     stored: Attributes = defaultdict(set)
     anatomy, own = Anatomy(app.shapes), {*app.shapes.names.classes.values()}
     for id, actor in app.actor_types.items():
-        instances = state.actors.get(id, {}) if actor.heaps.may_hold_undeclared else {}
-        for key, instance in instances.items():
+        if id not in state.actors or not actor.heaps.may_hold_undeclared:
+            continue
+        for key, instance in state.actors[id].items():
             entries = () if (id, key) in state.quarantined else actor.heaps.entries_of(instance)
             for each in entries:
                 if type(each) in own:

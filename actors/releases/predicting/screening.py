@@ -24,6 +24,7 @@ from ..converting.findings import converting
 from ..inspecting import upcaster_trials
 from ..inspecting.code_reading import applied_by, described, repeated_migration
 from ..inspecting.upcaster_comparisons import wrong_comparisons
+from ..inspecting.upcaster_state import state_of
 from ..judges import goes_back, way_back_to
 from ..judging.build_pair import BuildPair
 from ..judging.declarations import Declarations
@@ -128,6 +129,19 @@ def faulty_upcasters(
     yield from upcaster_trials.impure_upcasters(old, new, stored_actors)
     yield from upcaster_trials.invented_fields(old, new, field_names)
     yield from wrong_comparisons(old, new)
+    yield from _stateful_inverses(new)
+
+
+def _stateful_inverses(app: App) -> Iterator[Incompatibility]:
+    """A rollback is not screened, so this is checked when the inverse is released."""
+    for kind, id, versions in upcaster_trials.classes_of(app):
+        for name, function in versions.inverses.values():
+            if variables := state_of(function):
+                sentence = (
+                    f"{name} keeps state between its calls in {', '.join(variables)}, so replicas "
+                    "would disagree: compute its result from the fields alone"
+                )
+                yield Incompatibility(kind, id, True, sentence)
 
 
 def repeated_migrations(

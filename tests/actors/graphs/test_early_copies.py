@@ -130,6 +130,7 @@ NEW_FIELDS = (
     *("# quote", "sizes: deque = attrs.Factory(deque)"),
     *("# terms", "names: dict = {}"),
 )
+WITHOUT_NOTES = ("self.side, self.note = book", "self.side, _ = book")
 HARMLESS = {
     "new fields in the model": NEW_FIELDS,
     "nothing": ("# order", ""),
@@ -150,6 +151,11 @@ HARMLESS = {
         '"market")',
         '"market", removed=["Market.names"])',
     ),
+    "a renamed attribute": (
+        *("self.price, self.side,", "self.limit, self.side,"),
+        *('"market")', '"market", renamed={"Order.price": "limit"})'),
+    ),
+    "a dropped attribute": (*WITHOUT_NOTES, '"market")', '"market", removed=["Order.note"])'),
     "a wider type": ("counts: list[int]", "counts: list[int | str]"),
     "an opened place": ("counts: list[int]", "counts: Any"),
 }
@@ -160,6 +166,7 @@ HARMFUL = {
         "self.pairs, self.names =",
         "self.pairs, _ =",
     ),
+    "a lost attribute": WITHOUT_NOTES,
     "a wrong item": ("counts: list[int]", "counts: list[str]"),
     "a wrong object": ("dict[int, Order]", "dict[int, int]"),
     "a shared list gets a type": ("sizes: Any", "sizes: list[int] | None"),
@@ -257,6 +264,22 @@ def test_a_harmful_one_is_refused_for_the_same_reason(build, edits):
 
     assert refusal
     assert released(build, edits, is_prepared=True)[0] == (refusal, digest)
+
+
+@pytest.mark.parametrize(
+    ("earlier", "change", "is_refused"),
+    [
+        ("pass", "for each in book.orders: del each.note", False),
+        ("for each in book.orders: del each.note", "order.note = 1", True),
+    ],
+)
+def test_only_the_final_objects_decide_whether_a_value_is_dropped(
+    build, earlier, change, is_refused
+):
+    (refusal, digest), _ = released(build, WITHOUT_NOTES, change, earlier, is_prepared=False)
+
+    assert bool(refusal) == is_refused
+    assert released(build, WITHOUT_NOTES, change, earlier, is_prepared=True)[0] == (refusal, digest)
 
 
 @pytest.mark.parametrize("change", (*CHANGES, *BEYOND_THE_COPY))

@@ -98,6 +98,7 @@ def test_a_value_that_would_not_return_is_named_and_needs_consent(build):
     ("result", "reason"),
     [
         ("1 / 0", "the inverse Account.to_euros failed: ZeroDivisionError"),
+        ("__import__('time').time()", "the inverse Account.to_euros failed: .*time"),
         ("None", "returned NoneType, not a dict"),
         ('{"euro": 1}', "writes 'euro', which version 0 lacks"),
         ('{"euros": "ten"}', "cannot read the stored Account 'a'"),
@@ -109,6 +110,14 @@ def test_a_faulty_inverse_changes_nothing_even_with_consent(build, result, reaso
         fold.roll_back(drop_values=True)
     assert fold.at(new.Account, "a").balance() == 1_500
     fold.check_replay()
+
+
+def test_an_inverse_that_keeps_state_is_refused_with_its_release(build):
+    old = build(EUROS)
+    fold = Folded(old.app)
+    new = build(cents('SEEN.append(1) or {"euros": len(SEEN)}') + "\n    SEEN = []")
+    with pytest.raises(UpgradeRefused, match="to_euros keeps state between its calls in SEEN"):
+        fold.upgrade(new.app)
 
 
 @pytest.mark.parametrize("paid", [500, 50])
@@ -321,17 +330,18 @@ UPCASTERS = """
 """ + TO_EUROS.replace("RESULT", RIGHT)
 
 
-def with_messages(build, paid):
-    def source(*values):
-        text = MESSAGES
-        for name, value in zip(("VERSION", "UNIT", "FACTOR", "UPCASTERS"), values, strict=True):
-            text = text.replace(name, value)
-        return text
+def in_unit(source, unit):
+    values = ("0", unit, "100", "") if unit == "euros" else ("1", unit, "1", UPCASTERS)
+    for name, value in zip(("VERSION", "UNIT", "FACTOR", "UPCASTERS"), values, strict=True):
+        source = source.replace(name, value)
+    return source
 
-    old = build(source("0", "euros", "100", ""))
+
+def with_messages(build, paid):
+    old = build(in_unit(MESSAGES, "euros"))
     fold = Folded(old.app)
     fold.ask("a", old.Promise(300))
-    new = build(source("1", "cents", "1", UPCASTERS))
+    new = build(in_unit(MESSAGES, "cents"))
     fold.upgrade(new.app)
     fold.ask("a", new.Promise(paid))
     return fold, old, new
@@ -373,6 +383,44 @@ def test_a_pending_message_that_would_change_needs_consent(build):
     assert event_versions(fold) == [0, 1]
     assert finish_all(fold) == [old.Transfer(3), old.Transfer(4)]
     assert fold.actor(old.Account, "a").refunded == 700
+    fold.check_replay()
+
+
+JOBS = """
+    @message(id=1, version=VERSION)
+    class Credit(Command[None]):
+        UNIT: int
+        UPCASTERS
+
+    @message(id=2)
+    class CreditAll(Command[None]):
+        amount: int
+
+    @actor(id=1, key=str)
+    class Account:
+        total: int = 0
+
+        @handler
+        def credit(self, command: Credit, context: Context) -> None:
+            self.total += command.UNIT * FACTOR
+
+        @handler
+        def credit_all(self, command: CreditAll, context: Context) -> None:
+            context.for_each(Credit(command.amount))
+"""
+
+
+@pytest.mark.filterwarnings("ignore:W206")
+def test_a_running_job_goes_back(build):
+    old = build(in_unit(JOBS, "euros"))
+    fold = Folded(old.app)
+    new = build(in_unit(JOBS, "cents"))
+    fold.upgrade(new.app)
+    fold.ask("a", new.CreditAll(300))
+    assert fold.machine.state.jobs.running
+    fold.roll_back()
+    fold.run_jobs()
+    assert fold.actor(old.Account, "a").total == 300
     fold.check_replay()
 
 
