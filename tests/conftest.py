@@ -21,6 +21,7 @@ from processes.turns import CLUSTER_TURNS, LOCK_VARIABLE, in_starting_order, sta
 
 from leftfold.actors import App  # noqa: F401 - or a test might be the first to import it, and unload it
 from leftfold.actors.codec import set_order
+from leftfold.actors.module_watch.watch import ModuleWatch
 from leftfold.actors.protocol.entry_rules import RUNNING_ENTRY, EntryRules
 from leftfold.runtime.start_time import shorten_start
 from leftfold.runtime.trackers.outlets import muted_outlets
@@ -193,6 +194,21 @@ def wrapped_outlets() -> None:
     restores `sys.meta_path`, no later test would find its libraries wrapped."""
     with muted_outlets():
         pass
+
+
+@pytest.fixture(autouse=True, scope="session")
+def unwatched_test_modules() -> Generator[None]:
+    """Treat a test's own module as a library, since many tests observe their handlers through its
+    globals. Every other app is under the rule for modules: those in tests/support, and those that a test
+    writes to a file. A test of that rule must use one of these."""
+    is_watched = ModuleWatch.is_watched
+
+    def is_watched_unless_test(watch: ModuleWatch, module: str) -> bool:
+        return not module.rpartition(".")[2].startswith("test_") and is_watched(watch, module)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(ModuleWatch, "is_watched", is_watched_unless_test)
+        yield
 
 
 @pytest.fixture(autouse=True, scope="session")

@@ -31,6 +31,8 @@ ATTRIBUTE = re.compile(r"\.(\w+(?:\(\w*\))?)")
 POSITION = re.compile(r"\[(\d+)\]")
 LOOKAHEAD_MAX = 6
 """How many levels `_may_lead_on` inspects at once. Deeper data is entered object by object."""
+FEW_ROWS_MAX = 1000
+"""So many objects are entered even if all that they add is further paths to known constants."""
 
 
 class Holder:
@@ -122,8 +124,9 @@ class Paths:
         """A tuple or a leaf is a value, and an enum's member has a name of its own."""
         if cls not in self._are_named:
             is_own = not (kinds.is_compiled(cls) or issubclass(cls, type)) and self._is_own(cls)
-            is_plain = is_own and not (leaf_of(cls) or kinds.why_not_plain(cls))
-            is_object = is_plain and not (issubclass(cls, tuple) or hasattr(cls, "__actor__"))
+            is_object = (
+                is_own and is_plain(cls) and not (issubclass(cls, tuple) or is_actor_class(cls))
+            )
             self._are_named[cls] = is_object or cls in (object, sentinel)
         return self._are_named[cls]
 
@@ -136,12 +139,14 @@ class Paths:
                 yield from _holders_of(value, holder.path_of(value) or "", holder.has_position)
 
     def _may_lead_on(self, level: list[Any]) -> bool:
-        """Tell whether these objects may hold a constant that has no name yet. Few rows of a table do."""
+        """Tell whether these objects may hold a constant. Few rows of a table do. Among many rows, only
+        a constant that has no name yet counts."""
+        are_few = len(level) <= FEW_ROWS_MAX
         for _ in range(LOOKAHEAD_MAX):
             if not level:
                 return False
             named, level = self._sorted_out(gc.get_referents(*level))
-            if not all(map(self.constants.__contains__, map(id, named))):
+            if named and (are_few or not all(map(self.constants.__contains__, map(id, named)))):
                 return True
         return True
 
@@ -204,6 +209,24 @@ def attributes_in(value: object) -> dict[str, object]:
     return found
 
 
+def is_plain(cls: type) -> bool:
+    """Tell whether its instances can be stored as objects with attributes."""
+    try:
+        return not (leaf_of(cls) or kinds.why_not_plain(cls))
+    except Exception:  # noqa: BLE001 (a metaclass may raise for each attribute that is missing)
+        return False
+
+
+def is_actor_class(cls: type) -> bool:
+    """Tell that without `hasattr`, which a metaclass may answer."""
+    return any("__actor__" in vars(base) for base in cls.__mro__)
+
+
+def is_from_attrs(member: object) -> bool:
+    """Tell whether it is a method that attrs has generated."""
+    return type(member) is FunctionType and member.__code__.co_filename.startswith("<attrs")
+
+
 def _attribute_of(value: Any, name: str) -> object:
     if name in ("keys()", "values()"):
         entries = _entries_of(value) if issubclass(type(value), MAPPINGS) else []
@@ -237,7 +260,10 @@ def _scope(prefix: str, members: Any) -> Holder:
 
 
 def _scopes_of_class(name: str, cls: type) -> Iterator[tuple[str, Any]]:
-    yield f"{name}.", vars(cls)
+    members = vars(cls)
+    if is_actor_class(cls):  # Each actor gets a copy of a default that has no other name.
+        members = {key: each for key, each in members.items() if not is_from_attrs(each)}
+    yield f"{name}.", members
     for key, member in cls._member_map_.items() if issubclass(cls, Enum) else ():
         yield f"{name}.{key}.", vars(member)
 

@@ -53,4 +53,5 @@ def refusal_of_changed(names: Iterable[str], succession: Succession) -> Unreadab
         remedy = f"to give stored objects the new content, write App(follow=[{listed}]); {remedy}"
     if any(map(succession.has_position, names)):
         remedy += "; a position in a list never follows, so add new items at the list's end"
-    return Unreadable(f"it holds the constant {shown}{others}, whose content has changed", remedy)
+    problem = f"it holds the constant {shown}{others}, whose content has changed"
+    return Unreadable(f"{problem}: {remedy}", has_remedy=True)

@@ -38,6 +38,7 @@ from .. import _native
 from ..determinism.caching import CACHE_PACKAGES
 from ..graphs import kinds
 from ..graphs.leaves import leaf_of
+from ..graphs.paths import is_actor_class, is_from_attrs, is_plain
 from .barriers import MUTATORS, OBSERVERS, OWN
 
 LISTED, CACHED, NAMESPACE, CACHE, IGNORED = 1, 2, 4, 8, 16
@@ -154,7 +155,9 @@ class Walk:
             name = f"{module}.{cls.__qualname__}"
             self._enter_namespace(name, namespace, cls)
             self._scopes += ((name, each) for each in (*cls.__bases__, type(cls)))
-            self._code += ((f"{name}.{field}", each) for field, each in _defaults_in(namespace))
+            for field, default in _defaults_in(namespace):
+                if callable(default) or not is_actor_class(cls):  # Each actor gets a copy.
+                    self._code.append((f"{name}.{field}", default))
 
     def _enter_namespace(self, prefix: str, namespace: dict[str, Any], *cls: type) -> None:
         if id(namespace) in self._namespaces:
@@ -194,6 +197,8 @@ class Walk:
 
     def plan_for(self, cls: type) -> Plan:
         """Decide what to do with the instances of a class, and give its slots their barrier."""
+        if type(cls).__hash__ is not type.__hash__:  # No table of classes could hold it.
+            return Plan.SKIP
         if issubclass(cls, (type, ModuleType, threading.local, *CODE)) or _is_array(cls):
             return Plan.ASK_PYTHON
         if kinds.is_compiled(cls):
@@ -212,8 +217,8 @@ class Walk:
         _watch_slots(cls)
         if issubclass(cls, WITHOUT_BARRIER):
             return Plan.ASK_PYTHON
-        is_stored = is_own and cls not in self._declared and not hasattr(cls, "__actor__")
-        is_unique = is_stored and cls.__eq__ is object.__eq__ and not kinds.why_not_plain(cls)
+        is_stored = is_own and cls not in self._declared and not is_actor_class(cls)
+        is_unique = is_stored and cls.__eq__ is object.__eq__ and is_plain(cls)
         return Plan.ENTER_AND_MARK if is_unique else Plan.ENTER
 
     def _ignore_globals_of(self, library: str) -> None:
@@ -261,8 +266,9 @@ class Walk:
         if not is_own and module.partition(".")[0] not in CACHE_PACKAGES:
             inner = (each for each in gc.get_referents(*cells) if type(each) is FunctionType)
             return vars(function).get("__wrapped__"), *inner
-        if not code.co_filename.startswith("<attrs"):  # Its globals are a copy of its module's.
-            self._enter_globals(function.__globals__)
+        if is_from_attrs(function):  # Its globals and its defaults are found elsewhere.
+            return ()
+        self._enter_globals(function.__globals__)
         for inner in _codes_in(code):
             instructions = inner.co_code[::2]
             if cells and STORE_DEREF in instructions:
@@ -347,7 +353,8 @@ def _defaults_in(namespace: dict[str, Any]) -> Iterator[Member]:
     for field in namespace.get("__attrs_attrs__", ()):
         yield field.name, getattr(field.default, "factory", field.default)
     for table in "__dataclass_fields__", "__pydantic_fields__":
-        for name, field in namespace.get(table, {}).items():
+        fields = namespace.get(table)
+        for name, field in fields.items() if isinstance(fields, dict) else ():
             has_factory = field.default_factory not in (None, dataclasses.MISSING)
             yield name, field.default_factory if has_factory else field.default
 

@@ -76,6 +76,11 @@ class ModuleWatch(_native.WatchedObjects):
             self._are_watched[module] = not is_exempt and self._names.is_own(ModuleType(module))
         return self._are_watched[module]
 
+    def is_exempt(self) -> bool:
+        """Tell whether the whole App is outside the rule, as one that comes with leftfold is."""
+        modules = *self._names.modules, str(self._namespace.get("__name__"))
+        return not any(map(self.is_watched, modules))
+
     def _own_modules(self) -> list[ModuleType]:
         """List the modules that the actors lead to, and all that are loaded from the same packages."""
         named = self._names.modules
@@ -168,6 +173,17 @@ class ModuleWatch(_native.WatchedObjects):
 def scratch_option(names: Iterable[str]) -> str:
     """Write the option that lists these names."""
     return f"App(scratch=[{', '.join(f'"{name}"' for name in names)}])"
+
+
+def unlisted_changes(noted: dict[str, str]) -> list[str]:
+    """Report in one sentence all that a watch has noted, if anything."""
+    names = sorted(noted)
+    changes = ", ".join(f"{name} (at {noted[name]})" if noted[name] else name for name in names)
+    sentence = (
+        f"Handlers change {changes}, and would fail. Keep what changes in a field of an actor. If "
+        f"these are memos or buffers, add them to the App: {scratch_option(names)}."
+    )
+    return [sentence] if names else []
 
 
 def _on_import(module: object) -> None:

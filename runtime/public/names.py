@@ -57,7 +57,7 @@ INTERNAL_MEMBERS = {
         "needs_entropy message_for encode decode decode_whole encode_result decode_effect lift "
         "route_for actor_type is_query encode_key decode_key stray_migrations has_upcasters "
         "lacks_receivers is_strict_under migrations_after rejections defined_rejections web_rejections namespace result_route "
-        "predates results_lost_in has_computed_fields keeps_zones makes_utc"
+        "predates results_lost_in has_computed_fields keeps_zones makes_utc watch_modules"
     ),
     "Folded": "app apps app_of ask_system slot apply",
     "Limits": "raised",

@@ -35,7 +35,9 @@ class Logbook(Actor[str], emits=[Written], allow="anyone"):
         return self.lines
 
 
-app = App(actors=[Logbook, Diary], name="logbook")
+# The latest release runs this file too, and lacks the option.
+OPTIONS = {"scratch": []} if hasattr(App, "watch_modules") else {}
+app = App(actors=[Logbook, Diary], name="logbook", **OPTIONS)
 
 
 def who(token: str) -> str | Guest:

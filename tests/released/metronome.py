@@ -81,4 +81,6 @@ class Metronome(Actor[int]):
         return "first"
 
 
-app = App(actors=[Metronome, Listener])
+# The latest release runs this file too, and lacks the option.
+OPTIONS = {"scratch": []} if hasattr(App, "watch_modules") else {}
+app = App(actors=[Metronome, Listener], **OPTIONS)

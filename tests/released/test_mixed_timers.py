@@ -117,7 +117,7 @@ def test_an_upgrade_with_a_release_and_the_rollback_of_that(performance, tmp_pat
     source = (HERE / "metronome.py").read_text().replace('"first"', '"second"')
     cluster.folder = tmp_path / "second"
     cluster.folder.mkdir()
-    source = source.replace("Listener])", "Listener], wait_for_timers_s=60)")
+    source = source.replace("Listener],", "Listener], wait_for_timers_s=60,")
     (cluster.folder / "metronome.py").write_text(source)
 
     for id in cluster.initial_members:

@@ -17,7 +17,8 @@ from leftfold.actors.protocol.rules import NEWEST
 ANN = "Customer", "ann"
 AFTER_THE_LOSS = {"invoices": [{"net": 100, "total": 125}]}
 GUARDED = LAST.replace("web=True", 'web=True, allow="anyone"').replace('"last"', '"guarded"')
-"""After the changelog's step."""
+GUARDED = GUARDED.replace("[Customer])", "[Customer], scratch=[])")
+"""After the changelog's steps."""
 
 
 def status_for_a_guest(running, data):

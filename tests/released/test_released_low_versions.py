@@ -18,6 +18,14 @@ from leftfold.tools.replicas.admin_client import AdminClient
 RELEASE = HERE / "529cadd"
 
 
+def write_upgraded_code(directory):
+    """Write the app as it is after the changelog's step, and return its folder."""
+    directory.mkdir()
+    source = (HERE / "app.py").read_text()
+    (directory / "app.py").write_text(source.replace("[Piece])", "[Piece], scratch=[])"))
+    return str(directory)
+
+
 def serve_one_move(running):
     """Returns the cluster version under which it was served."""
     with BlockingClient("127.0.0.1", running.port) as client:
@@ -29,7 +37,7 @@ def serve_one_move(running):
 @pytest.mark.parametrize("offers_withdrawn_build", [False, True])
 def test_a_directory_that_was_rolled_back_to_version_5(tmp_path, offers_withdrawn_build):
     unpack(RELEASE, "rolled_back", "killed", tmp_path / "replica")
-    code = write_other_code(tmp_path / "other") if offers_withdrawn_build else str(HERE)
+    code = (write_other_code if offers_withdrawn_build else write_upgraded_code)(tmp_path / "code")
 
     with replica(tmp_path / "replica", "app:app", app_directory=code) as running:
         assert serve_one_move(running) == (OLDEST_LIVE if offers_withdrawn_build else NEWEST)

@@ -26,7 +26,7 @@ class Sum:
         self.total += command.number * {factor}
         return Total(self.total)
 
-app = App(actors=[Sum])
+app = App(actors=[Sum], scratch=[])
 """
 
 

@@ -8,12 +8,16 @@ from inspect import getattr_static
 from itertools import batched
 from types import FunctionType
 
+import attrs
+
 from ... import _native
 from ...access.function_source import nodes_in
+from ...app_modules.lazy_imports import names_in
+from ...app_modules.opaque_objects import globals_of
 from ...codec.records import field_names
 from ..notices.app_warnings import Place
 from ..notices.refusals import refuse_new_code
-from ..reading.app_code import AppCode, syntax_of
+from ..reading.app_code import DOTTED, AppCode, source_of, syntax_of
 from ..reading.defined_app import DefinedApp
 from ..reading.references import References
 from .context_uses import context_calls
@@ -31,10 +35,40 @@ def refuse_doomed_lines(app: DefinedApp, code: AppCode) -> None:
         for base in cls.__mro__ if _native.ActorBase in cls.__mro__ else ():
             heirs_by_base.setdefault(base, []).append(cls)
     for function in code.functions:
+        _check_fields_of_classes(function, code)
         heirs = heirs_by_base.get(code.owners.get(function))
         if heirs and function.__code__.co_argcount and not _serves_others(code.owners[function]):
             _check_attributes(function, heirs, code)
             _check_messages(function, heirs[0])
+
+
+def _check_fields_of_classes(function: FunctionType, code: AppCode) -> None:
+    """Refuse `Shop.limit`, where `limit` is a field. The class has only a descriptor under that name."""
+    names = {*names_in(function.__code__)}
+    variables = globals_of(function)
+    if names.isdisjoint(code.field_names) or function not in code.called:
+        return
+    texts = DOTTED.findall(source_of(function))  # Parsing every function would slow the import.
+    is_suspect = not names.isdisjoint({"type", "__class__"}) or any(
+        owner == "cls" or _is_field_of(variables.get(owner), name) for owner, name in texts
+    )
+    if not is_suspect or (definition := syntax_of(function)) is None:
+        return
+    references = References(function, definition, code)
+    for node in nodes_in(definition):
+        if isinstance(node, ast.Attribute) and _is_field_of(
+            references.namespace(node.value), node.attr
+        ):
+            refuse_new_code(
+                f"{function.__qualname__} uses {ast.unparse(node)}, but a field has no value on its class",
+                f'Use an instance, or the name "{node.attr}" in a lookup. For a constant, write '
+                f"`{node.attr}: ClassVar[...]`",
+                at=Place(function.__code__.co_filename, node.lineno),
+            )
+
+
+def _is_field_of(owner: object, name: str) -> bool:
+    return isinstance(owner, type) and attrs.has(owner) and name in field_names(owner)
 
 
 def _serves_others(base: type) -> bool:

@@ -6,9 +6,6 @@ bindings.py     what the local variables of a function are assigned
 resolver.py     what the names in a function refer to
 declared_types.py  the types of its expressions
 assigned_types.py  the same where a domain model declares none
-references.py   which of them refer to something outside the state
+references.py   which of them are `self`, a class or a module
 writes.py       what a function changes in place
-later_changes.py  which attributes of a class the handlers change
-fixed_values.py   which attributes `+=` replaces, and cannot change in place
-readers.py      whether the app reads a global or a class attribute
 """

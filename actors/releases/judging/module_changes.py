@@ -26,8 +26,7 @@ def refuse_unlisted(old: App, new: App, old_rules: Rules, rules: Rules) -> None:
     was_watched = old.modules is not None
     if old.written is new.written:
         was_watched = old_rules.modules_watched
-    is_bundled = str(new.namespace.get("__name__")).startswith("leftfold.")
-    is_watched = new.modules is not None and rules.modules_watched and not is_bundled
+    is_watched = new.modules is not None and rules.modules_watched and not new.modules.is_exempt()
     if is_watched and not was_watched and new.scratch is None:
         raise BuildRefused(UNLISTED)
 

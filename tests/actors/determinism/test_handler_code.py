@@ -85,27 +85,13 @@ def test_a_nondeterministic_handler_is_refused_with_line_and_remedy(
 @pytest.mark.parametrize(
     ("body", "pattern"),
     [
-        (
-            "global LAST; LAST = command.n",
-            r"an_application.py:\d+\) changes the global LAST, .*field",
-        ),
-        ("self.n = next(NUMBERS)", "uses a global count, .*keep it in a field"),
-        ("self.n = number()", "changes the global LAST"),
         ("self.n = id(command)", "uses id, .*compare objects with `is`"),
         ("self.n = sum(id(command) for _ in range(3))", "uses id"),
     ],
 )
-def test_a_handler_that_changes_a_global_or_calls_id_is_refused(body: str, pattern: str) -> None:
-    before = """
-import itertools
-NUMBERS, LAST = itertools.count(), 0
-def number():
-    global LAST
-    LAST += 1
-    return LAST
-"""
+def test_a_handler_that_calls_id_is_refused(body: str, pattern: str) -> None:
     with pytest.raises(DefinitionError, match=pattern):
-        make(body, before)
+        make(body)
 
 
 def test_functions_and_methods_called_by_a_handler_are_checked() -> None:

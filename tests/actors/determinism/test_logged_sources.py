@@ -13,7 +13,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from leftfold import Actor, App, DefinitionError, Folded, Rejected, command, query, timer
+from leftfold import Actor, App, Folded, Rejected, command, query, timer
 from leftfold.actors.protocol.rules import SOURCES_LOGGED
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.actors.testing import CommandFailed, UpgradeRefused
@@ -379,24 +379,6 @@ def test_a_hook_gets_no_answer_since_it_runs_again():
 
     with pytest.raises(CommandFailed, match=r"uses the clock.*default_factory"):
         Folded(App(actors=[Shop])).at(Shop, "a").offer_forever()
-
-
-MEMO = {}
-
-
-def first_seen(name):
-    if name not in MEMO:
-        MEMO[name] = time.time()
-    return MEMO[name]
-
-
-def test_a_memo_of_the_clock_is_refused_at_import():
-    with pytest.raises(DefinitionError, match=r"uses time.time, .* only some replicas fill"):
-
-        class Door(Actor[str]):
-            @command
-            def knock(self) -> float:
-                return first_seen(self.key)
 
 
 def user_class(*, has_id):

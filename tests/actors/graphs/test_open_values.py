@@ -83,7 +83,6 @@ class Box(Actor[str]):
 
 
 STEPS: dict[str, Any] = {}
-REGISTRY = [Thing()]
 boxes = App(actors=[Box], name="boxes")
 
 
@@ -263,13 +262,12 @@ def change_constant(box: Box) -> None:
         (store(lambda: hash(Thing()) % 8), r"hash\(\) of an object"),
         (store(lambda: [*map(hash, [(1, frozenset([Thing]))])]), r"hash\(\) of an object"),
         (store(lambda: frozenset([(Named("a"),)])), "frozenset cannot hold a Named"),
-        (store(lambda: REGISTRY[0]), r"REGISTRY\[...\] equals only itself"),
         (store(Attributes), "__dict__ is stored elsewhere"),
         (in_two_types, "declared types differ"),
         (rehash, "hash has changed"),
         (share, "two actors cannot share"),
         (share_attributes, "__dict__ is stored elsewhere"),
-        (change_constant, "at the top of a module"),
+        (change_constant, "has changed samples.object_worlds.NIL"),
     ],
 )
 def test_what_could_not_come_back_fails_the_command(step: Any, reason: str) -> None:

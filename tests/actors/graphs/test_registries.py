@@ -81,9 +81,11 @@ def test_it_is_found_again_in_each_actor(pick: str) -> None:
 
 
 @pytest.mark.parametrize("pick", NAMELESS)
-def test_one_without_a_lasting_name_is_refused(pick: str) -> None:
-    with pytest.raises(ActorFailed, match="keep it in a dict under a str"):
-        Folded(app).at(Wallet, "a").fill(pick)
+def test_one_without_a_lasting_name_is_found_by_its_position(pick: str) -> None:
+    fold = Folded(app)
+    fold.at(Wallet, "a").fill(pick)
+    restart(fold)
+    assert fold.actor(Wallet, "a").amounts[NAMELESS[pick]()] == 5
 
 
 def test_no_command_changes_it() -> None:

@@ -15,6 +15,8 @@ def test_an_app_does_what_plain_python_does_or_is_refused(case, tmp_path):
     verdict = compare(case, tmp_path)
     assert verdict.kind == (REFUSED if case.is_refused else AGREES), verdict.detail
     assert case.is_refused or not verdict.detail, "the case itself has a bug"
+    if case.has_scratch:
+        assert compare(case._replace(has_scratch=False), tmp_path).kind == REFUSED
 
 
 @pytest.mark.parametrize("body", ["return __name__", "Wallet.at('a').owner = __name__"])

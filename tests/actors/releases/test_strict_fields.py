@@ -392,8 +392,10 @@ def test_a_removed_name_cannot_be_in_use(strict, name):
 
 def test_the_entry_reads_no_code_and_tries_no_sample(strict, monkeypatch):
     fold = started(strict(account() + migration("first", "pass")), a="self.cents = 7")
-    watched = upcast_account("", "ACTIONS[fields['cents']] = None")
-    new = strict(watched + migration("second", "each.cents += 1"))
+    watched = upcast_account("", "with unchecked(): ACTIONS[fields['cents']] = None")
+    new = strict(
+        f"from leftfold import unchecked\n{watched}" + migration("second", "each.cents += 1")
+    )
     monkeypatch.setattr("leftfold.actors.testing.objection_to", lambda *_: "")
     monkeypatch.delattr(code_reading, "dis")
     monkeypatch.delattr(code_reading, "ast")

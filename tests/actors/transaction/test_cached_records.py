@@ -308,6 +308,6 @@ class Till(Actor[str]):
         self.line.size += 1
         return first(self.line), second(self.line)
 
-till = Folded(App(actors=[Till]), strict=False).at(Till, "t")
+till = Folded(App(actors=[Till], scratch=["__main__.second"]), strict=False).at(Till, "t")
 print(till.grow(), till.grow())
 """

@@ -73,4 +73,4 @@ class Order(Actor[str]):
         return self.state
 
 
-app = App(actors=[Order, Wallet])
+app = App(actors=[Order, Wallet], scratch=[])

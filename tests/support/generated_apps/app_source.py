@@ -191,6 +191,8 @@ def app_source(case, version=0, *, rejects_all=False, package=None):
     if case.waits_for_timers:
         options.append("wait_for_timers_s=60")
     header = HEADER % version
+    if diaries:
+        options.append('scratch=[__name__ + ".SQUARES"]')
     if package:
         header = f"from {package} import *"
         options.append(f"packages=[{package!r}]")

@@ -148,8 +148,28 @@ class {{name}}Base:
 type {{name}}Tree = list[{{name}}Tree] | {{cls}}\
 """
 CHECK_DIARY = """\
+@dataclass(frozen=True)
+class Grade:
+    points: int
+
+
+class Stages:
+    def __init__(self):
+        self.by_name = {"first": [Grade(1)]}
+
+
+STAGES, SQUARES = Stages(), {}
+
+
+def square_of(number):
+    if number not in SQUARES:
+        SQUARES[number] = number * number
+    return SQUARES[number]
+
+
 class Kit:
     def __init__(self, dice):
+        self.grade = STAGES.by_name["first"][0]
         self.dice, self.roll, self.stage = dice, dice.getrandbits(32), None
         self.order, self.ladder = OrderedDict(a=1, b=2), SortedDict({2: Fraction(1, 3)})
         self.ids, self.seen = itertools.count(5), set()
@@ -169,7 +189,11 @@ class Kit:
 
 def check_diary(entries, now):
     dice = random.Random(1)
+    if square_of(len(entries)) != len(entries) ** 2:
+        raise SystemError("a memo is wrong")
     for entry in entries:
+        if entry.kit.grade is not STAGES.by_name["first"][0]:
+            raise SystemError("a constant has become a copy")
         new = ["a", "b"], 2, "count(5)", set(), None
         used = ["b", "a"], 1, "count(6)", {7}, 5
         if entry.kit.summary() != (used if entry.after else new):

@@ -10,6 +10,7 @@
 
 Leading parts may be left out. Without `>>>`, the client calls `step` with 1, 2 and 3, and gets the
 `repr` of what it returns. `[refused]` says that leftfold cannot do what plain Python does.
+`[scratch]` says that the app lists its module in `scratch=`, and is refused without that.
 """
 
 import re
@@ -74,7 +75,7 @@ class Shop(Actor[str]):
     def run(self, n):
 {body}
 
-app = App(actors=[{actors}])
+app = App(actors=[{actors}]{options})
 """
 STEPS = [f"shop.step({n})" for n in (1, 2, 3)]
 
@@ -86,6 +87,7 @@ class Case(NamedTuple):
     members: str
     body: str
     script: list[str]
+    has_scratch: bool = False
 
     def source(self, library):
         """The app, with its imports from this module."""
@@ -96,6 +98,7 @@ class Case(NamedTuple):
             members=indent(self.members, " " * 4),
             body=indent(self.body or "pass", " " * 8),
             actors=", ".join(actors),
+            options=", scratch=[__name__]" if self.has_scratch else "",
         )
 
 
@@ -108,5 +111,5 @@ def _case(text):
     script = [line.removeprefix(">>> ") for line in lines if line.startswith(">>> ")]
     code = "\n".join(line for line in lines if not line.startswith(">>> "))
     *_, module, members, body = "", "", *(part.strip() for part in re.split(r"(?m)^--$", code))
-    name = title.removesuffix(" [refused]")
-    return Case(name, name != title, module, members, body, script or STEPS)
+    name, _, mark = re.fullmatch(r"(.*?)( \[(refused|scratch)\])?", title).groups()
+    return Case(name, mark == "refused", module, members, body, script or STEPS, mark == "scratch")

@@ -249,7 +249,7 @@ def index(default, **options):
     return default
 
 
-def App(actors):
+def App(actors, scratch=()):
     return World()
 
 

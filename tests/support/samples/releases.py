@@ -29,6 +29,8 @@ def release(monkeypatch):
     """Makes the module of an App with these actors and options."""
 
     def make(source, actors="Account", options=""):
+        if "scratch" not in options:  # A release from older rules needs the option.
+            options = f"scratch=[], {options}"
         module = ModuleType(f"release_{next(_numbers)}")
         text, file = (
             f"{IMPORTS}{source}\napp = App(actors=[{actors}], {options})\n",

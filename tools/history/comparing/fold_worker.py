@@ -409,7 +409,10 @@ def upgraded(
     history: History, builds: Builds, before: Machine, first: int, last: int, agreement: Agreement
 ) -> Iterator[bytes]:
     """The answers and the final state of the app in `sources`, if it takes over at entry
-    `first`."""
+    `first`. Between them is a line with what its handlers have changed in its modules."""
+    modules = builds.local_app.modules
+    if modules is not None:
+        modules.noted = {}
     machine, transfer = _hand_over(before, history, builds.local_app)
     active = builds.record_at(history.last)
     if active.sources and active.rules < NEWEST:
@@ -419,6 +422,7 @@ def upgraded(
     changed = _observed(machine)
     machine = _migrate(machine, history, transfer)
     yield from _continue(machine, builds.local_record, history, first, last, agreement)
+    yield _line((modules and modules.noted) or {})
     only = yield from _narrowed(changed)
     yield from _compared_actors(machine, only, agreement)
 

@@ -31,6 +31,7 @@ from ....actors.checks.notices.refusals import Mistake
 from ....actors.checks.warnings.declaration_warnings import declaration_warnings
 from ....actors.codec.json_values import to_plain
 from ....actors.message import message_version
+from ....actors.module_watch.watch import unlisted_changes
 from ....actors.protocol.rules import NEWEST, OLDEST_LIVE
 from ....actors.protocol.slot_layout import COMMAND, EntryKind, SlotType
 from ....actors.releases.predicting.advice import advice_for
@@ -463,6 +464,7 @@ def _compare(outputs: list[WorkerOutput], conversion: Conversion, result: Upgrad
                 result.shown.append(difference)
     with waiting("comparing the states"):
         _add_lacking_attributes(next(lines[1]), next(lines[0]), conversion, result)
+        result.errors += unlisted_changes(msgspec.json.decode(next(lines[0])))
         actors = differing_actors(old, new)
         for old_line, new_line in actors:
             result.state.add(old_line, new_line)

@@ -9,7 +9,7 @@ from textwrap import indent
 import pytest
 from samples.object_worlds import restart
 
-from leftfold import DefinitionError, Folded
+from leftfold import ActorFailed, DefinitionError, Folded
 
 MODEL = """
 from copy import copy, deepcopy
@@ -33,7 +33,7 @@ class Holder(Actor[str]):
     @command
     def step(self) -> str:
         return str(self.model.step())
-app = App(actors=[Holder])
+app = App(actors=[Holder], scratch={scratch})
 """
 NEW = """
 class Rate:
@@ -156,7 +156,7 @@ def raising(top, call):
     return model(top, f"self.rate = {call}", f"self.rate.percent += 1\nreturn {call}.percent")
 
 
-ONE_RATE, TUPLES = "gives all callers one Rate", "gives each place its own tuple"
+TUPLES = "gives each place its own tuple"
 REFUSED = {
     "a tuple in a list": (
         model("HOME = (0, 0)", "self.path = [HOME]", "return any(p is HOME for p in self.path)"),
@@ -165,67 +165,6 @@ REFUSED = {
     "a tuple that ends a chain": (
         model("NIL = (None,)", "self.cell = (1, NIL)", "return self.cell[1] is not NIL"),
         "the state would hold a copy of NIL",
-    ),
-    "__new__": (raising(NEW, "Rate()"), ONE_RATE),
-    "not stored": (model(NEW, step="return Rate().raised()"), ONE_RATE),
-    "flyweight": (raising(rate(FLYWEIGHT), "Rate('a')"), ONE_RATE),
-    "metaclass": (raising(ONCE + rate(bases="(metaclass=Once)"), "Rate()"), ONE_RATE),
-    "class method": (raising(rate(GETTER), "Rate.get()"), ONE_RATE),
-    "a new one that is the old one": (
-        model(NEW, step="rate = Rate()\nrate.percent += 1\nreturn Rate().percent"),
-        ONE_RATE,
-    ),
-    "a part of a shallow copy": (
-        model(TARIFF, step="own = copy(usual())\nown.tags += [1]\nreturn usual().tags"),
-        "gives all callers one Tariff",
-    ),
-    "a variable for either": (
-        model(TARIFF, step="own = Tariff()\nown = usual()\nown.percent += 1\nreturn own.percent"),
-        "gives all callers one Tariff",
-    ),
-    "one of a class with other objects": (
-        model(MONEY, "self.own = Money(9)", "fee().cents += 1\nreturn fee().cents"),
-        "gives all callers one Money",
-    ),
-    "a given part of a shallow copy": (
-        model(
-            MONEY.replace("Money(5)", "Money([5])"),
-            step="own, more = copy(fee()), [1]\nown.cents += more\nreturn fee().cents",
-        ),
-        "gives all callers one Money",
-    ),
-    "a repeated part of a shallow copy": (
-        model(TARIFF, step="own = copy(usual())\nown.tags *= 2\nreturn usual().tags"),
-        "gives all callers one Tariff",
-    ),
-    "a method of one of a class with other objects": (
-        model(MONEY, "self.own = Money(9)", "fee().take(self.own)\nreturn fee().cents"),
-        "gives all callers one Money",
-    ),
-    "one of those that a class method gets": (
-        model(
-            MONEY + "class Till:\n    @classmethod\n    def pay(cls, purse): purse.cents -= 1",
-            "self.own = Money(9)",
-            "Till.pay(fee())\nreturn fee().cents",
-        ),
-        "gives all callers one Money",
-    ),
-    "one of those that is passed on": (
-        model(
-            MONEY + "def pay(cents, purse): purse.take(Money(cents))",
-            step="purse = fee()\npay(1, purse=purse)\nreturn purse.cents",
-        ),
-        "gives all callers one Money",
-    ),
-    "a method with the name of a set's": (
-        model(MENU, step="menu().add('pie', 5)\nreturn menu().prices"),
-        "gives all callers one Menu",
-    ),
-    "a setter": (model(MENU, step="menu().vat += 1\nreturn menu().vat"), "one Menu"),
-    "cached maker": (raising(rate() + "\n@cache\ndef get(): return Rate()", "get()"), ONE_RATE),
-    "identity of a singleton": (
-        model(NEW, "self.rate = Rate()", "return self.rate is Rate()"),
-        "ONLY = Rate()",
     ),
     "two attributes": (
         model("", "self.start = n, n\nself.at = self.start", "return self.at is self.start"),
@@ -254,6 +193,52 @@ REFUSED = {
         "its own Spot",
     ),
 }
+SHARING = {
+    "__new__": raising(NEW, "Rate()"),
+    "not stored": model(NEW, step="return Rate().raised()"),
+    "flyweight": raising(rate(FLYWEIGHT), "Rate('a')"),
+    "metaclass": raising(ONCE + rate(bases="(metaclass=Once)"), "Rate()"),
+    "class method": raising(rate(GETTER), "Rate.get()"),
+    "a new one that is the old one": model(
+        NEW, step="rate = Rate()\nrate.percent += 1\nreturn Rate().percent"
+    ),
+    "a part of a shallow copy": model(
+        TARIFF, step="own = copy(usual())\nown.tags += [1]\nreturn usual().tags"
+    ),
+    "a variable for either": model(
+        TARIFF, step="own = Tariff()\nown = usual()\nown.percent += 1\nreturn own.percent"
+    ),
+    "one of a class with other objects": model(
+        MONEY, "self.own = Money(9)", "fee().cents += 1\nreturn fee().cents"
+    ),
+    "a given part of a shallow copy": model(
+        MONEY.replace("Money(5)", "Money([5])"),
+        step="own, more = copy(fee()), [1]\nown.cents += more\nreturn fee().cents",
+    ),
+    "a repeated part of a shallow copy": model(
+        TARIFF.replace("5, []", "5, [1]"),
+        step="own = copy(usual())\nown.tags *= 2\nreturn usual().tags",
+    ),
+    "a method of one of a class with other objects": model(
+        MONEY, "self.own = Money(9)", "fee().take(self.own)\nreturn fee().cents"
+    ),
+    "one of those that a class method gets": model(
+        MONEY + "class Till:\n    @classmethod\n    def pay(cls, purse): purse.cents -= 1",
+        "self.own = Money(9)",
+        "Till.pay(fee())\nreturn fee().cents",
+    ),
+    "one of those that is passed on": model(
+        MONEY + "def pay(cents, purse): purse.take(Money(cents))",
+        step="purse = fee()\npay(1, purse=purse)\nreturn purse.cents",
+    ),
+    "a method with the name of a set's": model(
+        MENU, step="menu().add('pie', 5)\nreturn menu().prices"
+    ),
+    "a setter": model(MENU, step="menu().vat += 1\nreturn menu().vat"),
+    "cached maker": raising(rate() + "\n@cache\ndef get(): return Rate()", "get()"),
+    "identity of a singleton": model(NEW, "self.rate = Rate()", "return self.rate is Rate()"),
+}
+"""Each changes an object that all callers get."""
 ACCEPTED = {
     "a tuple as a default": model(
         "NIL = (None,)\ndef bare(cell=NIL):\n    return cell is NIL",
@@ -336,6 +321,13 @@ ACCEPTED = {
         "self.rate.uses += 1\nreturn self.rate.doubled(), self.rate.uses",
     ),
 }
+WITH_SCRATCH = {
+    "a singleton that is only read",
+    "one that only counts",
+    "one that loads itself once",
+    "one that starts afresh",
+    "another class's attribute",
+}
 
 
 @pytest.fixture
@@ -357,13 +349,24 @@ def load(tmp_path, monkeypatch):
 @pytest.mark.parametrize(("source", "problem"), REFUSED.values(), ids=REFUSED)
 def test_it_is_refused(load, source, problem, hint):
     with pytest.raises(DefinitionError) as refusal:
-        load(source + APP.format(hint=hint))
+        load(source + APP.format(hint=hint, scratch=[]))
     assert problem in str(refusal.value)
 
 
-@pytest.mark.parametrize("source", ACCEPTED.values(), ids=ACCEPTED)
-def test_it_answers_as_in_plain_python(load, source):
-    plain, module = load(source).Model(), load(source + APP.format(hint="Model | None"))
+@pytest.mark.parametrize("hint", ["Model | None", "Any"])
+@pytest.mark.parametrize("source", SHARING.values(), ids=SHARING)
+def test_a_change_to_a_shared_object_fails(load, source, hint):
+    module = load(source + APP.format(hint=hint, scratch=[]))
+    holder = Folded(module.app, strict=False).at(module.Holder, "k")
+    with pytest.raises(ActorFailed, match=r"ModuleChanged|cannot be stored"):
+        holder.begin(), holder.step()
+
+
+@pytest.mark.parametrize("name", ACCEPTED)
+def test_it_answers_as_in_plain_python(load, name):
+    source, scratch = ACCEPTED[name], "[__name__]" if name in WITH_SCRATCH else "[]"
+    plain = load(source).Model()
+    module = load(source + APP.format(hint="Model | None", scratch=scratch))
     fold = Folded(module.app, strict=False)
     holder = fold.at(module.Holder, "k")
     holder.begin()

@@ -205,35 +205,6 @@ REFUSED = {
     "fee_of is cached": case(
         "@functools.cache  # here\ndef fee_of(account: 'Account'): ...", handler="fee_of(self)"
     ),
-    # State in a class or a global
-    "changes Account.last": case(
-        member="last: ClassVar[int] = 0",
-        handler="Account.last += 1  # here\nself.cents = self.last",
-    ),
-    r"changes SEEN\[key\]": case(SEEN, handler="assert key not in SEEN\nSEEN[key] = 1  # here"),
-    "changes self.USED": case(
-        member="USED: ClassVar[list[str]] = []\n@query\ndef n(self) -> int: return len(self.USED)",
-        handler="self.USED.append(key)  # here",
-    ),
-    "changes POOL": case("POOL = [1, 2]", handler="self.cents = POOL.pop()  # here"),
-    "changes BY_KIND through keys": case(
-        "BY_KIND = defaultdict(list)",
-        handler="keys = BY_KIND['a']\nkeys.append(key)  # here\nself.cents = len(keys)",
-    ),
-    "changes BOX.count": case(
-        "class Box: count = 0\nBOX = Box()",
-        handler="BOX.count += 1  # here\nself.cents = BOX.count",
-    ),
-    "number changes": case(
-        f"{SEEN}\ndef number(key):\n    SEEN[key] = SEEN.get(key, 0) + 1  # here\n    return SEEN[key]",
-        handler="number(key)",
-    ),
-    "advances self.IDS": case(
-        member="IDS: ClassVar = itertools.count()", handler="next(self.IDS)  # here"
-    ),
-    "stores DEFAULTS itself.*deepcopy": case(
-        "DEFAULTS = {'size': 1}", PREFS, "self.prefs = DEFAULTS  # here\nself.prefs[key] = 2"
-    ),
 }
 
 ACCEPTED = {
@@ -347,12 +318,10 @@ def test_code_that_works_is_accepted(release, name):
 
 
 def test_all_mistakes_of_an_app_are_refused_together(release):
-    source, _ = case(
-        SEEN, "id: str = str(uuid.uuid4())", "SEEN[key] = key in SEEN\nAccount.cents\nSEEN"
-    )
+    source, _ = case("", "id: str = str(uuid.uuid4())", "Account.cents")
     with pytest.raises(DefinitionError) as refused:
         release(source)
-    assert len(str(refused.value).splitlines()) == 3
+    assert len(str(refused.value).splitlines()) == 2
 
 
 def test_a_constant_that_a_later_module_assigns_is_refused(release):
@@ -404,7 +373,7 @@ def test_the_remedy_for_a_constant_can_be_released(release):
     with code_of_a_log(15):
         old = release(*case(member=f"FEE: int = 5\n{query}"), "strict_releases=True")
     source = case(member=f"FEE: ClassVar[int] = 7\n{query}", base='Actor[str], removed="FEE"')
-    new = release(*source, "strict_releases=True")
+    new = release(*source, "strict_releases=True, scratch=[]")
     fold = Folded(old.app)
     fold.at(old.Account, "a").step()
     fold.upgrade(new.app)

@@ -163,7 +163,7 @@ def test_an_admission_ends_when_a_will_of_the_same_entry_deletes_the_actor():
 
 
 def test_an_admission_to_an_actor_that_older_rules_have_deleted_ends_with_them():
-    rooms = App(actors=[Room, Hall])
+    rooms = App(actors=[Room, Hall], scratch=[])
     fold = Folded(rooms, rules=12)
     for cls in (Room, Hall):
         fold.at(cls, "b", caller="bob").claim()

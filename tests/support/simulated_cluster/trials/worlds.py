@@ -3,7 +3,9 @@
 The same changes run on a world in plain Python. After each step, every replica that has caught up must
 have its values and identities, whether it has run all along, replayed its log, or read a snapshot of its
 own or of a peer. Releases, rollbacks, a quarantine and restores come between the commands.
-A cached function must see each change of a declared and of an undeclared object.
+A cached function must see each change of a declared and of an undeclared object. A stored constant
+must stay itself and follow each release, a memo must be empty in each command although the leader has
+served queries, and a write to any other global must fail on all replicas alike.
 """
 
 from contextlib import suppress
@@ -13,7 +15,7 @@ from attrs import evolve, frozen
 from samples import object_worlds
 from samples.world_releases import LAST, has_attributes_of, pictured, source
 
-from leftfold import Rejected
+from leftfold import ActorFailed, Rejected
 from leftfold.actors.heaps import early_copy
 from leftfold.actors.releases.converting import leftovers, preparation
 from leftfold.actors.system_messages.system_requests import ReadyEffects
@@ -33,7 +35,7 @@ PRODUCTION = ""
 HOST = 'sys.modules["simulated_cluster.interpreter"].host'
 ADDITIONS = f"""
 import dataclasses, functools, logging, sys, time, uuid
-from leftfold import Effect, effect
+from leftfold import Effect, effect, query
 
 LOG = logging.Logger("worlds")
 LOG.addHandler(logging.NullHandler())
@@ -62,8 +64,23 @@ def count_of(counter):
     return counter.count
 
 
+@dataclasses.dataclass(frozen=True)
+class Tariff:
+    release: int
+
+
+TARIFFS, MEMO, SEEN = dict(day=Tariff(RELEASE)), dict(), set(range(0, 64, 8))
+
+
+def remember(seed):
+    if MEMO or SEEN != set(range(0, 64, 8)):
+        raise SystemError("a change to a module has outlasted its handler")
+    MEMO[seed] = seed
+
+
 class Clerk(Actor[str]):
     last: Stamp | None = None
+    kept: list = []
     meter: Meter = dataclasses.field(default_factory=Meter)
     gauge: Gauge = dataclasses.field(default_factory=Gauge)
 
@@ -71,11 +88,23 @@ class Clerk(Actor[str]):
     def begin(self) -> None:
         Holder.at(self.key).begin()
         self.context.start(Announce())
+        self.kept.append(TARIFFS["day"])
+
+    @query
+    def tariff(self, seed: int) -> tuple[int, bool]:
+        remember(seed)
+        return self.kept[0].release, self.kept[0] is TARIFFS["day"]
+
+    @command
+    def spoil(self, seed: int) -> None:
+        SEEN.update(range(seed % 64))
+        SEEN.remove(8)
 
     @command
     def change(self, seed: int, ending: str) -> tuple[int, int, str]:
         if "logs" in {HOST}:
             LOG.warning("its record reads the clock, but only on some replicas")
+        remember(seed)
         for counter in self.meter, self.gauge:
             counter.count += 1
             if count_of(counter) != counter.count:
@@ -86,7 +115,9 @@ class Clerk(Actor[str]):
         return self.last.before.at_ns, self.last.at_ns, f"{{self.last.id}} {{self.last.lot}}"
 
 
-app = App(actors=[Holder, Clerk], name="worlds")
+app = App(
+    actors=[Holder, Clerk], name="worlds", scratch=[__name__ + ".MEMO"], follow=[__name__ + ".TARIFFS"]
+)
 """
 STRAY = f"""
     @command
@@ -103,7 +134,9 @@ def _build(number, release):
     """`release` makes it another build than any before."""
     text = source(number).replace("\n    @command\n    def around(", STRAY)
     text = text.replace('app = App(actors=[Holder], name="worlds")\n', ADDITIONS)
-    return build_of(f"{text}\nRELEASE = {release}\n")
+    return build_of(
+        text.replace("Tariff(RELEASE)", f"Tariff({release})") + f"\nRELEASE = {release}\n"
+    )
 
 
 @frozen
@@ -141,6 +174,7 @@ class Worlds(Trial):
         self.deployment.ask(KEY, self.build.Clerk.begin())
         steps = {
             self.change: 12,
+            self.use_modules: 3,
             self.deployment.restart: 2,
             self.release: 2,
             self.roll_back: 2,
@@ -188,6 +222,14 @@ class Worlds(Trial):
             self.draws.append(drawn)
         if ending != "failure":
             self._changed(seed)
+
+    def use_modules(self):
+        build, seed = self.expected.build, self.rng.getrandbits(30)
+        with suppress(ActorFailed):
+            self.deployment.ask(KEY, build.Clerk.spoil(seed))
+            require(False, "a command has changed a global, and has not failed")
+        tariff = self.deployment.query(KEY, build.Clerk.tariff(seed))
+        require(tariff == (build.RELEASE, True), f"the stored constant gives {tariff}")
 
     def release(self):
         self._release(meanwhile=self.change)

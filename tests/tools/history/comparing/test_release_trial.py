@@ -109,6 +109,22 @@ def test_an_actor_that_was_wrong_already_does_not_excuse_a_migration(check):
     assert "breaks the invariant nothing_is_lost:\n  AssertionError: a line is gone" in output
 
 
+def test_all_changes_to_the_modules_are_named_at_once(check):
+    counting = """
+    @command
+    def deposit(self, cents: int) -> None:
+        SEEN[self.key] = cents
+        if self.key == 599:
+            LAST.append(cents)
+        self.cents += cents
+        self.lines.append(cents)
+
+SEEN, LAST = {}, []
+"""
+    (error,) = check(counting, "--json", code=1)["errors"]
+    assert re.search(r'App\(scratch=\["\w+\.LAST", "\w+\.SEEN"\]\)', error)
+
+
 @pytest.mark.long
 def test_a_correct_backfill_passes_and_shows_its_changes(check):
     report = check(backfill(), "--json", code=0)
