@@ -10,9 +10,11 @@ import re
 import shlex
 import shutil
 import sys
+import warnings
 from collections import deque
 from collections.abc import Iterator
 from datetime import datetime
+from decimal import Decimal
 from pathlib import Path
 from urllib.request import urlopen
 
@@ -405,7 +407,7 @@ def test_message_classes_and_versions(reader: Reader):
     reader.follow()
 
     class Account(Actor[str]):
-        euros: int = 0
+        euros: Decimal = Decimal(0)
 
         @command
         def deposit(self, euros: int) -> None:
@@ -418,6 +420,9 @@ def test_message_classes_and_versions(reader: Reader):
     with pytest.warns(AppWarning, match="W206"):  # The guide's class has no `deposit`.
         scenario.upgrade(accounts.app)
     assert scenario.at(accounts.Account, "ann").balance() == 200
+    with warnings.catch_warnings(action="ignore", category=AppWarning):  # Now `balance` is gone.
+        scenario.roll_back()
+    assert scenario.actor(Account, "ann").euros == 2
 
     class User(Actor[str]):
         name: str = ""
