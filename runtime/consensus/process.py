@@ -29,7 +29,7 @@ from ..protocol.build_slots import (
 )
 from ..protocol.digests import unpack_digests
 from ..protocol.forgetting_slots import unpack_forgetting
-from ..protocol.memory_slots import unpack_memory
+from ..protocol.memory_slots import AFTER_SEARCH, unpack_memory
 from ..protocol.preparation import unpack_progress
 from ..protocol.read_time_slots import NeededTime
 from ..protocol.replay_verdict import ReplayVerdict
@@ -317,7 +317,7 @@ class Consensus:
             elif kind == slots.ORDINALS:
                 self.divergence.take_ordinals(slot)
             elif kind == slots.MEMORY:
-                self.memory.measured(*unpack_memory(slot))
+                self.memory.measured(*unpack_memory(slot), is_after_search=tag == AFTER_SEARCH)
             elif kind == slots.JOBS:
                 self.time_entries.jobs.take(slot)
             elif kind == slots.TIMER_PACE:

@@ -3,10 +3,10 @@
 A few dropped objects can hold any number of bytes, so counting objects is not enough. A search starts
 
 - when the memory in use has doubled since the last search,
-- when it has taken half of the room that was left then, and
-- after any entry while memory is nearly full, since a command can drop cycles without allocating.
-
-So a search always begins before the leader refuses commands for lack of memory.
+- when it has taken half of the room that was left then,
+- after any entry while memory is nearly full, since a command can drop cycles without allocating, and
+- when consensus finds memory full. Commands wait for that search before the leader refuses them
+  (runtime/consensus/admission/memory_room.py).
 
 Measuring the memory in use takes time in proportion to the heap, so two cheap signs say when to do it.
 One is that the resident size has grown. That alone would come too late, since new garbage first fills
@@ -43,10 +43,12 @@ class CyclePacer:
     cycles: DroppedCycles
     words: memoryview
     """The words of `RunningCommand`, in which consensus says how large logic may become."""
-    measure_reusable_bytes: Callable[[], int]
-    """Measures the holes, and tells consensus, which must learn at once what a search has freed."""
+    measure_reusable_bytes: Callable[[bool], int]
+    """Measures the holes, and tells consensus, which must learn at once what a search has freed. The
+    argument says whether this ends a search that consensus has asked for."""
     resident_bytes: Callable[[], int] = own_resident_bytes
     clock_ns: Callable[[], int] = monotonic_ns
+    _is_search_awaited: bool = field(default=False, init=False)
     _live_bytes: int = field(default=0, init=False)
     """The memory that was in use after the last search."""
     _searched_index: int = field(default=0, init=False)
@@ -67,6 +69,14 @@ class CyclePacer:
         self.cycles.note_start()
         if not self._live_bytes:
             self._live_bytes, self._live_objects = self.resident_bytes(), _native.count_owned()
+
+    def answer(self, *, after_search: bool) -> None:
+        """Tell consensus how much memory is reusable, either now or once a new search has ended."""
+        if after_search and _native.count_owned():
+            self._is_search_awaited = True
+            self.cycles.search()
+        else:
+            self.measure_reusable_bytes(after_search)
 
     def search_if_grown(self, *, holds_copy: bool) -> None:
         """Start a search if memory has grown enough. A release's copy of the state is no growth."""
@@ -123,6 +133,8 @@ class CyclePacer:
         return max(growth_bytes, live_bytes // GROWTH_SHARE_MIN)
 
     def _measure_bytes_in_use(self) -> int:
-        reusable_bytes = self.measure_reusable_bytes()
+        """Measure the memory in use. This is never called during a search."""
+        reusable_bytes = self.measure_reusable_bytes(self._is_search_awaited)
+        self._is_search_awaited = False
         self._measured_resident = self.resident_bytes()
         return max(0, self._measured_resident - reusable_bytes)

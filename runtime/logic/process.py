@@ -61,7 +61,7 @@ from ..protocol.digests import (
 )
 from ..protocol.forgetting_slots import pack_forgetting
 from ..protocol.kept_slots import AppRelease, pack_keep_state
-from ..protocol.memory_slots import pack_memory
+from ..protocol.memory_slots import AFTER_SEARCH, pack_memory
 from ..protocol.preparation import pack_progress, unpack_request
 from ..protocol.read_time_slots import NeededTime
 from ..protocol.replay_verdict import Finding
@@ -279,7 +279,7 @@ class Logic:
             elif kind == slots.ASK_ORDINALS:
                 self._send_ordinals(unpack_ask_ordinals(slot))
             elif kind == slots.MEMORY:
-                self._report_memory()
+                self.cycle_pacer.answer(after_search=tag == AFTER_SEARCH)
             elif kind == slots.BUILD:
                 self._report_preparation(slot)
             elif kind == slots.ASK_CULPRIT:
@@ -588,12 +588,13 @@ class Logic:
     def _write_to_journal(self, slot: bytes) -> None:
         self._write(self.snapshot, slot)
 
-    def _report_memory(self) -> int:
+    def _report_memory(self, is_after_search: bool) -> int:
         """Measure the memory that is free for reuse, tell consensus, and return it in bytes."""
         asked_ns = monotonic_ns()
         self.running_command.words[OWED_COUNT] = self.machine.state.timers.owed_count
         free_bytes = reusable_bytes()
-        self._write(self.applied, pack_memory(free_bytes, monotonic_ns() - asked_ns))
+        tag = AFTER_SEARCH if is_after_search else 0
+        self._write(self.applied, pack_memory(free_bytes, monotonic_ns() - asked_ns, tag))
         return free_bytes
 
     def _collect_children(self) -> None:

@@ -3,20 +3,23 @@
 apply      a header alone: the question
 applied    u64 reusable bytes | u64 how long the measurement took, in ns
 
-Logic also sends the answer unasked, whenever it has measured for its own purposes.
+Logic also sends the answer unasked, whenever it has measured for its own purposes. The tag
+AFTER_SEARCH asks logic to free its dropped cycles first, and marks the answer to that question.
 """
 
 from struct import Struct
 
 from .slots import HEADER, HEADER_BYTES, MEMORY
 
+AFTER_SEARCH = 1
 ASK_MEMORY = HEADER.pack(HEADER_BYTES, MEMORY, 0)
+ASK_MEMORY_AFTER_SEARCH = HEADER.pack(HEADER_BYTES, MEMORY, AFTER_SEARCH)
 _ANSWER = Struct("<IHHQQ")
 
 
-def pack_memory(reusable_bytes: int, took_ns: int) -> bytes:
+def pack_memory(reusable_bytes: int, took_ns: int, tag: int) -> bytes:
     """Logic's answer."""
-    return _ANSWER.pack(_ANSWER.size, MEMORY, 0, reusable_bytes, took_ns)
+    return _ANSWER.pack(_ANSWER.size, MEMORY, tag, reusable_bytes, took_ns)
 
 
 def unpack_memory(slot: memoryview) -> tuple[int, int]:

@@ -19,6 +19,9 @@ logic has grown by a `step`, and timers (../proposing/time_entries.py) once they
 that much themselves. A timer or a post that is marked `frees=True` waits only when the freeing
 commands do.
 
+Memory may be full only of dropped cycles. So a refusal begins with a search for them
+(runtime/logic/cycle_pacing.py). Commands wait for its end, and are refused only if memory is still full.
+
 Memory is measured at each housekeeping. If the growth per command could use up the room between two
 measurements, the leader is *paced*: it takes no more commands than will fit. Python then measures
 before each entry. The fast path goes on until it has taken that many, or logic has worked long
@@ -32,7 +35,7 @@ from attrs import define, field
 
 from ....actors.limits import Limits
 from ....shm import Counters, Producer
-from ...protocol.memory_slots import ASK_MEMORY
+from ...protocol.memory_slots import ASK_MEMORY, ASK_MEMORY_AFTER_SEARCH
 from ...replica.memory_use import GIB, MemoryGauge, Usage, usage_text
 from ...replica.running_command import (
     EVENT_BYTES,
@@ -57,6 +60,8 @@ end one, and its backlog would take the step that is meant for trying the holes.
 ASK_SOON_NS, ASK_RARELY_NS = 400_000_000, 60_000_000_000
 ASK_TIME_SHARE = 50
 """Logic spends at most 1/N of its time measuring."""
+SEARCH_WAIT_NS_MAX = 1_000_000_000
+"""How long commands wait for the search for dropped cycles. Queries may be waiting behind them."""
 BURST_COMMANDS, BURST_BYTES = 200_000, 2 * GIB
 """About the most that logic applies, or allocates, between two housekeepings."""
 FILL_BYTES_PER_NS = 10
@@ -143,6 +148,10 @@ class MemoryRoom:
     work_ns_max: int = field(default=0, init=False)
     """While paced: how long logic may work before memory is measured again, whatever it runs."""
     usage: Usage = field(default=Usage(0, 0, 0, ""), init=False)
+    _search_deadline_ns: int = field(default=0, init=False)
+    """Until when commands wait for logic's search, at the start of a refusal."""
+    _has_refused: bool = field(default=False, init=False)
+    """Whether this refusal has outlasted that wait."""
     _reusable_bytes: int = field(default=0, init=False)
     _event_bytes: int = field(default=0, init=False)
     _allowed_bytes: int = field(default=0, init=False)
@@ -215,8 +224,10 @@ class MemoryRoom:
         self._decide(now_ns, is_settling=is_settling)
         self._ask_logic(now_ns, applied_index)
 
-    def measured(self, reusable_bytes: int, took_ns: int) -> None:
+    def measured(self, reusable_bytes: int, took_ns: int, *, is_after_search: bool = False) -> None:
         """Take logic's answer, which the next poll uses."""
+        if is_after_search:
+            self._search_deadline_ns = 0
         self._reusable_bytes, self._pause_ns = reusable_bytes, ASK_TIME_SHARE * took_ns
 
     def _note_events(self, grown_bytes: int) -> None:
@@ -268,18 +279,18 @@ class MemoryRoom:
             self._export_lag_ns = now_ns
         remedy = self._remedy(at)
         if in_use >= at.full - margin:
-            self._refuse(f"Memory is full: {amounts}. {remedy}", in_use)
+            self._refuse(f"Memory is full: {amounts}. {remedy}", in_use, now_ns)
         elif taken >= ceiling or now_ns - self._export_lag_ns < CAUGHT_UP_NS:
             holes = (
                 f"{usage_text(taken, limit)} taken, by {source}, and the freed parts are too "
                 "fragmented to reuse"
             )
-            self._refuse(
-                f"Memory is full: {holes}. {remedy} A restart removes the fragmentation.", in_use
-            )
+            reason = f"Memory is full: {holes}. {remedy} A restart removes the fragmentation."
+            self._refuse(reason, in_use, now_ns)
         elif self.refusal:
-            self.refusal = ""
-            self.report({"warning": "There is room in memory again; commands are accepted."})
+            if self._has_refused:
+                self.report({"warning": "There is room in memory again; commands are accepted."})
+            self.refusal, self._has_refused = "", False
         excess_bytes = logic - reusable - self._grown_max_bytes
         is_dire = in_use >= at.last_resort or self._has_event_backlog(at)
         self.posts_wait = bool(self.refusal) and (is_dire or excess_bytes > 0)
@@ -311,14 +322,19 @@ class MemoryRoom:
         per_command = 1 + int(self._peak_bytes)
         is_tight = room_bytes < min(BURST_BYTES, BURST_COMMANDS * per_command)
         self.is_paced = is_tight or bool(self.refusal)
-        self.commands_max = max(1, room_bytes // (2 * per_command))
+        awaits_search = bool(self.refusal) and not self._has_refused
+        self.commands_max = 0 if awaits_search else max(1, room_bytes // (2 * per_command))
         self.work_ns_max = room_bytes // (2 * FILL_BYTES_PER_NS)
 
-    def _refuse(self, reason: str, in_use_bytes: int) -> None:
+    def _refuse(self, reason: str, in_use_bytes: int, now_ns: int) -> None:
         if not self.refusal:
             self._full_at_bytes, self._allowed_bytes = in_use_bytes, 0
             # Archiving an actor may take far more than the commands that have filled it.
             self._peak_bytes = max(self._peak_bytes, FIRST_GUESS_BYTES)
+            is_asked = self.apply.write(ASK_MEMORY_AFTER_SEARCH)
+            self._search_deadline_ns = now_ns + SEARCH_WAIT_NS_MAX if is_asked else 0
+        if not self._has_refused and now_ns >= self._search_deadline_ns:
+            self._has_refused = True
             self.report({"warning": f"{reason} Until then, the leader refuses most commands."})
         self.refusal = reason
 
@@ -327,7 +343,7 @@ class MemoryRoom:
         counters["memory_in_use_bytes"].set(in_use_bytes)
         counters["memory_state_bytes"].set(logic_bytes)
         counters["memory_limit_bytes"].set(limit)
-        counters["memory_full"].set(bool(self.refusal))
+        counters["memory_full"].set(self._has_refused)
         assert self.running is not None
         full_bytes = max(1, Thresholds.of(limit).full)
         self.running.words[MEMORY_PERCENT] = 100 * max(0, in_use_bytes) // full_bytes

@@ -17,7 +17,7 @@ class Process:
 
     def __init__(self, live, limit=0):
         self.live, self.garbage, self.resident = live, 0, live
-        self.now_ns = self.index = self.searches = self.measurements = 0
+        self.now_ns = self.index = self.searches = self.measurements = self.awaited_answers = 0
         self.is_searching = False
         self.words = {LOGIC_BYTES_MAX: limit * MIB}
         self.has_graphs = True
@@ -38,7 +38,8 @@ class Process:
         self.searches += 1
         self.garbage, self.is_searching = 0, False
 
-    def measure(self):
+    def measure(self, is_after_search):
+        self.awaited_answers += is_after_search
         self.now_ns += MILLISECOND_NS
         self.measurements += 1
         return (self.resident - self.live - self.garbage) * MIB
@@ -137,3 +138,17 @@ def test_a_state_without_graphs_is_never_searched():
     process.apply(adds=500)
 
     assert not process.searches and not process.measurements
+
+
+@pytest.mark.parametrize("has_graphs", [True, False])
+def test_consensus_gets_one_answer_once_the_search_that_it_awaits_has_ended(has_graphs):
+    process = Process(live=100)
+    process.has_graphs = has_graphs
+    process.pacer.answer(after_search=True)
+    process.pacer.answer(after_search=False)
+    assert process.awaited_answers == (not has_graphs)
+
+    process.idle()
+    assert process.awaited_answers == 1 and process.searches == has_graphs
+    process.apply(adds=500)
+    assert process.awaited_answers == 1

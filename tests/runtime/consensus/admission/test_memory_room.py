@@ -17,6 +17,7 @@ from leftfold.runtime.consensus.admission.memory_room import MemoryRoom
 from leftfold.runtime.logic.reusable_memory import reusable_bytes
 from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.protocol.build_slots import ActiveBuild
+from leftfold.runtime.protocol.memory_slots import ASK_MEMORY_AFTER_SEARCH
 from leftfold.runtime.replica.cgroups import memory_limits
 from leftfold.runtime.replica.config import MIB
 from leftfold.runtime.replica.memory_use import MemoryGauge, Usage
@@ -34,7 +35,7 @@ class Replica:
 
     def __init__(self, limit=1_000):
         self.limit, self.now_ns, self.commands, self.reports, self.asked = limit, 0, 0, [], []
-        self.has_timers = True
+        self.has_timers = self.searches_at_once = True
         self.words = {PID: 1, EVENT_BYTES: 0, MAY_ARCHIVE: 0, OWED_COUNT: 0}
         counters = defaultdict(lambda: SimpleNamespace(set=lambda _: None))
         self.room = MemoryRoom(
@@ -54,6 +55,10 @@ class Replica:
             self.room.poll(self.now_ns, self.commands, self.commands)
             self.room.measured(reusable * MIB, 0)
         self.room.poll(self.now_ns, self.commands, self.commands)
+        if self.searches_at_once and ASK_MEMORY_AFTER_SEARCH in self.asked:
+            self.asked.remove(ASK_MEMORY_AFTER_SEARCH)
+            self.room.measured(self.room._reusable_bytes, 0, is_after_search=True)
+            self.room.poll(self.now_ns, self.commands, self.commands)
         return bool(self.room.refusal)
 
 
@@ -68,6 +73,29 @@ def test_it_warns_early_refuses_late_and_does_not_flutter():
         "is room",
     ]
     assert all(part in text for part, text in zip(expected, replica.reports, strict=True))
+
+
+def test_commands_wait_for_a_search_and_are_not_refused_if_it_makes_room():
+    replica = Replica()
+    replica.searches_at_once = False
+    room = replica.room
+    replica.refuses(910)
+    room.measured(0, 0)  # This answer was on its way already.
+    room.poll(replica.now_ns, 1, 1)
+    assert room.is_paced and room.commands_max == 0
+    assert replica.asked.count(ASK_MEMORY_AFTER_SEARCH) == 1
+
+    room.measured(100 * MIB, 0, is_after_search=True)
+
+    assert not replica.refuses(910) and room.commands_max
+    assert not any("is full" in text or "again" in text for text in replica.reports)
+
+
+def test_commands_do_not_wait_for_long_if_the_search_is_slow():
+    replica = Replica()
+    replica.searches_at_once = False
+    assert replica.refuses(910) and not replica.room.commands_max and not replica.reports
+    assert replica.refuses(910) and replica.room.commands_max and "is full" in replica.reports[0]
 
 
 def test_timers_wait_once_they_have_used_a_part_of_the_reserve():
