@@ -145,7 +145,7 @@ def backup(
                 "new target."
             )
         if is_second:
-            _keep_first_backup(target, directory)
+            _keep_first_backup(target, directory, lacks_keys=not (recipients or no_encryption))
         retention = Retention.parse("all" if keep is None else keep, max_age)
         _series(lasting_path(directory), target, every, retention, split_keys(encrypt_to), json)
         return
@@ -192,9 +192,14 @@ def _holds_single_backup(target: str, directory: Path) -> bool:
     return Path(target, ENCRYPTED_NAME).is_file() or holds_backup_of(Path(target), cluster_id)
 
 
-def _keep_first_backup(target: str, directory: Path) -> None:
+def _keep_first_backup(target: str, directory: Path, *, lacks_keys: bool) -> None:
     """Make the target's single backup the first of a series, if it can be read."""
     if (encrypted := Path(target, ENCRYPTED_NAME)).is_file():
+        if lacks_keys:
+            raise OperatorError(
+                f"{target} holds an encrypted backup, and this one would not be encrypted: give "
+                "--encrypt-to again, or else --no-encryption."
+            )
         print(
             f"leftfold: {target} now holds a series of backups. Its first backup, {encrypted}, is no "
             "part of the series: restore it by that name, and remove it yourself.",

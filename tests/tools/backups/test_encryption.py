@@ -79,6 +79,8 @@ def test_any_of_the_keys_restores_and_only_encrypted_bytes_are_stored(target: st
     assert not restores(name, "--identity", "data/identity.json")
     assert "no usable secret key" in capsys.readouterr().err
     if target == "folder":
+        assert call(["backup", "data", name]) == 1 and os.listdir(name) == [stored.name]
+        assert "give --encrypt-to again" in capsys.readouterr().err
         assert call(["backup", "data", name, *keys]) == 0
         assert f"{stored}, is no part of the series" in capsys.readouterr().err
         assert restores(name, "--identity", "a") and restores(str(stored), "--identity", "a")
