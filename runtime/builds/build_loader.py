@@ -39,7 +39,7 @@ from ..protocol.build_names import Build
 from ..protocol.release import VERSION
 from .app_build import build_of
 from .archive_finder import ArchiveFinder
-from .code_hash import Code, classes_of, matches_first_release, real_name
+from .code_hash import Code, classes_of, is_installed_library, matches_first_release, real_name
 from .data_files import DataFiles, files_read, name_within
 from .first_release.first_build import first_name
 from .import_effects import DjangoState, in_child
@@ -259,17 +259,21 @@ class BuildLoader:
 
         Up to 0.12.0, a build took in the library of every base class. If those sources no longer work
         with what is installed, the installed library replaces them, unless it has fields or handlers.
+        A package that is installed from a working tree (`pip install -e`) is the app's own code.
         """
         try:
             return self._import(build, archive, rules)
         except ImportError:
-            if not (libraries := archive.stored_libraries):
-                raise
             self._unload()
+            libraries = set(filter(is_installed_library, archive.stored_libraries))
             with suppress(ImportError):
-                app = self._import(build, archive.without(libraries), rules)
-                if libraries.isdisjoint((*defining_packages(classes_of(app)), *app.packages)):
-                    return app
+                while libraries:
+                    app = self._import(build, archive.without(libraries), rules)
+                    own = {*defining_packages(classes_of(app)), *app.packages}
+                    if libraries.isdisjoint(own):
+                        return app
+                    self._unload()
+                    libraries -= own
             raise
 
     def _import(self, build: Build, archive: SourceArchive, rules: int = NEWEST) -> App:

@@ -133,10 +133,14 @@ def libraries_among(names: Collection[str], app: App, module: str | None) -> set
     libraries = set[str](PYDANTIC)
     for package in {*map(package_of, names)} - own:
         is_beside_app = any(root.find(package) for root in own_roots)
-        roots = () if is_beside_app else roots_of(package)
-        if any(is_installed_package(root.directory) for root in roots):
+        if not is_beside_app and is_installed_library(package):
             libraries.add(package)
     return libraries
+
+
+def is_installed_library(package: str) -> bool:
+    """Tell whether this top-level package would be imported from files that pip has installed."""
+    return any(is_installed_package(root.directory) for root in roots_of(package))
 
 
 def real_name(module: str) -> str:

@@ -173,6 +173,30 @@ def test_stored_handlers_never_give_way(tmp_path, install):
         started(tmp_path / "new", OTHER_APP).load(old)
 
 
+def test_a_stored_library_gives_way_although_another_package_has_handlers(tmp_path, install):
+    other = {"other-1.0.dist-info/RECORD": "other/__init__.py,,\n", "other/__init__.py": HELPER}
+    install({"acme/__init__.py": WITH_HANDLER} | other)
+    source = CLUB.format(
+        imports="import acme, other", event_base="", actor_base="acme.Mixin, other.Mixin, "
+    )
+    stored = {"acme": f"{WITH_HANDLER}STORED = True", "other": "import other_core_1"}
+    old = with_modules(offered(tmp_path / "old", source), stored)
+
+    assert join(started(tmp_path / "new", OTHER_APP).load(old)) == 1
+    assert sys.modules["acme"].STORED
+
+
+def test_the_code_of_a_working_tree_never_replaces_stored_code(tmp_path, install, monkeypatch):
+    """`pip install -e` records a distribution, but its files are today's version of the app."""
+    install({})
+    write(tmp_path / "src", {"acme/__init__.py": HELPER})
+    monkeypatch.syspath_prepend(tmp_path / "src")
+    old = with_modules(offered(tmp_path / "old", WITH_MIXIN), {"acme": "import removed_library"})
+
+    with pytest.raises(OperatorError, match="No module named 'removed_library'"):
+        started(tmp_path / "new", OTHER_APP).load(old)
+
+
 def test_a_stored_package_finds_its_compiled_module(tmp_path, install):
     folder = install({"acme/__init__.py": f"from . import _speedups\n{WITH_FIELD}"})
     shutil.copy(Path(find_spec("markupsafe._speedups").origin), folder / "acme")
