@@ -45,6 +45,7 @@ from .advice import (
     RANDOMNESS,
     RANDOMNESS_BEFORE_13,
     READING,
+    SECRETS_REMEDY,
     SHARED_GENERATOR,
     THREADS,
     UNSEEDED_GENERATOR,
@@ -323,6 +324,8 @@ def _check(source: Hazard, call: str) -> None:
     refusal.line = f"{call} at {', called from '.join(locations)}"
     if source is CLOCK and any(package_of(frame) == "dateutil" for frame in frames):
         refusal.line += "; dateutil's parse asks for today's date: pass default=, or use isoparse"
+    if "urandom" in call or "getrandom" in call:
+        refusal.line += f"; for a token, {SECRETS_REMEDY}"
     _native.fail_handler(refusal)
     raise refusal
 

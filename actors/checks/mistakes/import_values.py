@@ -12,7 +12,7 @@ from collections.abc import Container, Iterator
 from typing import Any
 
 from ...access.function_source import parsed
-from ...determinism.advice import CALENDAR_REMEDY, CLOCK, RANDOMNESS
+from ...determinism.advice import CALENDAR_REMEDY, CLOCK, RANDOMNESS, SECRETS_REMEDY
 from ...determinism.handler_code import refused
 from ..notices.app_warnings import Place
 from ..notices.refusals import refuse_new_code
@@ -116,7 +116,7 @@ def _sources(
     if isinstance(node, ast.Name) and node.id in tainted:
         yield node.lineno, tainted[node.id]
     elif isinstance(node, ast.Call) and (source := refused(value_in(node.func, names))):
-        if source[1].startswith((CALENDAR_REMEDY, CLOCK.remedy, RANDOMNESS.remedy)):
+        if source[1].startswith((CALENDAR_REMEDY, CLOCK.remedy, RANDOMNESS.remedy, SECRETS_REMEDY)):
             yield node.lineno, source
     elif not isinstance(node, ast.Lambda):
         for child in ast.iter_child_nodes(node):
