@@ -42,6 +42,12 @@ def encoded_in_c(message: object, form_of: FormOf, *, converts: bool = False) ->
     return codec and codec.encode_with(message, form_of(cls), converts)
 
 
+def is_read_by_c(cls: type, body: bytes) -> bool:
+    """Tell whether C decodes a body, which then has neither unknown fields nor extreme numbers."""
+    codec = extended_codec(cls)
+    return codec is not None and codec.decode_with(body, read_local) is not None
+
+
 def encoding_in_c(
     cls: type, form_of: FormOf, otherwise: Callable[[object], bytes]
 ) -> Callable[[object], bytes]:

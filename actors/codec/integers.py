@@ -27,7 +27,7 @@ from ..table import Table, dict_hint
 from . import datetimes
 from .containers import is_collection, is_encoded_deque
 from .declared_types import may_hold_datetimes
-from .extended_codec import FormOf, decoding_in_c, encoding_in_c
+from .extended_codec import FormOf, decoding_in_c, encoded_in_c, encoding_in_c
 from .extensions import BY_CODE, Typed, encodable, restored
 from .former_names import Renamer, current_name, oldest_name, renamer_for
 from .model_texts import is_model_text
@@ -49,7 +49,7 @@ _marked_timestamps = _native.marked_timestamps
 
 
 class Untyped:
-    """Whether any message of this process declares `Any` (fields/untyped_values.py)."""
+    """Whether any message of this process declares `Any` (fields/untyped_values.py) or a model."""
 
     exists: ClassVar[bool] = False
 
@@ -134,7 +134,11 @@ def request_form(_: type) -> datetimes.Form:
 
 def encode(value: object, form_of: FormOf = usual_form) -> bytes:
     """Encode a value as msgpack."""
-    if Untyped.exists:
+    if Untyped.exists and (
+        "__lowered__" in (notes := vars(type(value))) or "__holds_models__" in notes
+    ):
+        if body := encoded_in_c(value, form_of):
+            return body
         value = _lowered(value)
     plain = _with_oldest_names(value, _encode_exactly) if Renamer.is_needed else value
     try:
@@ -147,7 +151,7 @@ def encode(value: object, form_of: FormOf = usual_form) -> bytes:
     except OverflowError:  # It has a large integer, or a datetime that UTC does not reach.
         return _encode_piecewise(plain, form_of(type(value)))
     if _may_have_lost_zone(plain, body) and (form := form_of(type(value))):
-        return _with_zones(plain, form) or body
+        return encoded_in_c(value, form_of) or _with_zones(plain, form) or body
     return body
 
 

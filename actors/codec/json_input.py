@@ -232,8 +232,8 @@ def _finished(scalar: object, members: list[inspect.Type], how: _Reading) -> obj
     is_time = type(scalar) is str and _find(members, (inspect.DateTimeType, inspect.TimeType))
     if is_time and not how.is_typed:  # What an operator types has a replicated verdict.
         scalar = BEYOND_MICROSECONDS.sub("", WITHOUT_SECONDS.sub(r"\1:00", str(scalar)))
-    if type(scalar) is str and _find(members, inspect.DateTimeType) and RUNNING_ENTRY.keeps_zones:
-        scalar = read_text_with_zone(scalar) or scalar
+    if is_time and _find(members, inspect.DateTimeType) and RUNNING_ENTRY.keeps_zones:
+        scalar = read_text_with_zone(str(scalar)) or scalar
     if not how.strict:
         scalar = coerced(scalar, members)
     return _from_enum_name(scalar, members) if how.is_typed else scalar

@@ -47,6 +47,7 @@ MOMENT: Any = BY_NAME["datetime"].cls  # freezegun replaces the name `datetime`.
 MOMENTS = (MOMENT, Annotated[MOMENT, msgspec.Meta(tz=True)])
 LEAVES: tuple[Any, ...] = (*MOMENTS, *(BY_NAME[name].cls for name in ("date", "timedelta", "UUID")))
 LIBRARY_HASHES = (Enum.__hash__, BY_NAME["UUID"].cls.__hash__)
+UNTYPED: tuple[Any, ...] = (Any, dict, list)
 UNTYPED_TEXTS = {name: cls for cls, name in TYPED_KINDS.items() if cls in (*LEAVES, Decimal)}
 """The classes that C takes under `Any`, besides those of JSON, by their names in a `Typed`."""
 
@@ -171,7 +172,7 @@ def _form_of(hint: Any, outer: tuple[type, ...]) -> Typed | None:
     """None if the values of this type are left to msgspec."""
     if hint is Decimal:
         return Form.DECIMAL, hint, None, None
-    if hint in (Any, dict, list) and holds_any(outer[0]):
+    if hint in UNTYPED and holds_any(outer[0]):
         return _untyped_form(hint, outer)
     if is_model(hint):
         is_taken = holds_models(outer[0]) and hint not in outer[1:]

@@ -55,7 +55,9 @@ def is_pydantic(cls: object) -> bool:
 
 def computed_fields(cls: Any) -> dict[str, Any]:
     """Return pydantic's description of each `computed_field` of a class, by name."""
-    decorators = cls.__pydantic_decorators__.computed_fields if is_pydantic(cls) else {}
+    if not is_pydantic(cls):
+        return {}
+    decorators = cls.__pydantic_decorators__.computed_fields
     return {name: each.info for name, each in decorators.items()}
 
 

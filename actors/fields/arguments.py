@@ -6,14 +6,13 @@ may send back a record that it has received. A class that cannot be called with 
 decoded; only the builds of old logs have one.
 
 The outermost pydantic class gets its whole part of the request instead (validators.py). Its validators
-may return anything, so the message is then checked as if a Python client had sent it.
+may return anything, so the types in the message are checked afterwards.
 
 This happens before a request is logged. A replica's decoder calls no constructor, so a constructor
 need not be deterministic, and may change between builds.
 
 A wrong value raises `msgspec.ValidationError`, as does a constructor's ValueError or TypeError. Any
-other exception of a constructor, such as `Rejected`, passes through. Callers look for unknown fields
-outside of pydantic's part.
+other exception of a constructor, such as `Rejected`, passes through. Callers ask `unknown_argument`.
 """
 
 from collections.abc import Callable
@@ -27,7 +26,8 @@ from msgspec import inspect
 
 from ..codec.containers import NamedTupleType, TypedDictType, is_collection
 from ..codec.datetimes import zone_named
-from ..codec.integers import decoder
+from ..codec.extended_codec import encoded_in_c
+from ..codec.integers import decoder, encode, request_form
 from ..codec.json_input import (
     FINE_TIME,
     alternatives,
@@ -43,10 +43,10 @@ from ..codec.json_input import (
 )
 from ..codec.model_texts import is_model_text
 from ..codec.records import CLASSES_MAX, field_names, is_pydantic_field, is_record
+from ..codec.subclasses import refuse_subclasses
 from ..codec.unions import decode_member
-from ..codec.unknown_fields import unknown_field
+from ..codec.unknown_fields import UnknownField, unknown_field
 from ..errors import Rejected
-from ..transaction.sent_values import encode_request
 from .constraints import all_members
 from .constructors import (
     class_of,
@@ -93,27 +93,36 @@ def built_from_plain(
     another field means the alias. The other options are those of `from_plain`."""
     if not needs_constructors(cls):
         return from_plain(data, cls, strict=strict, is_typed=is_typed)
-    data = translated(data, cls, strict=strict, is_typed=is_typed, skips_pydantic=True)
-    return _Builder((), strict, is_typed, uses_aliases).whole(data, cls)
+    has_pydantic = bool(pydantic_classes(cls))
+    data = translated(data, cls, strict=strict, is_typed=is_typed, skips_pydantic=has_pydantic)
+    return _Builder((), has_pydantic, strict, is_typed, uses_aliases).whole(data, cls)
 
 
 def built_from_msgpack(data: object, cls: type, *, allows_unknown: bool = False) -> object:
     """The message in msgpack that was decoded without types."""
-    builder = _Builder(native_types=(bytes,), allows_unknown=allows_unknown)
+    builder = _Builder((bytes,), bool(pydantic_classes(cls)), allows_unknown=allows_unknown)
     return builder.whole(with_current_names(data, cls), cls)
 
 
 def built_by_pydantic(fields: dict[str, Any], cls: type) -> object:
     """Build a pydantic class from the values of its fields, by name. Raises ValueError."""
-    return validated(fields, (cls,), _Builder(native_types=(bytes,)).request())
+    return validated(fields, (cls,), _Builder((bytes,), has_pydantic=True).request())
+
+
+def unknown_argument(data: object, cls: type) -> UnknownField | None:
+    """Find a field in a request that its class lacks, outside of the part that pydantic checks."""
+    return unknown_field(data, cls, skips_pydantic=bool(pydantic_classes(cls)))
 
 
 def check_validated(message: object) -> None:
     """Refuse a message in which a validator has left what a handler would not get."""
     cls = type(message)
-    if pydantic_classes(cls):
-        _located(ROOT, refuse_unsendable, message)
-        _located(ROOT, _decoder_of(cls), _located(ROOT, encode_request, message))
+    if not pydantic_classes(cls) or encoded_in_c(message, request_form):
+        return  # C writes no wrong value, no secret and no model with private attributes.
+    body = _located(ROOT, encode, message, request_form)
+    _located(ROOT, refuse_subclasses, message)
+    _located(ROOT, refuse_unsendable, message)
+    _located(ROOT, _decoder_of(cls), body)
 
 
 @frozen
@@ -122,6 +131,7 @@ class _Builder:
 
     native_types: tuple[type, ...]
     """The types that the format has, so that no string stands for them."""
+    has_pydantic: bool
     strict: bool = True
     is_typed: bool = False
     uses_aliases: bool = False
@@ -142,7 +152,7 @@ class _Builder:
 
     def _inside_model(self, data: object, cls: Any) -> object:
         """Build an attrs class, which a model takes only as an instance."""
-        if not self.allows_unknown and (unknown := unknown_field(data, cls, skips_pydantic=True)):
+        if not self.allows_unknown and (unknown := unknown_argument(data, cls)):
             raise ValueError(f"Object has no field `{unknown.dotted_name}`")
         if not self.native_types:
             options = {"strict": self.strict, "is_typed": self.is_typed}
@@ -151,7 +161,7 @@ class _Builder:
 
     def _with_instances(self, data: Any, info: inspect.Type, path: str) -> Any:
         """Data that does not fit is left for msgspec to refuse."""
-        if classes := validating_classes(data, alternatives(info)):
+        if self.has_pydantic and (classes := validating_classes(data, alternatives(info))):
             return _located(path, validated, data, classes, self.request())
         cls = data.__class__
         if issubclass(cls, list | tuple):

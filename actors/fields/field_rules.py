@@ -243,7 +243,7 @@ def check_types(cls: type, *, is_last_try: bool = False, is_state: bool = False)
     if Table in seen and "__message_id__" in vars(cls):
         raise DefinitionError(f"{cls.__qualname__}: a Table is for state; in a message, use a dict")
     if any(map(is_model, seen)):
-        cast(Any, cls).__holds_models__ = True
+        cast(Any, cls).__holds_models__ = Untyped.exists = True
     if Untyped in seen:
         cast(Any, cls).__lowered__ = staticmethod(lowered)
         Untyped.exists = True

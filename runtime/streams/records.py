@@ -30,8 +30,7 @@ from ...actors.codec.integers import decode_untyped
 from ...actors.codec.json_input import NESTING
 from ...actors.codec.json_values import encode_json, is_surely_finite
 from ...actors.codec.parser_limits import with_digit_limit
-from ...actors.codec.unknown_fields import unknown_field
-from ...actors.fields.arguments import built_from_json
+from ...actors.fields.arguments import built_from_json, unknown_argument
 from ...actors.fields.text_keys import Key
 from ...actors.limits import MESSAGE_BYTES_MAX, POST_ENVELOPE_BYTES
 from ...actors.machine_state.retained_events import Position
@@ -360,7 +359,7 @@ class MessageReader:
             fields = _decode_fields(text)
         is_flat = NESTING.isdisjoint(map(type, fields.values()))
         is_known = is_flat and fields.keys() <= _field_names(cls)  # This spares most the search.
-        if not is_known and (unknown := unknown_field(fields, cls, skips_pydantic=True)):
+        if not is_known and (unknown := unknown_argument(fields, cls)):
             path = "".join(f".{step.label}" for step in unknown.path)
             raise ValueError(f"{incoming.message}{path} has no field {unknown.name}")
         try:

@@ -17,6 +17,7 @@ untuned.py       four whole apps against bare Python; profiling them chose our f
 lookups.py       `find` and `count`, against SQLite
 everyday.py      Decimals, timers, effects, lookups and new actors, next to a deposit
 options.py       each option of a class, a method and a call, next to a plain transfer
+messages.py      an order as pydantic models, under `Any` and with a local datetime, in each role
 records.py       records in a dict and in a Table
 idioms.py        everyday lines of a plain model, beside a thousand and a million objects
 memory.py        bytes for each item of state, against Redis

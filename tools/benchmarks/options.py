@@ -150,11 +150,14 @@ class Trial:
     """A machine, and a session that sends one case to it."""
 
     case: Case
-    _fold: Folded = field(factory=lambda: Folded(APP.app, strict=False), init=False)
+    app: Any = APP.app
+    _fold: Folded = field(init=False)
     _requests: int = field(default=0, init=False)
 
     def __attrs_post_init__(self) -> None:
-        self._fold.ask("ann", APP.Account.plain("bob", 1))
+        self._fold = Folded(self.app, strict=False)
+        if self.app is APP.app:
+            self._fold.ask("ann", APP.Account.plain("bob", 1))
         caller = b"" if self.case.names_caller else self.case.caller.encode()
         opening = pack_command(0, SESSION, 0, 0, caller, b"", type_=SlotType.OPEN)
         self._fold.apply(EntryKind.COMMANDS, padded(opening))

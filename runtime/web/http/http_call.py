@@ -16,6 +16,7 @@ from urllib.parse import parse_qsl, unquote
 import msgspec
 from attrs import define, field, frozen
 
+from ....actors.codec.extended_codec import is_read_by_c
 from ....actors.codec.message_sizes import arguments_too_large
 from ....actors.codec.parser_limits import too_deep
 from ....actors.errors import Rejected
@@ -267,14 +268,15 @@ class HttpCall(GateRequest[Awaitable[Answered]]):
         return Decoded(route, key, body, fingerprint)
 
     def _encoded(self, route: Route, message: object, given: Container[str]) -> bytes:
-        if may_be_extreme(route.message) and (reason := extreme_number(message)):
-            raise bad_request(reason)
         try:
             body = with_omissions_marked(message, encode_body(message), given)
         except RecursionError:
             raise bad_request(f"The request is {too_deep()}.") from None
         except (OverflowError, UnicodeError, TypeError) as error:
             raise bad_request(str(error)) from None
+        needs_search = may_be_extreme(route.message) and not is_read_by_c(route.message, body)
+        if needs_search and (reason := extreme_number(message)):
+            raise bad_request(reason)
         # Before cluster version 13, it is the frame's lower limit that the error must name.
         if len(body) > MESSAGE_BYTES_MAX and self._parts.calls.frame_bytes_max > MESSAGE_BYTES_MAX:
             raise TooLarge(f"{arguments_too_large(len(body)).capitalize()}.")

@@ -24,9 +24,8 @@ from ....actors.codec.json_input import (
     from_bare_text,
 )
 from ....actors.codec.parser_limits import too_deep, with_digit_limit
-from ....actors.codec.unknown_fields import unknown_field
 from ....actors.errors import Rejected
-from ....actors.fields.arguments import built_from_json, built_from_plain
+from ....actors.fields.arguments import built_from_json, built_from_plain, unknown_argument
 from ....actors.fields.constructors import needs_constructors
 from ....actors.schema.routes import encode_key
 from ...protocol.client_frames import KEY_BYTES_MAX
@@ -213,7 +212,7 @@ def _check_fields(plain: Any, cls: type) -> None:
     is_flat = plain.__class__ is dict and NESTING.isdisjoint(map(type, plain.values()))
     if is_flat and plain.keys() <= parameter_forms(cls).keys():
         return
-    if unknown := _validated(unknown_field, plain, cls, skips_pydantic=True):
+    if unknown := _validated(unknown_argument, plain, cls):
         path = "".join(
             f".{label}" if is_field else f"[{label}]" for label, is_field in unknown.path
         )

@@ -69,6 +69,6 @@ def _renamed_fields(plain: Any, record: inspect.DataclassType) -> dict[str, Any]
     types = {field.name: field.type for field in record.fields}
     fields: dict[str, Any] = {}
     for name, item in plain.items():
-        written = _reply_aliases(record.cls).get(name, name)
+        written = _reply_aliases(record.cls).get(name) or name
         fields[written] = _renamed(item, types[name]) if name in types else item
     return fields

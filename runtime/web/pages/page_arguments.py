@@ -13,12 +13,12 @@ from functools import lru_cache
 import msgspec
 from msgspec.inspect import DateTimeType
 
+from ....actors.codec.extended_codec import is_read_by_c
 from ....actors.codec.integers import decode_any, encode_sorted
 from ....actors.codec.json_input import type_info
 from ....actors.codec.records import CLASSES_MAX, holds_any
-from ....actors.codec.unknown_fields import unknown_field
 from ....actors.errors import Rejected
-from ....actors.fields.arguments import built_from_msgpack
+from ....actors.fields.arguments import built_from_msgpack, unknown_argument
 from ....actors.fields.constraints import all_members
 from ....actors.fields.constructors import needs_constructors
 from ....actors.limits import OUTSIDE_BYTES_MAX, Limits
@@ -83,14 +83,16 @@ def _constructed(route: Route, frame: Frame, bytes_max: int) -> Frame | Outcome:
     data = decode_any(body if is_current else versions.lift_body(version, body))
     # An upcaster may leave former fields behind.
     message = built_from_msgpack(data, route.message, allows_unknown=not is_current)
-    if is_current and (unknown := unknown_field(data, route.message, skips_pydantic=True)):
+    may_have_unknown = is_current and not is_read_by_c(route.message, body)
+    if may_have_unknown and (unknown := unknown_argument(data, route.message)):
         raise msgspec.ValidationError(
             f"{route.message.__qualname__} has no field {unknown.dotted_name} in the web server's "
             "build of the app"
         )
-    if reason := extreme_number(message):
+    body = encode_sorted(message)
+    if not is_read_by_c(route.message, body) and (reason := extreme_number(message)):
         return _refused(reason)
-    body = with_omissions_marked(message, encode_sorted(message), data)
+    body = with_omissions_marked(message, body, data)
     if COMMAND.size + len(frame.key) + len(body) > bytes_max:  # Defaults have made it larger.
         return _refused(TOO_LARGE)
     return frame._replace(version=versions.current, body=body)

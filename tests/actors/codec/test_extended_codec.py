@@ -129,9 +129,10 @@ def described(value):
 
 @pytest.fixture
 def python_decoders(monkeypatch):
-    with monkeypatch.context() as patch:
-        patch.setattr(integers, "decoding_in_c", lambda _, decode: decode)
-        return {cls: integers.decoder(cls) for cls in (Ordered, Joined)}
+    """It also leaves `integers.encode` to Python."""
+    monkeypatch.setattr(integers, "encoded_in_c", lambda *_: None)
+    monkeypatch.setattr(integers, "decoding_in_c", lambda _, decode: decode)
+    return {cls: integers.decoder(cls) for cls in (Ordered, Joined)}
 
 
 def decoded_in_c(cls, body):

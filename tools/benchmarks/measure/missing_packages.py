@@ -15,6 +15,7 @@ PACKAGES = {
     "multidict": "multidict",
     "nats": "nats-py",
     "picows": "picows",
+    "pydantic": "pydantic",
     "uvloop": "uvloop",
 }
 """The packages without which some benchmark cannot measure leftfold, by module. A benchmark that

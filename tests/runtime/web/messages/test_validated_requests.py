@@ -171,6 +171,19 @@ class Value(BaseModel):
         over_http(taking(release, classes), {"pin": "1"})
 
 
+def test_a_validator_cannot_return_a_subclass(release):
+    classes = """
+class Inner(BaseModel): ...
+
+class Other(Inner): ...
+
+class Value(BaseModel):
+    inner: Annotated[Inner, AfterValidator(lambda _: Other())]
+"""
+    with pytest.raises(Problem, match="would arrive as a Inner"):
+        over_http(taking(release, classes), {"inner": {}})
+
+
 def test_a_python_client_cannot_lose_what_a_validator_has_set(release):
     module = taking(release, ORDER)
     account = Folded(module.app).at(module.Account, "a")
