@@ -144,7 +144,8 @@ class Graph:
 
     def _read_attributes(self, node: Node) -> dict[str, Any]:
         if type(node.value).__dictoffset__:
-            self._by_namespace.pop(id(node.namespace), None)
+            if node.namespace is not None:
+                self._by_namespace.pop(id(node.namespace), None)
             node.namespace = _native.attributes_of(node.value)
             self._by_namespace[id(node.namespace)] = node
         return self.values.attributes(node.value)
@@ -158,12 +159,13 @@ class Graph:
         return [*self.values.held_by(place[2]), *self.values.held_by(value)]
 
     def _link(self, place: Place, value: object, new_nodes: list[Node]) -> None:
-        for target in self._targets(place, value):
-            node = self.nodes.get(id(target))
+        is_direct = type(place[2]) in SCALAR_CLASSES and self.values.has_identity(value)
+        for target in (value,) if is_direct else self._targets(place, value):
+            node = self.nodes.get(address := id(target))
             if node is None:
                 number = _native.serial_of(target)
                 number = number or next(self._spare_numbers[is_container(target)])
-                node = self.nodes[id(target)] = Node(target, target.__class__, number, place)
+                node = self.nodes[address] = Node(target, target.__class__, number, place)
                 new_nodes.append(node)
             node.referrers[place] = None
 
