@@ -156,3 +156,25 @@ def test_the_page_opens_an_order_and_follows_it_into_the_past(running):
         )
         shows(page, "#fields", "It does not exist at this position.")
         assert page.errors == []
+
+
+@pytest.mark.long
+def test_the_page_shows_a_slow_search_an_odd_key_and_a_trailing_space(running):
+    with browser() as tabs:
+        page = tabs.open()
+        page.go(running.url)
+        click(page, "#actors .row", "ACME")
+        shows(page, "#fields", 'extras{$ref: "book"}')
+        page.run("""const send = fetch;
+            window.held = Promise.withResolvers();
+            window.fetch = (url, ...rest) =>
+                url === "api/change" ? held.promise.then(() => send(url, ...rest)) : send(url, ...rest);
+            null""")
+        click(page, "#fields .row", "extras")
+        shows(page, "#searching", "Searching for the last change of extras")
+        page.run("held.resolve()")
+        shows(page, "#detail .note", "This command wrote inside extras")
+        click(page, "nav button", "SQL")
+        page.run("statement.value = `select 'a b' as a, 'a b ' as b`; run.click()")
+        shows(page, "#result tr:last-child", 'a b"a b "')
+        assert page.errors == []
