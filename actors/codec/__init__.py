@@ -23,6 +23,7 @@ containers.py      deque, defaultdict, Counter, NamedTuple and TypedDict
 model_texts.py     the secrets and URLs in pydantic's models
 extensions.py      values that msgpack must show without a declared type, such as secrets
 set_order.py       sets in sorted order
+local_sets.py      the order of a set that is not stored
 member_order.py    that order, for members that cannot be compared
 unfolding.py       shared and undeclared objects as a tree, for the tools
 cells.py           the same for the values of one column, which may lead to each other

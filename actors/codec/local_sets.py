@@ -82,18 +82,24 @@ class LocalOrder:
     def _entry(self, member: Any) -> Entry:
         self._present[member] = member
         rank = self._ranks.get(member)
-        key = (1, member_order.key_of(member)) if rank is None else (0, rank)
+        if rank is not None:
+            return (0, rank), next(self._numbers), member
+        serial = _native.sorting_serial(member)  # The attributes matter only in a tie.
+        key = 1, ("", serial) if serial else member_order.key_of(member)
         return key, next(self._numbers), member
 
     def _take_from_heap(self, members: set[Any]) -> list[Any]:
-        """Remove the entries with the least key, and return the one member among them, if any."""
+        """Remove the entries with the least key, and return the first member among them, if any."""
         key, found = self.heap[0][0], dict[Any, None]()
         while self.heap and self.heap[0][0] == key:
             if (member := heappop(self.heap)[2]) in members:
                 found[self._present.get(member, member)] = None
-        if len(found) > 1:
-            raise member_order.tie_between(next(iter(found)))
-        return [*found]
+        if len(found) < 2:
+            return [*found]
+        first, *others = member_order.in_total_order([*found])
+        for other in others:
+            heappush(self.heap, (key, next(self._numbers), other))
+        return [first]
 
 
 def _order_of(members: set[Any]) -> LocalOrder:

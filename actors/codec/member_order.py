@@ -21,6 +21,7 @@ from typing import Any
 from uuid import UUID
 
 from .. import _native
+from ..protocol.entry_rules import RUNNING_ENTRY
 from .datetimes import rank_in_set
 from .records import CLASSES_MAX, field_names, is_frozen, is_record
 
@@ -50,20 +51,15 @@ def in_total_order(members: list[Any]) -> list[Any]:
     return [*others[:nones], *numbered, *others[nones:]] if others else numbered
 
 
-def tie_between(member: object) -> TypeError:
-    """Make the error for a member that has the same key as another."""
-    return TypeError(
-        f"a set has two {member.__class__.__qualname__} objects whose plain attributes are "
-        "alike, so its order would differ between replicas: use a list or the keys of a "
-        "dict, or give them an id"
-    )
-
-
 def _sorted_by_keys(members: list[Any]) -> list[Any]:
     keyed = sorted(((key_of(member), member) for member in members), key=itemgetter(0))
     for (key, member), (following, _) in pairwise(keyed):
         if key == following:
-            raise tie_between(member)
+            raise TypeError(
+                f"a set has two {member.__class__.__qualname__} objects whose plain attributes are "
+                "alike, so its order would differ between replicas: use a list or the keys of a "
+                "dict, or give them an id"
+            )
     return [member for _, member in keyed]
 
 
@@ -127,6 +123,12 @@ def _key(value: Any) -> Key:
     if isinstance(value, COMPARABLE):
         is_nan = value != value  # noqa: PLR0124
         return (f"{cls.__name__}~",) if is_nan else (cls.__name__, _bare(value))
+    if (
+        cls.__module__ == "numpy"
+        and RUNNING_ENTRY.rules.more_kinds_stored
+        and hasattr(value, "item")
+    ):
+        return _key(value.item()) if type(value.item()) is not cls else (cls.__name__,)
     if isinstance(value, CODE):
         return "~code", str(value.__module__), value.__qualname__
     if isinstance(value, _native.ActorBase):

@@ -49,6 +49,8 @@ def text_of_leaf(value: Any) -> str | None:
         return MASK
     if is_url(value.__class__):
         return str(value)
+    if type(value).__module__ == "numpy":
+        return str(value.tolist() if value.ndim else value)
     if isinstance(value, bytes):
         return bytes.hex(value)
     if isinstance(value, timedelta):

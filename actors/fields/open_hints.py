@@ -27,9 +27,11 @@ from ..codec.containers import COLLECTIONS, is_collection, is_named_tuple, is_ty
 from ..codec.field_types import FIELD_TYPES
 from ..codec.records import HOOKS, field_names, is_frozen, is_model, is_record, slots_of
 from ..codec.unions import is_tagged_union
+from ..graphs.buffers import is_buffer_class
 from ..graphs.kinds import why_not_plain
 from ..graphs.leaves import leaf_of
 from ..graphs.stand_ins import STAND_INS
+from ..graphs.stored_locks import LOCKS
 from .aliases import alias_in
 
 NOTE = "undeclared"
@@ -184,10 +186,16 @@ def _may_be_stored(cls: type) -> bool:
         return True
     if package.startswith(("leftfold", "pydantic", "msgspec")) and not is_model(cls):
         return False
-    if leaf_of(cls) or cls in STAND_INS:
+    if (
+        leaf_of(cls)
+        or cls in (*STAND_INS, *LOCKS)
+        or (is_buffer_class(cls) and cls is not bytearray)
+    ):
         return True
     is_standard = package in sys.stdlib_module_names
-    return not why_not_plain(cls) and (not is_standard or package in ("collections", "types"))
+    return not why_not_plain(cls) and (
+        not is_standard or package in ("collections", "queue", "types")
+    )
 
 
 def _is_declared_member(hint: Any, hints_of: HintsOf) -> bool:

@@ -16,6 +16,7 @@ from collections import (
 )
 from enum import IntEnum
 from functools import cache
+from queue import LifoQueue, PriorityQueue, Queue
 from types import MemberDescriptorType, SimpleNamespace
 from typing import Any
 from weakref import WeakKeyDictionary
@@ -24,7 +25,8 @@ import attrs
 
 from ..app_modules.class_scope import own_annotations
 from ..codec.records import field_names, is_frozen, is_model, is_record
-from .stand_ins import STAND_INS, StoredOrder
+from .stand_ins import ALL_STAND_INS, STAND_INS, StoredOrder
+from .stored_locks import LOCKS
 
 IS_IMMUTABLE_TYPE, IS_HEAP_TYPE = 1 << 8, 1 << 9
 """Bits of `type.__flags__`. A class that is written in Python has only the second."""
@@ -47,7 +49,7 @@ class Kind(IntEnum):
     DICT = 9
     TABLE = 10
     FUNCTION = 11
-    """A lambda or an inner function that no module keeps."""
+    """A lambda or an inner function that no module keeps, or a buffer. It is made whole from its parts."""
 
 
 CONTAINERS: dict[type, Kind] = {
@@ -70,7 +72,11 @@ STANDARD_CLASSES = (
     ChainMap,
     SimpleNamespace,
     *STAND_INS,
-    *STAND_INS.values(),
+    *LOCKS,
+    *ALL_STAND_INS.values(),
+    Queue,
+    LifoQueue,
+    PriorityQueue,
 )
 """The plain classes of the standard library that can be stored."""
 LIBRARIES = ("sortedcontainers",)
@@ -93,8 +99,7 @@ REMEDIES = {
     "lock": "remove it, since one thread runs all handlers",
     "RLock": "remove it, since one thread runs all handlers",
     "ReferenceType": "refer to the object itself",
-    "Queue": "use a deque",
-    "PriorityQueue": "use a list with `heapq`",
+    "SimpleQueue": "use a Queue or a deque",
 }
 """By the name of a class that cannot be stored."""
 VIEW_REMEDY = "store a list of its items"

@@ -16,7 +16,7 @@ Span = tuple[int | None, ...]
 
 
 def inner_functions(module: ModuleType, source: str | bytes) -> dict[CodeType, str]:
-    """The names of those that use no variable of their surroundings."""
+    """Name the code of each. closures.py adds the variables that it uses."""
     tree = parsed(source)
     with warnings.catch_warnings(action="ignore"):
         compiled = compile(tree, module.__name__, "exec", dont_inherit=True)
@@ -26,7 +26,7 @@ def inner_functions(module: ModuleType, source: str | bytes) -> dict[CodeType, s
         _span(node.body): ast.unparse(node) for node in ast.walk(tree) if type(node) is ast.Lambda
     }
     found: dict[CodeType, str] = {}
-    for code in (code for code in codes if not code.co_freevars):
+    for code in codes:
         if text := _text_of(code, texts):
             found[code] = f"{code.co_qualname} {text}"
         elif namesakes[code.co_qualname] == 1 and code.co_name != "<lambda>":

@@ -9,6 +9,7 @@ That is stored data, so a row never changes. It serves the app's subclasses of i
 
 import enum
 import operator
+import sys
 from collections.abc import Callable
 from datetime import date, datetime, time, timedelta, timezone, tzinfo
 from decimal import Decimal
@@ -215,9 +216,32 @@ def _pydantic_leaf(cls: type) -> Leaf | None:
     return Leaf(str, _called) if cls.__module__ == "pydantic.networks" and is_url(cls) else None
 
 
+def _numpy_parts(scalar: Any) -> tuple[str, bytes]:
+    return scalar.dtype.str, scalar.tobytes()
+
+
+def _numpy_scalar(cls: Any, parts: tuple[str, bytes]) -> Any:
+    dtype, data = parts
+    scalar = sys.modules["numpy"].frombuffer(data, dtype)[0]
+    return scalar if type(scalar) is cls else cls(scalar)
+
+
+def later_leaf(cls: type) -> Leaf | None:
+    """Return the row of a path or of a scalar of NumPy's, which need the rule `more_kinds_stored`."""
+    if cls.__module__ == "pathlib" and cls.__name__ in ("PosixPath", "WindowsPath"):
+        return Leaf(lambda path: _text(str(path)), _called, is_total=False)
+    if cls.__module__ != "numpy" or not issubclass(cls, sys.modules["numpy"].generic):
+        return None
+    if issubclass(cls, str | bytes):
+        return Leaf(_text if issubclass(cls, str) else bytes.__bytes__, _called, is_total=False)
+    # The bytes of a long double depend on the machine.
+    is_portable = "longdouble" not in cls.__name__ and cls.__name__ != "void"
+    return Leaf(_numpy_parts, _numpy_scalar, is_total=False) if is_portable else None
+
+
 def has_own_row(cls: type) -> bool:
     """Whether it is a leaf, and not only a subclass of one."""
-    return cls in leaves() or _pydantic_leaf(cls) is not None
+    return cls in leaves() or (_pydantic_leaf(cls) or later_leaf(cls)) is not None
 
 
 def base_of(cls: type) -> type:
@@ -233,4 +257,4 @@ def leaf_of(cls: type) -> Leaf | None:
         return Leaf(_flag_parts, _flags, is_global=True)
     if issubclass(cls, enum.Enum):
         return Leaf(_member_parts, _member, is_total=False, is_global=True)
-    return leaves().get(base_of(cls)) or _pydantic_leaf(cls)
+    return later_leaf(cls) or leaves().get(base_of(cls)) or _pydantic_leaf(cls)

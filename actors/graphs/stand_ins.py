@@ -5,9 +5,12 @@ from collections import OrderedDict
 from functools import partial
 from itertools import count, islice
 from random import Random
+from types import FunctionType
 from typing import Any, Self
 
 from ..protocol.entry_rules import RUNNING_ENTRY
+from .closures import Closure
+from .stored_locks import LOCKS
 from .stored_random import StoredRandom
 
 
@@ -147,6 +150,8 @@ class StoredPartial:
 STAND_INS: dict[type, type] = {count: StoredCount, Random: StoredRandom, partial: StoredPartial}
 """For the classes whose parts C cannot visit. A commit makes the stand-in from the original. To programs
 it looks the same, except under `type()`."""
+ALL_STAND_INS: dict[type, type] = {**STAND_INS, **LOCKS, FunctionType: Closure}
+"""The same with those whose originals are never stored by name. Only a closure is replaced, of all functions."""
 
 
 class FieldDefaults(dict[Any, Any]):

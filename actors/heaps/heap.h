@@ -29,6 +29,7 @@ struct writer {
     PyObject *entries;         /* a list */
     struct object_map numbers; /* of the entries */
     size_t inline_depth;       /* how many values without identity, such as tuples, are being written */
+    int has_shared_dicts;      /* the __dict__ of an entry has another reference */
     /* If it is not NULL, `numbers` has all entries, even those with a single place. */
     int (*on_reference)(void *context, size_t number);
     void *context;
@@ -60,7 +61,7 @@ struct layout {
 enum need { NOTHING, FROZENSETS = 1, KEYS = 2 };
 
 struct entry {
-    const uint8_t *start; /* of its first part */
+    const uint8_t *start; /* of its first part; NULL: it is the __dict__ of another entry, and is filled with that */
     uint32_t layout, count;
     unsigned int needs; /* what was left out when it was filled */
     int has_keys; /* whether `fill_keys` has filled it */

@@ -95,6 +95,10 @@ static int write_original(struct heap_copy *self, size_t number)
 {
     struct writer *writer = &self->writer;
     size_t offset = (size_t)(writer->at - writer->start);
+    if (PyDict_CheckExact(original_of(self, number)) && owner_number(original_of(self, number))) {
+        PyErr_SetString(PyExc_TypeError, "the __dict__ of an object has a place of its own");
+        return 0;
+    }
     if (!write_entry(writer, original_of(self, number)))
         return 0;
     uint8_t *bytes = writer->start + offset;

@@ -1,6 +1,6 @@
 """The format of a *heap*, which depends only on the actor. It is a msgpack extension of the type HEAP:
 
-    u8 format │ u32 length of the layouts │ u32 number of entries │ layouts │ entries │ serials
+    u8 format │ u32 length of the layouts │ u32 number of entries │ layouts │ entries │ serials │ links
 
 Each object that has an identity is an *entry*, and the actor is the first. They are numbered in the order
 in which a breadth-first walk meets them. So cycles and long chains need no stack.
@@ -8,12 +8,14 @@ in which a breadth-first walk meets them. So cycles and long chains need no stac
     layouts   a msgpack array of `Layout`: a class, and the attributes that some of its instances have
     entry     an array: the number of its layout, its attributes, and its items or its keys and values
               for a function that a handler has made: that number, and its name
+              for a bytearray or an array: that number, and its parts (graphs/buffers.py)
     value     None, a bool, a number, a str or bytes, as itself
               an entry, as an extension of the type 0 with its number in four bytes
               a leaf, as an array of its layout's number and its parts (graphs/leaves.py)
               a tuple, a frozenset or a record without identity, as an entry would be
     serials   a msgpack integer for each entry (transaction/serials.c). They are absent if the actor has
               none, as before cluster version 18
+    links     two integers for each entry that is the `__dict__` of another: the object's number and its own
 
 Numbers are big-endian. Classes are stored by name (graphs/names.py), except for the few below.
 """
@@ -29,11 +31,11 @@ from typing import Any, NamedTuple
 from zlib import crc32
 
 from ..fields.collection_hints import EmptyCollection
-from ..graphs import kinds
+from ..graphs import buffers, kinds
 from ..graphs.kinds import Kind
 from ..graphs.leaves import base_of, has_own_row, leaf_of
 from ..graphs.names import CODE, SENTINELS, written_name
-from ..graphs.stand_ins import STAND_INS, FieldDefaults, StoredOrder
+from ..graphs.stand_ins import ALL_STAND_INS, FieldDefaults, StoredOrder
 from ..table import Table
 from ..transaction.open_shapes import method_parts
 from ..transaction.shapes import Shapes
@@ -48,12 +50,13 @@ NAMED = "named"
 """A leaf: the name of a class, a function or a constant. For a bound method, its object and its name.
 For a factory that follows from a declared type, the fields of its `EmptyCollection`."""
 FUNCTION = "function"
+BUFFER = "buffer"
 TABLE = "Table"
 FIELD_DEFAULTS = "defaultdict"
 """One whose factory is that of its field."""
 STAND_IN_NAMES: dict[type, str] = {
     StoredOrder: "collections:OrderedDict",
-    **{stand_in: written_name(cls) for cls, stand_in in STAND_INS.items()},
+    **{stand_in: written_name(cls) for cls, stand_in in ALL_STAND_INS.items()},
 }
 """Each is stored under the name of its original."""
 
@@ -99,7 +102,9 @@ class Forms(dict[type | None, Form]):
         self._names = shapes.names
 
     def __missing__(self, cls: type | None) -> Form:
-        kind, detail, name = self._describe(cls and STAND_INS.get(cls, cls))
+        kind, detail, name = self._describe(
+            cls if cls in (None, FunctionType) else ALL_STAND_INS.get(cls, cls)
+        )
         checksum = checksum_of(cls) if cls and kind is Kind.OBJECT else 0
         if cls and kind is Kind.LEAF and name != NAMED and not has_own_row(cls):
             checksum = checksum_of_base(cls)
@@ -111,6 +116,8 @@ class Forms(dict[type | None, Form]):
             return Kind.FUNCTION, self._names.name_of, FUNCTION
         if cls in (None, *SENTINELS, MethodType) or issubclass(cls, CODE):
             return Kind.LEAF, self._name_or_method, NAMED
+        if buffers.is_buffer_class(cls):
+            return Kind.FUNCTION, buffers.parts_of, BUFFER
         if cls is Table or cls is FieldDefaults:
             return (Kind.TABLE, None, TABLE) if cls is Table else (Kind.DICT, None, FIELD_DEFAULTS)
         if "__shape__" in vars(cls) or cls in kinds.CONTAINERS:

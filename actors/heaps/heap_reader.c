@@ -242,7 +242,7 @@ int fill_entry(struct heap *self, size_t number, int may_hash)
 {
     struct entry *entry = &self->entries[number];
     const struct layout *layout = &self->layouts[entry->layout];
-    if (layout->kind == A_FUNCTION)
+    if (layout->kind == A_FUNCTION || !entry->start)
         return 1;
     PyObject *object = PyList_GET_ITEM(self->objects, (Py_ssize_t)number);
     size_t count = entry->count - (size_t)layout->count;
@@ -370,6 +370,31 @@ static int read_serials(struct heap *self, size_t count)
     return 1;
 }
 
+static int read_entry_number(struct heap *self, size_t count, uint64_t *number)
+{
+    const uint8_t *head = next(&self->bytes, 1);
+    return head && next_int(&self->bytes, *head, number) && *number < count;
+}
+
+/* A dict that is the __dict__ of an object is filled with that object. It stays a dict of its own if a release has given the
+ * object slots. */
+static int read_links(struct heap *self, size_t count)
+{
+    while (self->bytes.at != self->bytes.end) {
+        uint64_t holder, dict;
+        if (!read_entry_number(self, count, &holder) || !read_entry_number(self, count, &dict))
+            return damaged() != NULL;
+        PyObject *object = PyList_GET_ITEM(self->objects, (Py_ssize_t)holder);
+        if (self->layouts[self->entries[holder].layout].kind != AN_OBJECT || self->layouts[self->entries[dict].layout].kind != A_DICT)
+            return damaged() != NULL;
+        if (!Py_TYPE(object)->tp_dictoffset)
+            continue;
+        PyList_SetItem(self->objects, (Py_ssize_t)dict, Py_NewRef(attributes_of(object)));
+        self->entries[dict].start = NULL;
+    }
+    return 1;
+}
+
 static int read_heap(struct heap *self, size_t count)
 {
     for (size_t at = 0; at < count; at++)
@@ -377,8 +402,8 @@ static int read_heap(struct heap *self, size_t count)
             return 0;
     if (self->bytes.at != self->bytes.end && !read_serials(self, count))
         return 0;
-    if (self->bytes.at != self->bytes.end)
-        return damaged() != NULL;
+    if (!read_links(self, count))
+        return 0;
     for (size_t at = 0; at < count; at++)
         if (!fill_entry(self, at, 0))
             return 0;

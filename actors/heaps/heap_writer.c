@@ -280,8 +280,17 @@ int write_entry(struct writer *self, PyObject *entry)
     if (!know_class(self, entry, &known))
         return 0;
     int is_of_other_class = known->kind == AN_OBJECT && ((struct shape *)known->detail)->type != Py_TYPE(entry);
-    if (!is_of_other_class || !has_stand_in(entry))
-        return write_whole(self, known, entry);
+    if (!is_of_other_class || !has_stand_in(entry)) {
+        /* The values in a __dict__ that has a place of its own are written twice, from a single reference. */
+        int has_attributes = known->kind == AN_OBJECT && ((struct shape *)known->detail)->traits & HAS_ATTRIBUTES;
+        int has_shared_dict = has_attributes && Py_REFCNT(attributes_of(entry)) > 1;
+        int may_repeat = has_shared_dict || (PyDict_CheckExact(entry) && Py_REFCNT(entry) > 2);
+        self->has_shared_dicts |= has_shared_dict;
+        self->inline_depth += (size_t)may_repeat;
+        int done = write_whole(self, known, entry);
+        self->inline_depth -= (size_t)may_repeat;
+        return done;
+    }
     PyObject *new_object = new_stand_in(entry);
     int done = new_object && write_whole(self, known, new_object);
     Py_XDECREF(new_object);
@@ -322,6 +331,31 @@ static int write_serials(struct writer *self)
     return 1;
 }
 
+/* The entry that is the __dict__ of this one, or NULL. */
+static const struct mapped *linked_dict(const struct writer *self, PyObject *entry)
+{
+    int has_dict = self->has_shared_dicts && Py_TYPE(entry)->tp_dictoffset && !PyFunction_Check(entry) && !is_tracked(entry);
+    return has_dict ? find_object(&self->numbers, attributes_of(entry), 0, NULL) : NULL;
+}
+
+static int write_ending(struct writer *self)
+{
+    int has_begun = has_serials(self);
+    if (has_begun && !write_serials(self))
+        return 0;
+    for (Py_ssize_t at = 0; self->has_shared_dicts && at < Py_SIZE(self->entries); at++) {
+        const struct mapped *dict = linked_dict(self, PyList_GET_ITEM(self->entries, at));
+        if (!dict)
+            continue;
+        if ((!has_begun && !write_serials(self)) || !reserve(self, 2 * SCALAR_BYTES_MAX))
+            return 0;
+        has_begun = 1;
+        write_positive(&self->at, self->end, (uint64_t)at);
+        write_positive(&self->at, self->end, dict->number);
+    }
+    return 1;
+}
+
 static PyObject *write_heap_from_python(PyObject *Py_UNUSED(module), PyObject *arguments)
 {
     struct writer self = {0};
@@ -333,8 +367,7 @@ static PyObject *write_heap_from_python(PyObject *Py_UNUSED(module), PyObject *a
     int done = start_writer(&self, forms, actor);
     for (Py_ssize_t at = 0; done && at < Py_SIZE(self.entries); at++)
         done = write_entry(&self, PyList_GET_ITEM(self.entries, at));
-    if (done && has_serials(&self))
-        done = write_serials(&self);
+    done = done && write_ending(&self);
     if (done)
         new_result = Py_BuildValue("NnN", PyDict_Keys(self.layouts), Py_SIZE(self.entries), bytes_from(self.start, (size_t)(self.at - self.start)));
     active_log = log;

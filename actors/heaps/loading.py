@@ -22,7 +22,7 @@ from .. import _native
 from ..codec.former_names import former_names_of
 from ..fields.collection_hints import EmptyCollection
 from ..fields.hooks import DataOrigin, Decoding
-from ..graphs import kinds
+from ..graphs import buffers, kinds
 from ..graphs.kinds import Kind
 from ..graphs.leaves import leaf_of
 from ..graphs.names import CODE, MISSING, SENTINELS, Names
@@ -109,6 +109,8 @@ class Loading:
         kind = Kind(layout.kind)
         if layout.name == heap_format.NAMED:
             return kind, object, 0, None, self._named
+        if layout.name == heap_format.BUFFER:
+            return kind, object, 0, None, buffers.from_parts
         if kind is Kind.FUNCTION:
             return kind, FunctionType, 0, None, self._new_function
         name, *tuple_fields = layout.name.split(" ") if kind is Kind.TUPLE else [layout.name]

@@ -15,6 +15,7 @@ from typing import Any
 
 from .. import _native
 from ..graphs import kinds
+from ..graphs.buffers import is_buffer_class
 from ..graphs.leaves import leaf_of
 from ..graphs.names import CODE, SCALARS
 from ..table import Table
@@ -53,10 +54,11 @@ class Anatomy:
         self._slots: dict[type, dict[str, type]] = {}
 
     def has_parts(self, value: object) -> bool:
-        """Whether it is neither a leaf, nor stored by name."""
+        """Whether it is neither a leaf nor a buffer, nor stored by name."""
         cls = type(value)
         if cls not in self._have_parts:
-            self._have_parts[cls] = not (issubclass(cls, (*CODE, ModuleType)) or leaf_of(cls))
+            is_whole = issubclass(cls, (*CODE, ModuleType)) or is_buffer_class(cls)
+            self._have_parts[cls] = not (is_whole or leaf_of(cls))
         return self._have_parts[cls] and id(value) not in self._shapes.names.constants
 
     def can_change(self, value: object) -> bool:

@@ -42,6 +42,7 @@ stored_keys.c      the order of sets, and keys whose hash may change
 deep_hashes.c      finds the keys whose hash reads inside their parts
 cached_results.py, cache_keys.c   drop what a function has cached for an object that can change
 placement.c        finds what could not stay what it is
+buffers.c          finds the writes to bytearrays and arrays
 moves.c            proves that a moved object has left its former actor
 adopt_graph.c      makes a value a part of a graph
 graph_commit.c     the steps of a transaction that concern graphs

@@ -138,17 +138,33 @@ static int adopt_entries(const struct shape *shape, PyObject *dict, size_t depth
     return has_final_keys || add_new_keys(shape, dict, (size_t)PyDict_GET_SIZE(dict));
 }
 
+static int remember(PyObject *object, owner_id owner, const struct shape *shape, PyObject *value);
+
+/* What becomes the __dict__ of an object whose own has another reference, as a new reference. That may be a place in the actor. */
+static PyObject *adopted_attributes(const struct shape *shape, PyObject *dict)
+{
+    PyObject *known = known_copy(shape->open_dict, dict);
+    if (known)
+        return Py_NewRef(known);
+    PyObject *new_copy = PyDict_Copy(dict);
+    if (new_copy && !remember(dict, adoption.owner, shape->open_dict, new_copy))
+        Py_CLEAR(new_copy);
+    return new_copy;
+}
+
 int adopt_attributes(const struct shape *shape, PyObject *object, size_t depth)
 {
     PyObject *dict = attributes_of(object);
     if (Py_REFCNT(dict) > 1 && owner_number(dict) != adoption.owner) {
-        PyObject *new_copy = PyDict_Copy(dict);
-        int done = new_copy && PyObject_GenericSetDict(object, new_copy, NULL) == 0;
-        Py_XDECREF(new_copy);
+        PyObject *new_dict = adopted_attributes(shape, dict);
+        int done = new_dict && PyObject_GenericSetDict(object, new_dict, NULL) == 0;
+        Py_XDECREF(new_dict);
         if (!done)
             return 0;
-        dict = new_copy;
+        dict = new_dict;
     }
+    if (is_tracked(dict)) /* Python writes attributes past the methods of a subclass */
+        set_class(dict, &PyDict_Type);
     watch_dict(dict, adoption.owner);
     return adopt_entries(shape->open_dict, dict, depth);
 }
@@ -166,11 +182,20 @@ static int adopt_object(const struct shape *shape, PyObject *object, size_t dept
     return adopt_entries(shape->open_dict, object, depth);
 }
 
+/* Whether the actor has this member already, and nothing can change its hash. */
+static int is_own_member(PyObject *member)
+{
+    int is_own = Py_TYPE(member)->tp_hash == PyBaseObject_Type.tp_hash && owner_number(member) == adoption.owner;
+    if (is_own && is_marking)
+        note_reached(member);
+    return is_own;
+}
+
 static int adopt_open_members(const struct shape *shape, PyObject *set)
 {
     PyObject *member;
     for (Py_ssize_t at = 0; PyDict_Next(note_of(set), &at, &member, NULL);)
-        if (!is_plain_leaf(shape->parts[0].shape, member))
+        if (!is_own_member(member) && !is_plain_leaf(shape->parts[0].shape, member))
             return add_new_keys(shape, set, (size_t)PySet_GET_SIZE(set));
     return 1;
 }
@@ -254,8 +279,13 @@ static int copy_entries(PyObject *from, PyObject *to)
 /* An OrderedDict lists its entries itself. */
 static int copy_open_parts(const struct shape *shape, PyObject *object, PyObject *copy)
 {
-    if (shape->traits & HAS_ATTRIBUTES && !copy_entries(attributes_of(object), attributes_of(copy)))
+    PyObject *attributes = shape->traits & HAS_ATTRIBUTES ? attributes_of(object) : NULL;
+    if (attributes && Py_REFCNT(attributes) > 1 && attributes != object) { /* `adopt_attributes` copies it once for all its places */
+        if (PyObject_GenericSetDict(copy, attributes, NULL) < 0)
+            return 0;
+    } else if (attributes && !copy_entries(attributes, attributes_of(copy))) {
         return 0;
+    }
     if (!(shape->traits & HAS_ENTRIES))
         return 1;
     return PyODict_Check(object) ? PyDict_Merge(copy, object, 1) == 0 : copy_entries(object, copy);
@@ -273,7 +303,7 @@ static int is_own(const struct shape *shape, PyObject *value)
 {
     if (PyFunction_Check(value))
         return owner_of_function(value) == adoption.owner;
-    return owner_number(value) == adoption.owner && (shape->kind == OBJECT || has_shape(shape, value));
+    return owner_number(value) == adoption.owner && (shape->kind == OBJECT || has_shape(shape, value) || is_attributes_as(shape, value));
 }
 
 /* Another actor of this command may have got a copy of an object, and this one both that copy and the original. */
@@ -333,6 +363,20 @@ int adopt_with_identity(const struct shape *shape, PyObject *original, PyObject 
         return 1;
     Py_CLEAR(*new_value);
     return 0;
+}
+
+int adopt_buffer(PyObject *buffer, PyObject **new_value)
+{
+    const struct mapped *known = find_object(&copies, original_of(buffer), adoption.owner, NULL);
+    PyObject *new_stored = known ? Py_NewRef(known->value) : adopted_buffer(buffer);
+    if (!new_stored) /* it was written to an object that has left the state since */
+        return ignore_wrong_value();
+    int done = known || new_stored == buffer || remember(original_of(buffer), adoption.owner, NULL, new_stored);
+    if (done && new_stored != buffer)
+        *new_value = new_stored;
+    else
+        Py_DECREF(new_stored);
+    return done;
 }
 
 /* A method of a container is looked up again, since the tracked class may have its own. */

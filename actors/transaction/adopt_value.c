@@ -293,6 +293,8 @@ int adopt_value(const struct shape *declared, PyObject *value, size_t depth, PyO
     if (is_settled(declared, value) || declared->kind == ANYTHING || depth >= DEPTH_MAX)
         return 1;
     const struct shape *shape = shape_for(declared, value);
+    if (!shape && declared->open_shapes && is_buffer(value))
+        return !adoption.owner || adopt_buffer(value, new_value);
     if (!shape) {
         int needs_conversion = declared->open_shapes ? adoption.owner && has_stand_in(value) : !is_placeholder(value);
         return !needs_conversion || adopt_converted(declared, value, depth, new_value);

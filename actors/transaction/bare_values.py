@@ -28,7 +28,7 @@ def refuse_attributes(value: object, names: Iterable[str]) -> None:
 def check_new_function(function: FunctionType) -> None:
     """Raise TypeError if it has an attribute that its definition has not given it."""
     refuse_attributes(function, vars(function))
-    restored = FunctionType(function.__code__, function.__globals__)
+    restored = FunctionType(function.__code__, function.__globals__, closure=function.__closure__)
     changed = (name for name in LABELS if getattr(function, name) != getattr(restored, name))
     refuse_attributes(function, changed)
 

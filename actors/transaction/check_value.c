@@ -368,6 +368,13 @@ int check_value(struct check *check, const struct shape *declared, PyObject *val
         PyErr_SetNone(PyExc_TypeError);
         return 0;
     }
+    if (!shape && check->graph && declared->open_shapes && is_closure(value)) {
+        /* A closure may hold itself, and each conversion makes another stand-in. */
+        if (find_object(&check->graph->seen, value, 0, NULL))
+            return meets_constraint(check, declared, value);
+        if (!map_object(&check->graph->seen, value, 0, NULL))
+            return 0;
+    }
     /* A validator may replace the value. */
     PyObject *new_value = shape ? Py_NewRef(value) : convert_value(declared, value);
     if (!new_value)

@@ -35,6 +35,9 @@ static inline int has_shape(const struct shape *shape, PyObject *container)
     return shape->kind == TABLE ? ((struct table *)container)->shape == shape : Py_TYPE(container) == shape->tracked;
 }
 
+/* Whether a value that has an owner is the __dict__ of an object, or has been, and this shape is that of a dict in an open place. */
+static inline int is_attributes_as(const struct shape *shape, PyObject *value) { return shape == shape->open_dict && PyDict_CheckExact(value); }
+
 /* Whether a value that has to be converted is one that its places could change. */
 static inline int is_mutable_container(PyObject *value)
 {
@@ -64,6 +67,10 @@ PyObject *bound_object(PyObject *method);
 PyObject *new_empty(PyTypeObject *class);
 /* Log the writes to a dict, whoever makes them. With the owner 0, stop. */
 void watch_dict(PyObject *dict, owner_id owner);
+/* Whether it is a function that no module keeps, and that has variables of its surroundings or defaults. */
+int is_closure(PyObject *value);
+/* The rule `more_kinds_stored`, also outside of a transaction. It calls Python, so it is for rare cases. */
+int stores_more_kinds(void);
 /* The members of any set as a new list, in the order that a loop in a handler would give them. */
 PyObject *ordered_members(PyObject *set);
 /* `object.__dict__ = dict` for an undeclared object whose writes are logged. */
@@ -184,6 +191,7 @@ int claim(const struct shape *shape, PyObject *value, PyObject *original);
 int adopt_parts(const struct shape *shape, PyObject *value, size_t depth);
 /* The copy that the actor already has of this object, borrowed; or NULL. */
 PyObject *known_copy(const struct shape *shape, PyObject *original);
+int adopt_buffer(PyObject *buffer, PyObject **new_value);
 int adopt_method(const struct shape *shape, PyObject *method, size_t depth, PyObject **new_value);
 int adopt_attributes(const struct shape *shape, PyObject *object, size_t depth);
 /* Count a key that a command has added, if it or an earlier one has to be adopted. */
@@ -199,6 +207,23 @@ int adopt_as_graph(const struct shape *shape, PyObject *instance, owner_id owner
 int adopt_new_keys(void);
 /* Adopt the counted keys, and forget the copies. After a failure, it only forgets. */
 int end_adoption(int done);
+
+/* buffers.c */
+
+/* Whether it is a bytearray or a NumPy array. */
+int is_buffer(PyObject *value);
+/* What the owner of the adoption is to hold for it, as a new reference. */
+PyObject *adopted_buffer(PyObject *buffer);
+/* For a list of (buffer, owner). With `is_complete`, a conflict raises. Negative: an exception is set. */
+int has_buffer_conflict(PyObject *placed, int is_complete);
+/* The transaction has to compare the buffers of this owner, or this new one. */
+int touch_buffers_of(owner_id owner);
+int cover_buffer(PyObject *buffer);
+/* Log the writes to those since they were last compared. No exception may be set. */
+int log_buffer_changes(struct undo_log *log);
+/* The transaction has ended. */
+void forget_touched_buffers(void);
+int add_buffers(PyObject *module);
 
 /* serials.c */
 

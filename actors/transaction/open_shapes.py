@@ -25,10 +25,13 @@ from ..codec import member_order
 from ..codec.message_codec import KINDS, MOMENT
 from ..determinism.logged_sources import SEEDED
 from ..fields.collection_hints import EmptyCollection
-from ..graphs import kinds
-from ..graphs.leaves import Leaf, has_own_row, leaf_of
+from ..graphs import buffers, kinds
+from ..graphs.closures import Closure
+from ..graphs.leaves import Leaf, has_own_row, later_leaf, leaf_of
 from ..graphs.names import CODE, SENTINELS, Names, is_inner_function
-from ..graphs.stand_ins import STAND_INS, Gone, StoredOrder
+from ..graphs.stand_ins import ALL_STAND_INS, STAND_INS, Gone, StoredOrder
+from ..graphs.stored_locks import LOCKS
+from ..protocol.entry_rules import RUNNING_ENTRY
 from .attributes import check_attributes, is_undeclared
 from .bare_values import check_new_function, copy_of_library_value, copy_of_subclass
 from .definitions import CONTAINERS, OPEN_FLAGS, Kind, Part, Trait, define
@@ -62,7 +65,9 @@ class OpenShapes(dict[type, Shape | None]):
         """The classes that containers have in open places."""
         self._storable_leaves: dict[type, Leaf | None] = {}
         self.place = self.new_place()
-        _native.set_stand_ins(STAND_INS)
+        _native.set_stand_ins(ALL_STAND_INS)
+        _native.keep_buffers_with(buffers)
+        _native.follow_rules_of(RUNNING_ENTRY)
         self.dict = Shape()
         self._item: Part = self.place, "", None
         self._leaf = self._new(Kind.LEAF, None)
@@ -113,7 +118,7 @@ class OpenShapes(dict[type, Shape | None]):
     def _shape_of(self, cls: type) -> Shape | None:
         if cls in self._declared:
             return self._declared[cls]
-        if cls in STAND_INS:
+        if cls in ALL_STAND_INS:
             return None
         has_dict = cls.__dictoffset__ != 0
         if leaf := leaf_of(cls):
@@ -190,6 +195,8 @@ class OpenShapes(dict[type, Shape | None]):
     def check(self, value: Any) -> Any:
         """The function of an open place, for the values without a shape. Raises TypeError."""
         cls = value.__class__
+        if _is_later_kind(value):
+            return self._check_later_kind(value)
         if isinstance(value, CODE) or cls in SENTINELS or id(value) in self.names.constants:
             self.names.name_of(value)
         elif leaf := self._storable_leaf_of(type(value)):
@@ -206,6 +213,25 @@ class OpenShapes(dict[type, Shape | None]):
             self.names.name_of(
                 value
             )  # The process holds it, but the App's import has not named it.
+        return value
+
+    def _check_later_kind(self, value: Any) -> Any:
+        cls = type(value)
+        if not RUNNING_ENTRY.rules.more_kinds_stored:
+            if cls is FunctionType:
+                self.names.name_of(value)
+            raise TypeError(f"a {cls.__qualname__} cannot be stored: {_remedy_for_library(cls)}")
+        if cls is FunctionType:
+            check_new_function(value)
+            closure = Closure(value)
+            self.names.name_of(closure.function)
+            return closure
+        if cls in LOCKS:
+            return LOCKS[cls](value)
+        if leaf := later_leaf(cls):
+            leaf.parts(value)
+        else:
+            buffers.check(value, self.names.module_buffers)
         return value
 
     def _storable_leaf_of(self, cls: type) -> Leaf | None:
@@ -233,6 +259,14 @@ class OpenShapes(dict[type, Shape | None]):
                 "defaultdict(lambda: deque(maxlen=2))"
             )
         self._check_code(factory)
+
+
+def _is_later_kind(value: object) -> bool:
+    """Tell whether only the rule `more_kinds_stored` lets a value be stored."""
+    cls = type(value)
+    if cls is FunctionType:
+        return _native.is_closure(value)
+    return cls in LOCKS or buffers.is_buffer_class(cls) or later_leaf(cls) is not None
 
 
 def _check_seeded(value: object) -> None:
@@ -267,7 +301,7 @@ def method_parts(method: Any) -> tuple[object, str]:
     """The object of a bound method, and the name that finds it again. Raises TypeError if none does."""
     owner, name = method.__self__, method.__name__
     is_built_in = type(method) is BuiltinFunctionType
-    is_of_container = owner.__class__ in (*CONTAINERS, OrderedDict, *STAND_INS)
+    is_of_container = owner.__class__ in (*CONTAINERS, OrderedDict, bytearray, *STAND_INS, *LOCKS)
     if owner is vars(random)["_inst"]:
         raise TypeError(f"random.{name} cannot be stored: store a function of yours that calls it")
     if (
@@ -311,10 +345,10 @@ def _check_frozen(members: frozenset[Any]) -> None:
     """Its order is that of its members' values, so those must not change."""
     found = member_order.ordered(members)
     for member in found:  # It grows.
-        cls = member.__class__
+        cls = Closure if _native.is_closure(member) else member.__class__
         if isinstance(member, tuple):
             found += tuple.__iter__(member)
-        is_value = leaf_of(cls) or member is None or isinstance(member, (tuple, frozenset, *CODE))
+        is_value = leaf_of(cls) or member is None or issubclass(cls, (tuple, frozenset, *CODE))
         if not is_value and not kinds.is_changeless(cls):
             raise TypeError(
                 f"a stored frozenset cannot hold a {cls.__qualname__}, which can change: use a set, "

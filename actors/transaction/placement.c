@@ -3,7 +3,8 @@
  * - an undeclared object that can change, in two actors
  * - a container in two places whose types differ
  * - an object in two places, one of which a hook or a validator has to see
- * - a __dict__ that has a place of its own, or belongs to two objects
+ * - a __dict__ that has a declared place, or belongs to two objects
+ * - buffers that share their memory
  * - a key whose hash has changed
  *
  * One walk serves four purposes. A *glance* enters only what a command has brought into an actor. It misses no conflict, but
@@ -38,6 +39,7 @@ struct placement {
     struct step here;
     struct step *steps;
     size_t count, capacity, taken;
+    PyObject *buffers;      /* a list of (buffer, owner), or NULL */
     struct moves moves;     /* of a glance at several actors */
     const struct change *change; /* the one that such a glance is at */
     struct object_map seen; /* under an owner: by that actor. Under 0: by any */
@@ -100,6 +102,10 @@ static int check_one_actor(struct placement *self, const struct shape *shape, Py
     return other ? conflict(self, TWO_ACTORS, object, step_of(self, other)) : remember(self, object, 0);
 }
 
+static char OWN_DICT; /* the tag of a seen dict that is the __dict__ of the object of its step */
+
+static int may_hold_attributes(const struct shape *shape) { return shape == shape->open_dict && stores_more_kinds(); }
+
 /* A __dict__ with another reference may be in the state itself. */
 static int check_own_dict(struct placement *self, PyObject *object)
 {
@@ -110,8 +116,14 @@ static int check_own_dict(struct placement *self, PyObject *object)
         return 1;
     if (self->purpose == GLANCE && is_actors(owner_number(dict)) && !is_actors(owner_number(object)))
         return conflict(self, SHARED_DICT, object, NULL);
-    const struct mapped *other = find_object(&self->seen, dict, self->here.owner, NULL);
-    return other ? conflict(self, SHARED_DICT, object, step_of(self, other)) : remember(self, dict, self->here.owner);
+    const struct mapped *other = find_object(&self->seen, dict, self->here.owner, &OWN_DICT);
+    const struct mapped *placed = find_object(&self->seen, dict, self->here.owner, NULL);
+    if (other || (placed && !may_hold_attributes(step_of(self, placed)->shape)))
+        return conflict(self, SHARED_DICT, object, step_of(self, other ? other : placed));
+    struct mapped *entry = map_object(&self->seen, dict, self->here.owner, &OWN_DICT);
+    if (entry)
+        entry->number = self->count << STEP_SHIFT;
+    return entry != NULL;
 }
 
 static int place_again(struct placement *self, const struct shape *shape, PyObject *object, const struct mapped *entry)
@@ -119,10 +131,8 @@ static int place_again(struct placement *self, const struct shape *shape, PyObje
     const struct step *first = step_of(self, entry);
     if (self->purpose == SURVEY)
         return conflict(self, TWO_TYPES, object, first);
-    if (first->shape != shape) {
-        int is_attributes = first->shape->traits & HAS_ATTRIBUTES && attributes_of(first->value) == object;
-        return conflict(self, is_attributes ? SHARED_DICT : TWO_TYPES, is_attributes ? first->value : object, first);
-    }
+    if (first->shape != shape)
+        return conflict(self, TWO_TYPES, object, first);
     int is_guarded = self->here.is_guarded || (self->purpose != GLANCE && entry->number & WAS_GUARDED);
     return is_guarded ? conflict(self, PAST_HOOK, object, first) : 1;
 }
@@ -132,6 +142,7 @@ static int place_object(struct placement *self, const struct shape *shape, PyObj
 {
     if (self->purpose == GLANCE && owner_number(object) == self->here.owner) {
         int is_same_type = object == value && (shape->kind == OBJECT || has_shape(shape, object));
+        is_same_type = is_same_type || (object == value && is_attributes_as(shape, object) && stores_more_kinds());
         return is_same_type && !self->here.is_guarded ? 1 : conflict(self, TWO_TYPES, object, NULL);
     }
     if (self->purpose == BORDER && owner_number(object))
@@ -139,7 +150,10 @@ static int place_object(struct placement *self, const struct shape *shape, PyObj
     int has_one_place = Py_REFCNT(object) <= 2 && !self->here.may_repeat; /* from its place, and from this walk */
     if (has_one_place && (self->purpose == SURVEY || self->purpose == BORDER))
         return add_step(self, shape, value);
-    const struct mapped *entry = find_object(&self->seen, object, self->here.owner, NULL);
+    const struct mapped *entry = PyDict_Check(object) ? find_object(&self->seen, object, self->here.owner, &OWN_DICT) : NULL;
+    if (entry && !may_hold_attributes(shape))
+        return conflict(self, SHARED_DICT, step_of(self, entry)->value, step_of(self, entry));
+    entry = find_object(&self->seen, object, self->here.owner, NULL);
     if (entry)
         return place_again(self, shape, object, entry);
     if (self->purpose == GLANCE && shape->kind == DICT && is_actors(owner_number(object)) && !is_tracked(object))
@@ -164,6 +178,16 @@ static int place_shaped(struct placement *self, const struct shape *shape, PyObj
     return add_step(self, shape, value);
 }
 
+static int place_buffer(struct placement *self, PyObject *buffer)
+{
+    if (!self->buffers)
+        self->buffers = PyList_New(0);
+    append_or_clear(&self->buffers, self->buffers ? Py_BuildValue("OI", buffer, self->here.owner) : NULL);
+    return self->buffers != NULL;
+}
+
+static int are_buffers_apart(const struct placement *self) { return !self->buffers || has_buffer_conflict(self->buffers, self->purpose == VERDICT) == 0; }
+
 static int may_conflict(const struct shape *place, PyObject *value) { return !kind_of(value) && place->flags & MAY_CONFLICT; }
 
 static int place_value(struct placement *self, const struct shape *place, PyObject *value)
@@ -175,6 +199,8 @@ static int place_value(struct placement *self, const struct shape *place, PyObje
         return !self->here.is_guarded || conflict(self, PAST_HOOK, value, NULL);
     if (shape)
         return place_shaped(self, shape, value, value);
+    if (place->open_shapes && is_buffer(value))
+        return place_buffer(self, value);
     int has_parts = place->open_shapes ? has_stand_in(value) : is_mutable_container(value) || PyTuple_Check(value) || PyFrozenSet_Check(value);
     if (!has_parts)
         return 1;
@@ -243,6 +269,7 @@ static void end_placement(struct placement *self)
     for (size_t at = 0; at < self->count; at++)
         Py_DECREF(self->steps[at].value);
     free(self->steps);
+    Py_CLEAR(self->buffers);
     free_objects(&self->seen);
 }
 
@@ -258,6 +285,7 @@ int check_places(PyObject *actors)
         done = PyArg_ParseTuple(PyList_GET_ITEM(actors, at), "OO!O", &name, shape_type, &shape, &instance);
         done = done && place_actor(&self, name, shape, instance, (owner_id)at + 1);
     }
+    done = done && are_buffers_apart(&self);
     end_placement(&self);
     return done;
 }
@@ -317,6 +345,7 @@ int are_placed_well(struct undo_log *log, PyObject *const *instances, size_t cou
     for (size_t at = 0; done && at < count; at++)
         if (!is_actors(owner_number(instances[at]))) /* nothing says which changes are its own */
             done = place_actor(&self, NULL, class_shape(log, Py_TYPE(instances[at])), instances[at], OWNER_MAX + 1 + (owner_id)at);
+    done = done && are_buffers_apart(&self);
     done = done && (!self.moves.moved.count || list_brought(&self));
     end_placement(&self); /* its references would count as those of the former actor */
     done = done && (!self.moves.moved.count || have_left_their_actors(&self.moves, log));

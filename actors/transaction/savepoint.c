@@ -182,6 +182,8 @@ static int track_object(struct undo_log *log, const struct shape *shape, PyObjec
 /* It covers the arguments of a partial. A new count or Random cannot be set back, so it skips the numbers of a failed call. */
 static int track_original(struct undo_log *log, PyObject *original, size_t depth)
 {
+    if (PyFunction_Check(original) && !provide(log, original)) /* a closure may hold itself */
+        return 0;
     PyObject *new_object = new_stand_in(original);
     int done = new_object ? track_all(log, attributes_of(new_object), depth) : ignore_wrong_value();
     Py_XDECREF(new_object);
@@ -193,7 +195,9 @@ static int track_undeclared(struct undo_log *log, PyObject *value, size_t depth)
     if (PyFrozenSet_CheckExact(value))
         return track_all(log, value, depth);
     const struct shape *shape = open_shape_of(log->open_dict->parts[0].shape, value);
-    if (!shape && has_stand_in(value))
+    if (!shape && is_buffer(value))
+        return !log->follows_builtins || cover_buffer(value);
+    if (!shape && has_stand_in(value) && (log->follows_builtins || !PyFunction_Check(value)))
         return track_original(log, value, depth);
     if (shape && shape->kind == METHOD)
         return track(log, bound_object(value), depth);
@@ -299,7 +303,8 @@ int track_new_containers(struct undo_log *log)
         done = track(log, value, 0) && track(log, key, 1);
         log->covered += done;
     }
-    return too_deep ? track_too_deep(log, done) : done;
+    done = too_deep ? track_too_deep(log, done) : done;
+    return done && log_buffer_changes(log);
 }
 
 /* For the trial of a hook (hook_runs.py), which calls no handler. */

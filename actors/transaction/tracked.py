@@ -4,6 +4,8 @@ that C logs. Also replaces the standard library functions that would bypass the 
 Each method reads its arguments when the built-in one does, and keeps what that keeps if it fails halfway.
 tests/actors/transaction/test_builtin_methods.py compares them."""
 
+# pyright: reportUnknownArgumentType=false, reportUnknownVariableType=false
+
 import decimal
 import heapq
 from collections import Counter, defaultdict, deque

@@ -39,7 +39,8 @@ def _app() -> Any:
 
 
 def _idioms() -> list[str]:
-    return [name for name in vars(_app().Model) if not name.startswith("_")]
+    members: dict[str, Any] = vars(_app().Model)
+    return [name for name in members if not name.startswith("_")]
 
 
 def _median_us(work: Callable[[], object], runs: int) -> float:
@@ -63,7 +64,9 @@ def _in_an_actor(others: int, runs: int) -> dict[str, float]:
     keeper, numbers = fold.at(_app().Keeper, "giver"), count(1)
     for first in range(0, others, GROWTH_STEP):
         keeper.grow(first, min(others, first + GROWTH_STEP))
-    works = {idiom: partial(keeper.perform, idiom, idiom == UNDONE) for idiom in _idioms()}
+    works: dict[str, Callable[[], object]] = {
+        idiom: partial(keeper.perform, idiom, idiom == UNDONE) for idiom in _idioms()
+    }
     works[MOVE] = lambda: keeper.hand_over(next(numbers), "receiver")
     empty_us = _median_us(partial(keeper.perform, "__sizeof__", False), 10 * runs)
     return {idiom: max(0, _median_us(work, runs) - empty_us) for idiom, work in works.items()}

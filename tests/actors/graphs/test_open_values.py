@@ -212,8 +212,12 @@ class Attributes(dict[str, int]):
         self.__dict__ = self
 
 
-def closure(number: int) -> Any:
-    return lambda: number
+def counter(number: int) -> Any:
+    def advance() -> None:
+        nonlocal number
+        number += 1
+
+    return advance
 
 
 def local_instance() -> object:
@@ -236,7 +240,8 @@ def share(box: Box) -> None:
 
 
 def share_attributes(box: Box) -> None:
-    box.content = [thing := Thing(), vars(thing)]
+    box.content = [Thing(), Thing()]
+    box.content[0].__dict__ = vars(box.content[1])
 
 
 def change_constant(box: Box) -> None:
@@ -248,8 +253,8 @@ def change_constant(box: Box) -> None:
     ("step", "reason"),
     [
         (store(lambda: Thing(rest=(n for n in range(3)))), "generator"),
-        (store(lambda: [closure(1)]), "lambda"),
-        (store(lambda: Thing(lock=threading.Lock())), "lock"),
+        (store(lambda: [counter(1)]), "nonlocal"),
+        (store(lambda: Thing(done=threading.Event())), "Event"),
         (store(lambda: [re.compile("a").match("a")]), "Match"),
         (store(lambda: Items()), "Items"),
         (store(lambda: "\ud800"), "surrogate"),

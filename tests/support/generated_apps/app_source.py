@@ -27,6 +27,8 @@ import dataclasses
 import datetime
 import enum
 import itertools
+import pathlib
+import queue
 import random
 import typing
 import uuid
@@ -44,6 +46,7 @@ from uuid import UUID
 
 import annotated_types
 import attrs
+import numpy
 import pydantic
 from pydantic import HttpUrl
 from sortedcontainers import SortedDict

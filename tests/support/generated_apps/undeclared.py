@@ -167,6 +167,11 @@ def square_of(number):
     return SQUARES[number]
 
 
+class Part:
+    def __init__(self):
+        self.uses = 0
+
+
 class Kit:
     def __init__(self, dice):
         self.grade = STAGES.by_name["first"][0]
@@ -174,6 +179,9 @@ class Kit:
         self.order, self.ladder = OrderedDict(a=1, b=2), SortedDict({2: Fraction(1, 3)})
         self.ids, self.seen = itertools.count(5), set()
         self.lowest, self.note = partial(min, self.ladder), self.see
+        self.jobs, self.raw, self.grid = queue.PriorityQueue(), bytearray(b"a"), numpy.zeros(2)
+        self.fixed, self.part = (numpy.int8(3), pathlib.Path("/a")), Part()
+        self.peek, self.fields = lambda at=0: self.grid[at], vars(self.part)
 
     def see(self, number):
         self.seen.add(number)
@@ -182,6 +190,13 @@ class Kit:
         self.order.move_to_end("a")
         self.ladder[1] = self.stage = next(self.ids)
         self.note(7)
+        self.jobs.put(4)
+        self.raw += b"b"
+        self.grid[0] = self.fields["uses"] = 1
+
+    def is_consistent(self):
+        uses = [self.jobs.qsize(), len(self.raw) - 1, self.peek(), self.part.uses]
+        return uses == [len(self.seen)] * 4 and self.fixed == (3, pathlib.Path("/a"))
 
     def summary(self):
         return [*self.order], self.lowest(), repr(self.ids), self.seen, self.stage
@@ -196,7 +211,7 @@ def check_diary(entries, now):
             raise SystemError("a constant has become a copy")
         new = ["a", "b"], 2, "count(5)", set(), None
         used = ["b", "a"], 1, "count(6)", {7}, 5
-        if entry.kit.summary() != (used if entry.after else new):
+        if entry.kit.summary() != (used if entry.after else new) or not entry.kit.is_consistent():
             raise SystemError("a kit has lost a change, or kept one that was undone")
         if entry.kit.roll != dice.getrandbits(32):
             raise SystemError("the dice have lost their position")

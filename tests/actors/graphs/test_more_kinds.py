@@ -1,0 +1,272 @@
+"""Locks, queues, closures, buffers, paths, NumPy's scalars and an object's __dict__ are state too."""
+
+import queue
+import threading
+from contextlib import suppress
+from dataclasses import field
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pytest
+from samples.object_worlds import Thing, restart
+
+from leftfold import Actor, ActorFailed, App, Folded, Rejected, command, query
+from leftfold.actors.codec.unfolding import unfolded
+
+STEPS: list[Any] = []
+TABLE = np.arange(4)
+
+
+class Box(Actor[str]):
+    content: Any = None
+    counts: dict[str, int] = field(default_factory=dict)
+
+    @command
+    def run(self, step: int, fails: bool) -> str:
+        result = repr(STEPS[step](self))
+        if fails:
+            raise Rejected("undone")
+        return result
+
+    @query
+    def look(self, step: int) -> str:
+        return repr(STEPS[step](self))
+
+    @command
+    def receive(self, content: Any) -> None:
+        self.content = content
+
+
+app = App(actors=[Box])
+
+
+def step(function: Any) -> int:
+    STEPS.append(function)
+    return len(STEPS) - 1
+
+
+def run(fold: Folded, function: Any, fails: bool = False, key: str = "k") -> str:
+    with suppress(Rejected):
+        return fold.at(Box, key).run(step(function), fails)
+    return ""
+
+
+def stored(make: Any, **options: Any) -> Folded:
+    fold = Folded(app, **options)
+    run(fold, lambda box: setattr(box, "content", make()))
+    return fold
+
+
+def counter(start: int) -> Any:
+    seen = [start]
+
+    def count(by: int = 1, *, scale: int = 1) -> int:
+        seen.append(seen[-1] + by)
+        return seen[-1] * scale
+
+    return count
+
+
+def factorial() -> Any:
+    def of(number: int) -> int:
+        return number * of(number - 1) if number else 1
+
+    return of
+
+
+def with_attributes(is_dict_first: bool) -> Any:
+    thing = Thing(size=1, parts=[])
+    if is_dict_first:
+        return Thing(meta=vars(thing), thing=thing)
+    return Thing(thing=thing, meta=vars(thing))
+
+
+def use_attributes(content: Any) -> Any:
+    content.thing.size += 1
+    content.meta["parts"].append(content.meta["size"])
+    content.meta["size"] *= 2
+    return content.thing.size, content.thing.parts, content.meta is vars(content.thing)
+
+
+def use_queue(line: Any) -> Any:
+    line.put(9 - line.qsize())
+    line.put(line.qsize())
+    return line.get(), line.qsize(), [*line.queue]
+
+
+def use_lock(lock: Any) -> Any:
+    with lock:
+        is_held = lock.locked()
+    return is_held, lock.locked(), isinstance(lock, type(threading.Lock()))
+
+
+def use_arrays(both: Any) -> Any:
+    both[0][1:] += both[1][:-1]
+    both[1][0, 0] += 1
+    return both[0].tolist(), both[0] is both[1], both[0].flags.f_contiguous
+
+
+def reshape(array: Any) -> Any:
+    array.resize((len(array) + 1, 2), refcheck=False)
+    array[-1] = len(array)
+    return array.tolist(), array.dtype
+
+
+SCALARS = (
+    np.float64(0.1),
+    np.float32(2),
+    np.int8(-3),
+    np.bool(1),
+    np.str_("a"),
+    np.datetime64("2026"),
+)
+KINDS = {
+    "lock": (threading.Lock, use_lock),
+    "reentrant lock": (threading.RLock, use_lock),
+    "queue": (queue.Queue, use_queue),
+    "priority queue": (queue.PriorityQueue, use_queue),
+    "closure": (lambda: counter(5), lambda count: (count(), count(2, scale=10), count.__name__)),
+    "recursive closure": (factorial, lambda of: of(5)),
+    "defaults": (lambda: [lambda n=n: n for n in range(3)], lambda all: [each() for each in all]),
+    "dict first": (lambda: with_attributes(True), use_attributes),
+    "object first": (lambda: with_attributes(False), use_attributes),
+    "scalars": (lambda: [*SCALARS, Path("/a/b")], lambda values: values),
+    "set of scalars": (lambda: {np.int64(2), np.int64(1)}, sorted),
+    "bytearray": (lambda: bytearray(b"a"), lambda data: (data.extend(b"bc"), data)),
+    "array": (lambda: [np.arange(6).reshape(2, 3).T] * 2, use_arrays),
+    "resized array": (lambda: np.zeros((1, 2), np.float32), reshape),
+}
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_it_behaves_as_in_python_through_failures_queries_and_restarts(kind: str) -> None:
+    make, use = KINDS[kind]
+    fold, plain = stored(make), make()
+    for _ in range(2):
+        assert run(fold, lambda box: use(box.content)) == repr(use(plain))
+        run(fold, lambda box: use(box.content), fails=True)
+        fold.at(Box, "k").look(step(lambda box: use(box.content)))
+        assert run(fold, lambda box: use(box.content)) == repr(use(plain))
+        restart(fold)
+    fold.upgrade(App(actors=[Box], name="next"))
+    assert run(fold, lambda box: use(box.content)) == repr(use(plain))
+    fold.check_replay()
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_version_17_refuses_it(kind: str) -> None:
+    with pytest.raises(ActorFailed):
+        stored(KINDS[kind][0], rules=17)
+
+
+@pytest.mark.parametrize("is_new", [False, True])
+@pytest.mark.parametrize("kind", ["closure", "bytearray", "array", "dict first"])
+def test_a_failed_inner_call_is_undone(kind: str, is_new: bool) -> None:
+    make, use = KINDS[kind]
+    inner = step(lambda box: use(box.content))
+
+    def outer(box: Box) -> Any:
+        if is_new:
+            box.content = make()
+        use(box.content)
+        with suppress(Rejected):
+            Box.at("k").run(inner, True)
+        return use(box.content)
+
+    plain = make()
+    use(plain)
+    assert run(stored(make), outer) == repr(use(plain))
+
+
+def tally() -> Any:
+    total = 0
+
+    def add() -> None:
+        nonlocal total
+        total += 1
+
+    return add
+
+
+def held_lock() -> Any:
+    lock = threading.Lock()
+    lock.acquire()
+    return lock
+
+
+def views() -> Any:
+    array = np.arange(4)
+    return array, array[1:]
+
+
+@pytest.mark.parametrize(
+    ("make", "reason"),
+    [
+        (tally, "nonlocal"),
+        (held_lock, "only while it is free"),
+        (views, "share their memory"),
+        (lambda: TABLE[1:], "in a module"),
+        (lambda: np.array(["a"]), "numbers"),
+        (lambda: np.ma.array([1]), "MaskedArray cannot be stored"),
+    ],
+)
+def test_what_a_restart_would_change_is_refused(make: Any, reason: str) -> None:
+    with pytest.raises(ActorFailed, match=reason):
+        stored(make)
+
+
+def test_a_view_may_replace_its_array_but_not_join_it() -> None:
+    fold = stored(lambda: [np.arange(4)])
+    with pytest.raises(ActorFailed, match="share their memory"):
+        run(fold, lambda box: box.content.append(box.content[0][1:]))
+    run(fold, lambda box: box.content.append(box.content.pop()[1:]))
+    assert run(fold, lambda box: box.content[0].tolist()) == "[1, 2, 3]"
+
+
+def test_a_dict_of_attributes_cannot_have_a_declared_place() -> None:
+    fold = stored(lambda: Thing(size=1))
+    with pytest.raises(ActorFailed, match="__dict__"):
+        run(fold, lambda box: setattr(box, "counts", vars(box.content)))
+
+
+@pytest.mark.parametrize(
+    ("make", "wait"),
+    [
+        (queue.Queue, lambda line: line.get()),
+        (lambda: queue.Queue(1), lambda line: (line.put(1), line.put(2))),
+        (threading.Lock, lambda lock: (lock.acquire(), lock.acquire())),
+    ],
+)
+def test_a_call_that_would_wait_fails(make: Any, wait: Any) -> None:
+    with pytest.raises(ActorFailed, match="wait forever"):
+        run(stored(make), lambda box: wait(box.content))
+
+
+@pytest.mark.parametrize("hold", [list, set, dict.fromkeys])
+@pytest.mark.parametrize("keeps_one", [False, True])
+def test_an_object_moves_to_another_actor_only_if_it_leaves_its_own(
+    hold: Any, keeps_one: bool
+) -> None:
+    def make() -> Any:
+        things = [Thing(number=number, parts=[Thing()]) for number in range(20)]
+        return Thing(all=hold(things), kept=things[-1].parts[0] if keeps_one else None)
+
+    def move(box: Box) -> None:
+        taken = box.content.all.pop() if hold in (list, set) else box.content.all.popitem()[0]
+        Box.at("other").receive(hold([taken]))
+
+    fold = stored(make)
+    run(fold, lambda _: None, key="other")
+    if keeps_one:
+        with pytest.raises(ActorFailed, match="actors"):
+            run(fold, move)
+    else:
+        run(fold, move)
+        assert run(fold, lambda box: [each.number for each in box.content], key="other") == "[19]"
+
+
+def test_the_tools_show_them() -> None:
+    fold = stored(lambda: [bytearray(b"ab"), np.eye(2), np.int8(3), Path("/a"), counter(7)])
+    shown = repr(unfolded(fold.actor(Box, "k")))
+    assert all(text in shown for text in ("ab", "[1.0, 0.0]", "int8", "/a", "[7]"))
