@@ -16,7 +16,11 @@ messages.py           entries, hard state, and the messages between replicas
 observer.py           the events reported to an observer
 errors.py             fatal errors
 
-The shell (leftfold.runtime's consensus process) owns the clock, the rings and this loop:
+Labels such as I4 refer to the invariants in ARCHITECTURE.md. The *journal* is the process that
+writes the log to disk, and *logic* is the process that applies it.
+
+The *shell* is the program that does the I/O for this package: leftfold.runtime's consensus process.
+It owns the clock, the rings between the processes, and this loop:
 
     raft = Raft(config, hard_state, Log(first, last, last_term, boundaries, last_time_ns),
                 configurations=…)           # of the snapshot, and of the log after it

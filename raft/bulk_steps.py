@@ -1,5 +1,7 @@
-"""The state that the core exchanges with a shell's fast path, which runs steady-state replication
-on its own, for example in C.
+"""The state that the Raft core exchanges with a fast path, which replicates without calling it.
+
+The *shell* is the program that does the core's I/O. While replication is in a steady state, the
+shell may run it on a fast path of its own, for example in C.
 
 Afterwards the shell reports the result with a single call to `Raft.import_state`. That must leave
 the core in the same state as some sequence of these calls would:
@@ -56,8 +58,8 @@ class PeerActivity:
 
 @define
 class FastPathState:
-    """The values at the end of a fast-path run; `Raft.export_state()` returns those at its
-    start."""
+    """The core's state at the end of a run on the fast path. `Raft.export_state()` returns the same
+    values for its start."""
 
     packed: Packed | None
     """The entries that were appended and that logic has applied, if there are any."""
@@ -66,9 +68,10 @@ class FastPathState:
     sequence: int
     """The sequence number of the last write submitted to the journal."""
     given_commit: int
-    """The commit index that the last write, or one before it, contains."""
+    """The latest commit index that has been submitted to the journal."""
     persisted: int
-    """The last write that is durable, with the log's end and the commit index that it contains."""
+    """The sequence number of the last durable write. The next two fields are the log's last index
+    and the commit index as of that write."""
     durable: int
     durable_commit: int
     writes: Sequence[tuple[int, int, int]]
@@ -78,7 +81,8 @@ class FastPathState:
     """The last index that was handed out in `Ready.apply`."""
     applied: int
     round: int
-    """The read round, which advances once per batch that calls read_index."""
+    """The number of the heartbeat round that confirms reads. It advances once for each batch of
+    inputs that calls `read_index`."""
     replies: Sequence[tuple[int, int]] = ()
     """(sequence, index) of a follower's acknowledgements that wait for a write."""
     election_elapsed: int = 0

@@ -1,4 +1,5 @@
-"""A replica's initial membership, timeouts and limits (I10). Times are in ticks."""
+"""A replica's initial membership, timeouts and limits. Times are in ticks (calls of
+`Raft.tick`)."""
 
 from collections.abc import Iterable
 
@@ -13,9 +14,11 @@ def _frozen_ids(ids: Iterable[int]) -> frozenset[int]:
 
 @frozen(kw_only=True)
 class Config:
-    """`voters` and `learners` are the cluster's initial members, and must match on all of them.
+    """The settings of one replica's Raft core.
 
-    They apply until the log or a snapshot overrides them (membership.py). A replica added later
+    `voters` and `learners` are the cluster's initial members, and must match on all of them.
+
+    Both apply until the log or a snapshot overrides them (membership.py). A replica added later
     sets `joining` and lists no members: it learns them from the leader.
 
     `seed` randomizes election timeouts; use a different one for every start of every replica.
@@ -35,8 +38,9 @@ class Config:
     election_spread_ticks: int | None = None
     heartbeat_ticks: int = 1
     seed: int = 0
-    # Bodies cached for slow peers and for logic. Entries that are not yet durable are always kept,
-    # and a follower accepts no more while those alone exceed the limit.
+    # The limit on the entries' bodies that are cached for slow peers and for the logic process.
+    # Entries that are not yet durable are always kept, and a follower accepts no more while those
+    # alone exceed the limit.
     recent_bytes_max: int = 64 << 20
     # Limits for one AppendEntries, and for all those in flight to one peer.
     append_bytes_max: int = 1 << 20
@@ -50,7 +54,9 @@ class Config:
     unapplied_entries_max: int = 4096
     unapplied_bytes_max: int = 16 << 20
     reads_max: int = 4096
-    # A receiver may hold more chunks than a transfer begins with (Progress.bulk_window_bytes).
+    # How many bytes of chunks a receiver may hold before they are durable, if that is more than
+    # `chunks_in_flight_bytes_max`. The leader may widen its window during a transfer
+    # (Progress.bulk_window_bytes).
     chunks_undurable_bytes_max: int = 0
     # The longest round trip. Pre-votes and bulk transfers allow for it before they suspect a loss.
     round_trip_ticks: int = 0

@@ -1,8 +1,10 @@
 """The Raft state machine: one replica's term, vote, log, commit index and membership.
 
 Deterministic: the same configuration, recovered state and sequence of calls produce the same
-`Ready`s. There is no clock (time is `tick()`), no I/O, and no randomness beyond the seed.
-Section numbers are those of the Raft paper, extended version; "thesis" is Ongaro's dissertation.
+`Ready`s. There is no clock (time is `tick()`), no I/O, and no randomness beyond the seed. Section
+numbers are those of the Raft paper, extended version; "thesis" is Ongaro's dissertation. Labels
+such as I6 refer to the invariants in ARCHITECTURE.md. The *journal* is the process that writes the
+log to disk, and *logic* is the process that applies it.
 
     in                                          out: ready() -> Ready
     tick()                    time passes       send_now, send_after_persist   to peers
@@ -93,10 +95,11 @@ from .snapshot_transfer import Incoming, Stored, checksum
 OWN_DISK_TIMEOUTS = 4
 """How many election timeouts a committed entry may wait for the leader's own disk."""
 BULK_GRACE_ROUND_TRIPS = 3
-"""How many round trips the bulk flow may go unacknowledged: one for the trip itself, one for its
-queue, and one to spare."""
+"""How many round trips the bulk flow, which carries snapshots and catch-up entries, may go
+unacknowledged: one for the trip itself, one for its queue, and one to spare."""
 SUCCESSOR_TICKS = 2
-"""How far apart followers campaign once they suspect their leader. Their ticks are not in phase."""
+"""How many ticks apart followers campaign once they suspect their leader. Their ticks are not in
+phase, so a single tick might not keep them apart."""
 QUICK_ROUNDS = 3
 QUICK_ROUND_TICKS = (3, 8)
 """How many pre-votes a follower repeats early once it suspects its leader, and the range of the
@@ -117,7 +120,8 @@ class Received:
 
 @define
 class _Write:
-    """A Persist that the journal has not confirmed. `last` drops if a later one truncates."""
+    """A Persist that the journal has not confirmed. `last` is lowered if the log is truncated
+    meanwhile."""
 
     sequence: int
     hard_state: HardState
@@ -188,7 +192,8 @@ class Raft:
         # How far this log is known to agree with the leader's, from the AppendEntries of this term
         # since this start. It matters only while the log has no entry of this term.
         self._matched = 0
-        self._observer: Observer | None = None  # Recovery emits no events.
+        # The observer is set last, so that recovery emits no events.
+        self._observer: Observer | None = None
         self._random = random.Random(config.seed * 1_000_003 + config.id)
 
         # The configurations that the log and its snapshot hold, by index; the last one is active.
@@ -409,7 +414,7 @@ class Raft:
             self._quick_rounds = QUICK_ROUNDS
 
     def retune(self, config: Config) -> None:
-        """Adopt other timeouts and windows. Only timing changes."""
+        """Adopt the timeouts and the limits on data in flight of `config`. Only timing changes."""
         if config == self.config:
             return
         ticks_before = self.config.election_ticks
@@ -418,13 +423,17 @@ class Raft:
         if not self._quick_rounds:
             self._election_timeout = self._election_timeout * config.election_ticks // ticks_before
         elif self.leader_id:
-            # This replica suspects its leader. Preserve that, and its turn to campaign.
+            # This replica suspects its leader. Shift both timers, so that it still does, and keeps
+            # its turn to campaign.
             self._election_elapsed += config.election_ticks - ticks_before
             self._election_timeout += config.election_ticks - ticks_before
 
     def caught_up(self) -> None:
-        """Record that this replica's disk has all that its leader had at some time since this
-        start."""
+        """End any doubt about a dropped batch (doubt.py).
+
+        The shell calls this once this replica's disk has everything that its leader had at some
+        time since this replica started.
+        """
         if self._doubt is not None:
             self._end_doubt()
 
@@ -480,8 +489,10 @@ class Raft:
         return self._append_own(kind, body, time_ns, note)
 
     def propose(self, kind: int, body: bytes, time_ns: int, note: int = 0) -> int | None:
-        """Append an entry, and return its index. The shell may repeat a TERM_START; the first one
-        of a term is start_term()'s.
+        """Append an entry, and return its index.
+
+        The shell may propose further entries of the kind TERM_START, but a term's first entry must
+        come from `start_term()`.
 
         Returns None if this replica is not (yet) the leader, is transferring leadership, or has too
         much unapplied. `refusal()` explains which, and `leader_id` says whom to ask instead.
@@ -526,7 +537,8 @@ class Raft:
             assert refusal is not None
             return refusal
         if self.commit < max(self._term_start_index, self.membership_index):
-            # §5.4.2 for configurations: one from an earlier term could still be reinstated.
+            # As with other entries (§5.4.2), an uncommitted configuration from an earlier term
+            # could still be reinstated.
             return Refused(CHANGE_PENDING)
         changed = self.membership.changed(change)
         if isinstance(changed, Refused):
@@ -556,8 +568,8 @@ class Raft:
             return False
         last = self.log.last
         index = last if needs_last else max(last - 1, self.commit, self._term_start_index)
-        # The next round confirms it: only a heartbeat that is sent after this call proves that
-        # no newer leader had been elected before.
+        # The next round confirms the read: only a heartbeat that is sent after this call proves
+        # that no newer leader had been elected before.
         self._reads.append(_PendingRead(context, index, self._round + 1))
         self._has_work = True
         return True
@@ -660,7 +672,8 @@ class Raft:
 
     def snapshot_taken(self, stored: Stored) -> None:
         """Record that a complete, verified snapshot of applied state is on this replica's disk."""
-        # The news that its last entry was applied may come later, behind a slow command.
+        # The index is checked against the commit index and not the applied one, because logic's
+        # report of having applied that entry may be delayed by a slow command.
         assert stored.index <= self.commit and stored.size > 0, (stored, self.commit)
         if self._stored is None or stored.index > self._stored.index:
             self._stored = stored
@@ -1224,7 +1237,8 @@ class Raft:
         if self.role is not PRE_CANDIDATE or not request.pre_vote:
             return False
         if not request.last_index:
-            # The request may be a reply from _compare_logs, and asking again would repeat it.
+            # _compare_logs answers a pre-vote request with a request that shows an empty log. If
+            # this is such an answer, asking again would only cause another.
             return False
         is_awaited = request.source in self.membership.electors - self._votes.keys()
         return is_awaited and not self.log.is_up_to_date(request.last_index, request.last_term)
@@ -1257,7 +1271,12 @@ class Raft:
     # A dropped batch (doubt.py).
 
     def _compare_logs(self, message: RequestVote) -> None:
-        """Take part in the comparison that decides a batch which this replica or the sender dropped."""
+        """Compare logs with the sender, to decide the fate of a batch that either replica has
+        dropped.
+
+        A replica that does not campaign answers with a pre-vote request that shows an empty log, so
+        that the sender need not wait for it (doubt.py).
+        """
         if message.source in self.membership.electors:
             self.log_ends[message.source] = LogEnd(message.last_term, message.last_index)
         if message.pre_vote and message.last_index and not self._asks_for_votes():
@@ -1269,7 +1288,7 @@ class Raft:
     def _leave_doubted_term(self) -> None:
         """Move past the term of the dropped batch, once all other voters are looking for a leader.
 
-        By then, a new term deposes nobody.
+        By then there is no leader whom a new term could depose.
         """
         doubt = self._doubt
         if doubt is None or self.term > doubt.end.term:
@@ -1315,9 +1334,11 @@ class Raft:
             self._reply_append(message, success=False, index=message.prev_index, hint=hint)
             return
         if self._undurable_bytes_full():
-            return  # I10: the leader sends again after a heartbeat.
+            return  # Memory is limited (I10). The leader sends the entries again after a heartbeat.
         if message.entries and not message.commit and self._may_bootstrap:
-            return  # The bootstrap may still fail, and its voters commit without this replica.
+            # This leader has committed nothing, so the bootstrap may still fail. Its voters can
+            # commit without this replica.
+            return
         self._accept_entries(message)
         last = message.prev_index + len(message.entries)
         if self.log.last_term < self.term:
@@ -1383,7 +1404,8 @@ class Raft:
         if first <= self._submitted_last:
             self._truncate_from = min(first, self._truncate_from or first)
             self._submitted_last = first - 1
-        # Writes that are not confirmed yet held entries that are removed now (see ready.py).
+        # Unconfirmed writes may contain the removed entries, and must not vouch for their
+        # replacements (see ready.py).
         self._durable_last = min(self._durable_last, first - 1)
         for write in self._writes:
             write.last = min(write.last, first - 1)
@@ -1436,7 +1458,9 @@ class Raft:
             self._new_damage = Damage(last + 1, message.commit, self.term)
             self._damage_sequence = self._sequence + 1
             self._repair = Repair(self._new_damage)
-            self._repaired = False  # An unreported end of the last repair would erase the record.
+            # If the end of the previous repair were still reported, the journal would erase the
+            # record of the new damage.
+            self._repaired = False
             self._adopt_membership()
         last_term = self.log.last_term
         agreed_up_to = last if last_term == self.term else max(self.commit, self._matched)
@@ -1452,7 +1476,9 @@ class Raft:
             self._send(reply, promises=self._is_recording_damage())
         confirmed = message.round
         if self._repair is not None and self._repair.may_be_emptied:
-            confirmed = 0  # This replica may have voted for a newer leader, and not know it.
+            # Confirm no read. Before its disk was wiped, this replica may have voted for a newer
+            # leader.
+            confirmed = 0
         self._send(HeartbeatReply(self.id, message.source, self.term, confirmed))
 
     def _commit_to(self, index: int) -> None:
@@ -1520,7 +1546,7 @@ class Raft:
         waiting = self._undurable_chunk_bytes
         room = max(self.config.chunks_in_flight_bytes_max, self.config.chunks_undurable_bytes_max)
         if waiting and waiting + len(chunk) > room:
-            return False  # I10: the leader asks again after a heartbeat.
+            return False  # Memory is limited (I10). The leader probes again after a heartbeat.
         self._undurable_chunk_bytes += len(chunk)
         incoming.received = end
         self._chunks.append(
@@ -1703,8 +1729,9 @@ class Raft:
 
         The others may commit before this disk has an entry (thesis §10.2.1), but logic here waits
         for the disk (I6). So a disk that hangs would stop all clients, though a majority could
-        serve them. If this leader reaches only a bare majority, nothing commits without its disk,
-        so what any peer has written counts too.
+        serve them. If this leader reaches only a bare majority, nothing commits without its disk.
+        So the disk is compared not only with the commit index, but also with the most that any peer
+        has written.
         """
         if self._durable_last >= self._awaited:
             matches = (progress.match for progress in self._peers.values())

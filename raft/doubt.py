@@ -1,11 +1,13 @@
 """How a replica votes after its journal has dropped an unreadable last batch.
 
-A damaged block can destroy several batches, which then count as one batch of unknown extent.
+A *batch* is what the journal writes to disk with one sync. A damaged block can destroy several
+batches, which then count as one batch of unknown extent.
 
-Either a crash interrupted that write, and nobody was told of it, or it was acknowledged and damaged
-later. The replica cannot tell which, so its peers decide (Alagappan et al., "Protocol-Aware Recovery
-for Consensus-Based Storage"). Meanwhile it is *in doubt*: it follows and acknowledges as usual, but
-votes as if it still had the batch. So it elects nobody who lacks the batch, not even itself.
+There are two explanations for an unreadable last batch. Either a crash interrupted the write, and
+nobody was told of it, or the write was acknowledged and damaged later. The replica cannot tell
+which, so its peers decide (Alagappan et al., "Protocol-Aware Recovery for Consensus-Based
+Storage"). Meanwhile it is *in doubt*: it follows and acknowledges as usual, but votes as if it
+still had the batch. So it elects nobody who lacks the batch, not even itself.
 
 The doubt ends once the replica's log has caught up with a leader's. If no leader can be elected, as
 after a power cut that tore the batch everywhere, the voters compare their logs:
@@ -19,7 +21,8 @@ after a power cut that tore the batch everywhere, the voters compare their logs:
 A voter that may not campaign could not restore the batch, so it shows an empty log. A voter that is
 down may have the only intact copy, and is waited for.
 
-Term and vote are never in doubt: the shell stores them in two files before it reports them durable.
+Term and vote are never in doubt: the program around this package stores them in two files before it
+reports them durable.
 """
 
 from typing import Final
@@ -52,7 +55,7 @@ class Doubt:
     """Where each peer's log ended after the peer had left the batch's term."""
 
     def compare(self, request: RequestVote, other_voters: frozenset[int]) -> None:
-        """Note where a peer's log ends, and give up the entries that no voter has."""
+        """Record where a peer's log ends, and stop insisting on the entries that no voter has."""
         self.heard.add(request.source)
         senders_term = request.term - 1 if request.pre_vote else request.term
         if senders_term > self.end.term:

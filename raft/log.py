@@ -7,7 +7,8 @@
 
 Guarantees: `term_at` works for every retained index and for the one before `first`, whether or not
 the body is in memory; indexes have no gaps; terms never decrease. The bodies in memory are a suffix
-of the log. core.py tracks what is durable, committed and applied; the shell owns the disk.
+of the log. core.py tracks what is durable, committed and applied; the shell, which is the program
+around the core, owns the disk.
 
 Entries replicated on the shell's fast path are appended in packed form (bulk_steps.py). Most are
 never read again, so a pack is unpacked only on demand, and is evicted as a unit.

@@ -18,7 +18,7 @@ leader appends C_new automatically once C_old,new is committed.
 Guarantees: one change at a time, and never from a joint configuration; a new member starts as a
 learner; an id is never reused, because a lost directory has lost its votes. A rejected change
 returns a message. progress.py decides when a learner has caught up, and core.py when a change is
-committed. Addresses are opaque bytes that only the shell reads.
+committed. Addresses are opaque bytes, which only the program around this package reads.
 
 Encoded, little-endian:
     0  u16 version (1) | u16 members | u32 0 | u64 highest id ever used

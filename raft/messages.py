@@ -14,8 +14,9 @@ Departures from the paper's figures, to support disks, queries and repair:
   (snapshot_transfer.py).
 * A replica under repair flags its replies, and does not count toward a quorum (repair.py).
 
-There are two flows. `is_bulk` identifies messages that can be large and numerous. A shell sends
-those in order on a separate connection per peer, so that they never delay a heartbeat.
+There are two flows. `is_bulk` identifies messages that can be large and numerous. The shell, which
+is the program that does Raft's I/O, sends those in order on a separate connection per peer, so that
+they never delay a heartbeat.
 """
 
 from typing import Final

@@ -13,15 +13,17 @@ SNAPSHOT   the peer needs entries that were compacted away, so it is sent the le
            snapshot (snapshot_transfer.py). A leader without one asks the peer after each heartbeat
            reply whether it has one: an operator may have copied it there.
 
-A peer that is far behind gets its entries in order on the bulk flow, and none on the regular flow
-until all of those are acknowledged: the two flows must not overtake each other.
+Each peer has two connections, or *flows*: a regular one, and a bulk flow for large transfers
+(messages.py). A peer that is far behind gets its entries in order on the bulk flow. It gets none on
+the regular flow until all of those are acknowledged, because the two flows must not overtake each
+other.
 
 A learner that is to become a voter catches up in rounds (thesis §4.2.1): a round ends when the
 peer has what the leader had at its start. Once a round takes no longer than an election timeout,
 the peer has caught up: losing the leader right after the promotion would cost no more than that.
 
-Invariant: match < next. `match` never decreases within a term (a durable promise, I4), unless the
-peer lost entries and says so.
+Invariant: match < next. `match` never decreases within a term (a peer acknowledges only what is
+durable), unless the peer lost entries and says so.
 """
 
 from collections import deque
@@ -77,7 +79,8 @@ class Progress:
     caught_up: bool = False
     # The highest read round that this peer has confirmed.
     round: int = 0
-    # The shell may set this, to widen the window of a snapshot or a catch-up beyond the configured one.
+    # A window for a snapshot or a catch-up that is wider than the configured one. The program
+    # around the core may set it.
     bulk_window_bytes: int = 0
     # The heartbeats that the peer has answered while a probe or a bulk message is unanswered.
     quiet_heartbeats: int = 0
@@ -192,8 +195,8 @@ class Progress:
         may be lost.
 
         Otherwise a lost probe would stop replication to this peer forever. But a probe, or what is
-        on the bulk flow, may only be slow, and repeating it would clog the link. So these messages
-        first get `grace_heartbeats`.
+        on the bulk flow, may only be slow, and repeating it would clog the link. So such a message
+        counts as lost only after the peer has answered `grace_heartbeats` more heartbeats.
         """
         may_be_slow = self.probe_sent or (self.bulk and bool(self.in_flight))
         if may_be_slow and self.quiet_heartbeats < grace_heartbeats:

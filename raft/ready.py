@@ -1,8 +1,9 @@
-"""The core's only output, and the contract of the shell that executes it.
+"""The Raft core's only output, and the contract of the *shell*, which is the program that executes
+it.
 
 `Raft.ready()` returns one `Ready` with all pending work. Each is returned once and must be executed
 in full: nothing is requested twice, and there is no new work without new input. Its field names
-reflect invariant I4, "persist before promise":
+reflect invariant I4 in ARCHITECTURE.md, "persist before promise":
 
     send_now             promises only what is already durable: send it during the disk write
     persist              hand to the journal; when it is durable, call Raft.persisted(sequence)
@@ -90,7 +91,8 @@ class Restart:
 
 @define
 class Persist:
-    """One write for the journal: damage, chunks, hard state, truncation, restart, entries, a sync.
+    """One write for the journal. Its parts are the damage, the chunks, the hard state, the
+    truncation, the restart and the entries, followed by one sync.
 
     It need not be atomic: a crash may keep any prefix of it, in this order or with the hard state
     last, since `hard_state.commit` only names what an earlier write made durable (I6).
@@ -153,7 +155,7 @@ class FetchChunk:
 class Ready:
     """All the work that the shell must do next, as the module docstring describes.
 
-    NOTHING, the only empty Ready that `ready()` returns, is falsy.
+    When there is no work, `ready()` returns the constant NOTHING, which is the only falsy Ready.
 
     Treat it as immutable. It is not frozen because that costs 1.5 µs, twice per batch.
     """
@@ -177,7 +179,8 @@ class Ready:
     membership: Membership | None = None
     # Repair is complete (repair.py). Remove the durable record of the damage.
     repaired: bool = False
-    # The peers have decided a dropped batch (doubt.py). Remove the durable record of it.
+    # The replica is no longer in doubt about a dropped batch (doubt.py). Remove the durable record
+    # of the doubt.
     doubt_ended: bool = False
 
     def __bool__(self) -> bool:

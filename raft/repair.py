@@ -7,14 +7,16 @@ promises that it no longer remembers.
 **A damaged log.** The term and vote are known, and so is where the log ended (`Damage`). The
 replica rejoins once it has an entry from its leader's term and has recovered any entries that it
 acknowledged in that term. What it acknowledged in earlier terms is in that leader's log (leader
-completeness, §5.4.3). The rest of its log may name it as the only voter, if the others joined later.
-It waits for a leader all the same: the shell reports damage only if there are peers.
+completeness, §5.4.3). The surviving part of its log may name it as the only voter, if the others
+joined later. It waits for a leader all the same, because the shell (the program around the core)
+reports damage only if there are peers.
 
-**A loss that the leader reveals.** A journal drops an unreadable last batch (doubt.py), and a faulty
-disk may lose one without a trace. If it was acknowledged, the leader's next heartbeat commits entries
-that the replica lacks, and the same rule applies from then on. If the batch had
-overwritten entries, these are back, and the log may seem long enough. So a heartbeat commits only what
-is known to match the leader's log; for more, the replica asks the leader to compare the logs again.
+**A loss that the leader reveals.** A journal drops an unreadable last batch (doubt.py), and a
+faulty disk may lose one without a trace. If it was acknowledged, the leader's next heartbeat
+commits entries that the replica lacks, and the same rule applies from then on. If the lost batch
+had overwritten older entries, those entries reappear, and the log may seem long enough. So a
+heartbeat commits only what is known to match the leader's log; for more, the replica asks the
+leader to compare the logs again.
 
 **A wiped disk.** Nothing is known, so the replica starts like an initial member of a new cluster.
 The rule is:

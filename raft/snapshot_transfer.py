@@ -9,12 +9,17 @@
     no progress for a while: back to PROBE
 
 A probe asks where to resume, so a lost message costs one probe, and a broken connection picks up
-where it left off. On a slow link the chunks are only late: if an acknowledgement overtakes the probe's
-answer, none is sent twice. The window bounds the bytes in flight (I10). Each chunk's checksum is seeded with
-its position, which catches both flipped bits and chunks of another snapshot. The shell verifies the
-file as a whole.
+where it left off.
 
-core.py chooses the snapshot and sends the messages; the shell owns the files.
+On a slow link, the leader may time out and probe although its chunks are only late. Their
+acknowledgements then arrive before the probe's answer, and the leader carries on without sending
+any chunk twice.
+
+The window limits the bytes in flight. Each chunk's checksum is seeded with its position, which
+catches both flipped bits and chunks of another snapshot.
+
+core.py chooses the snapshot and sends the messages. The program around this package reads and
+writes the files, and verifies a received file as a whole.
 """
 
 from struct import Struct
@@ -63,7 +68,12 @@ class Outgoing:
         return free and self.next < self.snapshot.size and in_flight < in_flight_bytes_max
 
     def answered(self, offset: int) -> None:
-        """Record that everything up to `offset` is durable at the peer."""
+        """Record that everything up to `offset` is durable at the peer.
+
+        The answer to a probe says where to resume, so sending goes back to `offset`. There is one
+        exception. If the probe was sent only because of a timeout, and `offset` shows progress, the
+        chunks in flight were merely late, and `next` does not go back.
+        """
         offset = min(offset, self.snapshot.size)
         if self.probing and not (self.overdue and offset > self.acknowledged):
             self.acknowledged = self.next = offset
@@ -76,15 +86,21 @@ class Outgoing:
         self.quiet_heartbeats = 0
 
     def refused(self) -> None:
-        """Probe again after the peer has rejected a chunk, and ignore replies to chunks in
-        flight."""
+        """Probe again, because the peer has rejected a chunk.
+
+        The peer will also reject the later chunks that are in flight. Those refusals find `probing`
+        already set, and cause no further probe.
+        """
         self.overdue = False
         if not self.probing:
             self.probing, self.probe_sent = True, False
 
     def heard(self, grace_heartbeats: int = 0) -> None:
-        """Record the peer's answer to a heartbeat. If it acknowledges no chunks, a message was
-        lost."""
+        """Count the peer's answer to a heartbeat, and probe again if the transfer has stalled.
+
+        `answered` resets the count whenever the transfer advances. A high count therefore means
+        that the peer is reachable, but that a chunk or its acknowledgement was lost.
+        """
         self.quiet_heartbeats += 1
         is_late = self.quiet_heartbeats >= QUIET_HEARTBEATS_MAX + grace_heartbeats
         if self.probing:

@@ -1,12 +1,15 @@
-"""Carries back the fields that a client's classes lack, as Protocol Buffers do.
+"""Preserves the fields of a record that a client's classes do not know, as Protocol Buffers do.
 
-A release adds a field to a record. An older client reads that record, changes another field, and
-sends it back. It would erase the new field, so each decoded record keeps what it has no field for,
-in a side table, as the record's *note* (record_notes.py), and a request writes that again. Only
-that record and its copies have the note. A carried field is marked as optional, so a build whose
-class lacks it, as after a rollback, ignores it.
+Suppose that a release adds a field to a record. A client with the older class reads that record,
+changes another field, and sends the record back to the cluster. That would erase the new field.
 
-The records are paired with their *plain* values, which are what msgpack holds without any class.
+To prevent this, decoding saves each record's unknown fields in a side table (record_notes.py), as
+the record's *note*. When a request later contains that record, or a copy of it, the saved fields
+are encoded along with it. We say that the record *carries* them. A carried field is marked as
+optional, so a build of the app whose class lacks the field, as after a rollback, ignores it.
+
+The unknown fields are found by pairing each record with its *plain* value: the dict that the same
+msgpack bytes decode to if no class is given.
 """
 
 import secrets
@@ -29,10 +32,13 @@ Pair = tuple[Any, Plain]
 """A record, and its plain value."""
 
 on_new_carrier: list[Callable[[], None]] = []
-"""The functions to call when a class first carries unknown fields, which the encoder in C would
-omit."""
+"""The functions to call when a record of some class first carries unknown fields. The encoder in C
+would omit those fields, so codec.py registers a function that drops its cached routes to that
+encoder."""
 _STAND_IN = secrets.token_hex(16)
-"""msgspec cannot write a mark, so it writes this prefix in its place."""
+"""A temporary prefix for the names of carried fields. A carried field's name must be written in a
+special form that marks it as optional (`with_mark`), which msgspec cannot write. So msgspec writes
+the prefixed name, which is then replaced in the encoded bytes."""
 _decoder = lru_cache(maxsize=4096)(decoder)
 
 
@@ -45,28 +51,30 @@ _notes = RecordNotes[Plain](_announce_carrier)
 
 
 def keep_unknown_fields(message: object, body: bytes) -> None:
-    """Note what decoding this body has dropped, with the records of the decoded message."""
-    # The search is far slower than this comparison, which a client with the cluster's code passes.
+    """Save the fields that decoding `body` has dropped, each with the record that it belongs to."""
+    # If the message encodes to the same bytes again, nothing was dropped. That is the usual case
+    # when the client has the cluster's code, and is far faster to check than each record.
     with suppress(TypeError, ValueError, OverflowError):
         if encode(message) == body:
             return
     for record, plain in _records_in(message, decode_any(body)):
         cls: type = record.__class__
         unknown = {name: plain[name] for name in plain if name not in _names_of(cls)}
-        if is_open(cls):  # Its other attributes are encoded anyway.
+        # msgspec encodes the undeclared attributes of this class too, so they need no saving.
+        if is_open(cls):
             unknown = {name: value for name, value in unknown.items() if not hasattr(record, name)}
         if unknown:
             _notes.attach(record, unknown)
 
 
 def may_carry_fields(cls: type) -> bool:
-    """Whether a message of this class may hold a record with such fields."""
+    """Return whether a message of this class may hold a record that carries unknown fields."""
     carriers = _notes.classes
     return cls in carriers or not carriers.isdisjoint(vars(cls).get("__record_types__", ()))
 
 
 def encode_with_carried_fields(message: object) -> bytes:
-    """Encode a command or a query."""
+    """Encode a command or a query, including the unknown fields that its records carry."""
     body = encode_request(message)
     if not may_carry_fields(type(message)):
         return body
@@ -85,14 +93,22 @@ def encode_with_carried_fields(message: object) -> bytes:
 
 @lru_cache(maxsize=4096)
 def _names_of(cls: type) -> dict[str, str]:
-    """Map each name that a message may use to its field, or to "" if leftfold adds the name."""
+    """Map each name that an encoded record of this class may contain to the field that it fills.
+
+    A field's former names count too. The two names that leftfold itself adds map to "": TAG names
+    the member of a union, and GIVEN holds a Pydantic model's `model_fields_set`.
+    """
     former = former_names_of(cls)
     names = {name: field for field in field_names(cls) for name in (field, *former.get(field, ()))}
     return names | {TAG: "", GIVEN: ""}
 
 
 def _records_in(message: object, plain: Plain, *, is_decoded: bool = True) -> Iterator[Pair]:
-    """Yield the message and every record inside it with its plain value, outermost first."""
+    """Yield the message and every record inside it with its plain value, outermost first.
+
+    Once `__post_init__` or `__attrs_post_init__` (the HOOKS) has run, a record's contents may be in
+    another order than their plain values. Scalars (UNTOUCHED) contain no records, and are skipped.
+    """
     waiting: list[Pair] = [(message, plain)]
     while waiting:
         record, plain = waiting.pop()
@@ -124,6 +140,9 @@ def _by_position(value: Any, plain: Any) -> Iterator[Pair]:
 
 def _by_content(pairs: list[Pair]) -> Iterator[Pair]:
     """Pair records with plain values by content, since a set or a hook may have reordered them.
+
+    Each plain value is decoded as the record's class and encoded again, which drops its unknown
+    fields. It belongs to the record that encodes to the same bytes.
 
     A record that a hook has changed gets no partner, which is better than getting another record's
     fields.

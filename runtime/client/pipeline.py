@@ -1,27 +1,30 @@
 """The requests of a session: their numbers, their replies, and what must be resent. No I/O.
 
-It is the client's half of exactly-once (I9):
+This is the client's half of running each command exactly once (invariant I9 in ARCHITECTURE.md):
 
 - Requests are numbered 1, 2, 3 … without gaps.
 - Unanswered requests are sent again on the next connection, to whichever replica, in order and with
   their numbers.
 - No more requests are in flight than the cluster keeps replies for, by number or by expected size.
 
-If the cluster answers WINDOW_EXCEEDED or OUT_OF_ORDER, or refuses a request, it must be sent again.
-Once every request in flight has an answer, all of these go out again in order: at once, or, if the
-cluster refused them (`refusal`), after `retry()` or on another connection.
+That limit on the requests in flight is the *window*.
 
-A request that was refused each time because of a full disk is in no log. It fails with DiskFull,
-and since numbers have no gaps, its number goes to the next command; or, if higher numbers are in
-use, to a command that no actor takes. Full memory is treated alike, except that the filler command
-may also replace a request that could be in a log. If that request has run, the cluster repeats its
-reply.
+A request must be sent again if the cluster refuses it, or answers WINDOW_EXCEEDED or OUT_OF_ORDER.
+Once every request in flight has an answer, the requests to be resent go out in order: at once, or,
+if the cluster refused them (`refusal`), after `retry()` or on another connection.
+
+A request that was refused each time because of a full disk is in no log. It fails with DiskFull.
+Since numbers may have no gaps, its number then goes to the next command. If higher numbers are
+already in use, the number goes to a *filler* instead: an empty command that no actor accepts.
+
+Full memory is treated alike, except that a filler may also replace a request that could be in a
+log. If that request has already run, the cluster answers the filler with the request's reply.
 
 A request waits in the backlog until the window has room. session.c numbers and frames requests, and
 takes the replies that arrive in order; this file handles everything else.
 
 session.py opens, renews and resumes the session, and so decides when requests may be sent.
-throttled_pipeline.py handles overload, and subscriptions.py events.
+throttled_pipeline.py handles overload, and subscriptions.py handles events.
 """
 
 from bisect import bisect_left
@@ -83,22 +86,27 @@ class Pipeline(SessionCore):
         self.caller = caller
         self.dead = None
         self.cluster_id = cluster_id
-        """Known from the first WELCOME on; other clusters are refused."""
+        """The cluster's id, which the first WELCOME frame tells. From then on, other clusters are
+        refused."""
         self._position_class = position_class(cluster_id)
         self.refusal: frames.Refused | None = None
-        """The cluster refused for now: nothing is sent before `retry()` or a reconnect."""
+        """The cluster's temporary refusal, if any. Nothing is sent until `retry()` or a
+        reconnect."""
         self.ids: dict[str, int] = {}
-        """The ids assigned to names. A cluster never changes one."""
+        """The message id that the cluster has assigned to each name. A cluster never changes an
+        id."""
         self.on_new_ids: Callable[[], None] = lambda: None
         self._is_memory_full = False
         """Whether memory, rather than the disk, was the last thing to be full."""
         self._replaced: dict[int, Request] = {}
-        """The commands for which an empty one stands in, by number."""
+        """The commands that were replaced with a filler because memory was full, by number."""
         self._postponed = deque[int]()
-        """The queries whose large answers found no room. They are sent again one at a time."""
+        """The numbers of the queries that the replica refused because it had no room for their
+        large answers. They are sent again one at a time."""
         self._resent_query = 0
         self.long_polls = set[Request]()
-        """The queries that the replica may hold, so that no answer is due yet."""
+        """The queries that the replica may hold until it has something to return. Their answers are
+        not due at any particular time."""
         self._keys = KeyChecks()
         self._out: list[bytes] = []
         self.subscriptions = Subscriptions(self.id, self._out)
@@ -119,7 +127,7 @@ class Pipeline(SessionCore):
 
     @property
     def unanswered(self) -> int:
-        """Commands and queries without an outcome."""
+        """The number of commands and queries that were given a number, and have no outcome yet."""
         return len(self._commands) + len(self._queries)
 
     @property
@@ -183,7 +191,8 @@ class Pipeline(SessionCore):
             (self._query_backlog if request.is_query else self._backlog).remove(request)
 
     def admit(self) -> None:
-        """Number the backlog as far as there is room, and fail requests that can never be sent."""
+        """Number as many requests of the backlog as the window allows, and fail any that can never
+        be sent."""
         while (request := self._admit()) is not None:
             request(None, self._unsendable(request))
 
@@ -193,12 +202,16 @@ class Pipeline(SessionCore):
         return [*self._replaced.values(), *numbered, *self._backlog, *self._query_backlog]
 
     def waiting_for(self, number: int, settle: Settle) -> Request | None:
-        """The command of this number, if it is this one and has no outcome yet."""
+        """Return the command with this number, if `settle` is its callback and it has no outcome
+        yet."""
         request = self._replaced.get(number) or self._commands.get(number)
         return request if request is not None and request.settle is settle else None
 
     def pin(self, number: int, settle: Settle) -> str:
-        """Reserve the number, which the caller knows. Returns the reason for the last refusal."""
+        """Keep a command's number from being reused, because the caller has been told that number.
+
+        Returns the reason for which the cluster last refused the command, or "".
+        """
         request = self.waiting_for(number, settle)
         if request is None:
             return ""
@@ -206,11 +219,14 @@ class Pipeline(SessionCore):
         return request.reason
 
     def forget_query(self, number: int) -> None:
-        """The caller no longer waits for this query."""
+        """Drop a query for which the caller no longer waits."""
         self._queries.pop(number, None)
 
     def repeat_long_polls(self) -> None:
-        """The replica has lost the lead. It refuses these, and so sends the client to the leader."""
+        """Send the long polls again, after the replica has lost the lead.
+
+        The replica will refuse them, and its refusal directs the client to the new leader.
+        """
         self._unsent_queries.extend(self._held_numbers().difference(self._unsent_queries))
 
     def _held_numbers(self) -> set[int]:
@@ -235,7 +251,7 @@ class Pipeline(SessionCore):
     # Connecting
 
     def connected(self, welcome: frames.Welcome) -> None:
-        """The replica has answered HELLO. Raises WrongCluster."""
+        """Take the replica's answer to HELLO. Raises WrongCluster."""
         assert not self.connected_now
         if self.cluster_id not in (frames.ANY_CLUSTER, welcome.cluster_id):
             raise WrongCluster("it belongs to another cluster")
@@ -250,9 +266,10 @@ class Pipeline(SessionCore):
             self.subscriptions.start()
 
     def disconnected(self) -> None:
-        """The connection is lost: everything unanswered has to be sent again.
+        """Prepare to resend every unanswered request, because the connection is lost.
 
-        It also repairs what an interrupt in the middle of any other method may have left.
+        This also repairs any inconsistency that an interrupt, such as KeyboardInterrupt, may have
+        left in the middle of another method.
         """
         self.connected_now = False
         self.last_request = max(self.last_request, *self._commands, 0)
@@ -294,7 +311,8 @@ class Pipeline(SessionCore):
             self._check_key(numbered[unsent[0]])
 
     def _within_limit(self, numbered: dict[int, Request], unsent: list[int]) -> int:
-        """How many may be sent now. Empty commands cost next to nothing, and do not count."""
+        """Return how many of `unsent` may be sent now. Fillers cost next to nothing, and do not
+        count."""
         numbers = (request.number for request in numbered.values() if not request.filler)
         unsent.sort()
         return bisect_left(unsent, next(islice(numbers, self.limit, None), frames.LAST_REQUEST_MAX))
@@ -304,7 +322,7 @@ class Pipeline(SessionCore):
         self._out.append(self._keys.ask(request, self.id, self._last_query))
 
     def retry(self) -> None:
-        """The backoff is over: send what the cluster had refused."""
+        """Resend the requests that the cluster has refused, now that the backoff is over."""
         self.refusal = None
         self._send_returned()
 
@@ -377,23 +395,29 @@ class Pipeline(SessionCore):
     def _take_reply(self, reply: frames.Reply) -> None:
         request = self._commands.get(reply.request)
         if request is None:
-            return  # it was answered on an earlier connection too
+            return  # The request was already answered on an earlier connection.
         if reply.status in (Status.WINDOW_EXCEEDED, Status.OUT_OF_ORDER):
             if request.in_flight:
                 self._queue_for_resend(request, "")
             return
         self._end_flight(request)
         self._note_reply(REPLY.size + len(reply.body))
-        # In this order, so that an interrupt between two steps leaves a request that is sent again.
+        # These steps are ordered so that, after an interrupt between any two, the request is still
+        # pending and is sent again.
         self._answered(reply)
         _settle(request, reply)
         del self._commands[reply.request]
         self._send_returned()
 
     def _is_lost(self, reply: frames.Reply) -> bool:
-        """Whether this reply shows that the cluster has lost earlier requests of the session. The
-        oldest request cannot be out of order, unless the reply is stale: a replica that is behind
-        may still be answering what was sent to it long ago."""
+        """Return whether this reply shows that the cluster has lost earlier requests of the
+        session.
+
+        The oldest unanswered request can only be out of order if the cluster lacks a request that
+        it has answered. But a replica that is behind may still be answering what was sent to it
+        long ago, so a reply counts only if it comes from a later position in the log than all
+        earlier replies.
+        """
         return (
             reply.status == Status.OUT_OF_ORDER
             and reply.request == self.answered + 1
@@ -439,8 +463,11 @@ class Pipeline(SessionCore):
             raise self.dead
 
     def _unsendable(self, request: Request) -> Exception | None:
-        """Why the request can never be sent. The gateway would hang up on one that is too large,
-        now and each time it is sent again."""
+        """Return the reason why the request can never be sent, or None.
+
+        A request that is too large must fail here. The gateway would close the connection on
+        receiving it, and again each time that it is resent.
+        """
         if self.dead is not None:
             return self.dead
         key_bytes, allowed = len(request.key), self._key_bytes_max
@@ -469,8 +496,8 @@ class Pipeline(SessionCore):
         self._send_returned()
 
     def _send_returned(self) -> None:
-        """Send refused requests again, once nothing is in flight: they must not overtake earlier
-        ones."""
+        """Queue the refused requests again once nothing is in flight, so that they overtake no
+        earlier request."""
         if not self._returned or self._in_flight:
             return
         self._fail_refused()
@@ -479,8 +506,11 @@ class Pipeline(SessionCore):
             self._returned.clear()
 
     def _fail_refused(self) -> None:
-        """Fail requests that were refused each time for lack of room. They are in no log, so their
-        numbers are free."""
+        """Fail the requests that were refused each time because the disk or memory was full.
+
+        A request that is in no log frees its number. Fillers take the freed numbers, except at the
+        end of the sequence, where the numbers are simply used again.
+        """
         failure = MemoryFull if self._is_memory_full else DiskFull
         for number in sorted(self._returned):
             request = self._commands[number]
@@ -492,13 +522,19 @@ class Pipeline(SessionCore):
         while (last := self._commands.get(self.last_request)) is not None:
             if not last.filler or last.exposed or last.in_flight:
                 break
-            self.last_request -= 1  # First, so that an interrupt leaves no gap.
+            # This comes first, so that an interrupt leaves no gap in the numbers.
+            self.last_request -= 1
             del self._commands[last.number]
             self._returned.discard(last.number)
         self._unsent[:] = [number for number in self._unsent if number in self._commands]
 
     def _replace(self, request: Request) -> None:
-        """Resending the request would hold up the session's later ones, which may free memory."""
+        """Send an empty command in place of a request that was refused because memory was full.
+
+        Resending the request would hold up the session's later requests, which may free memory. If
+        an earlier copy of the request has run, the cluster repeats its reply. Otherwise it answers
+        UNKNOWN_MESSAGE, and the request fails with MemoryFull.
+        """
 
         def settle(reply: frames.Reply | frames.Answer | None, error: Exception | None) -> None:
             if reply is None:
@@ -538,7 +574,8 @@ class Pipeline(SessionCore):
             if frame.reason == DISK_FULL and request.key_type.startswith(NAMED):
                 self._fail_unsent(request, DiskFull(frame.hint or REFUSAL_REASONS[DISK_FULL]))
                 return
-            if frame.reason == DISK_FULL:  # Let the request itself be refused.
+            # Skip the check of the key, and let the cluster refuse the request itself.
+            if frame.reason == DISK_FULL:
                 request.key_type = ""
                 return
         elif kind == SlotType.QUERY and frame.request > LOOKUPS:
@@ -562,21 +599,22 @@ class Pipeline(SessionCore):
 
 
 def own_request(number: int, settle: Settle, body: bytes = b"", version: int = 0) -> Request:
-    """A request of the session itself, which no actor takes."""
+    """Create a request that the session sends for its own purposes, and that no actor accepts."""
     request = Request(NO_MESSAGE, b"", body, settle, version)
     request.number, request.raw = number, True
     return request
 
 
 def filler(number: int, *, exposed: bool = False) -> Request:
-    """An empty command, which only uses up its number."""
+    """Create an empty command, which only uses up its number."""
     request = own_request(number, _ignore)
     request.filler, request.exposed = True, exposed
     return request
 
 
 def _with_number(error: Exception, request: Request) -> Exception:
-    """The error that ends a pending request."""
+    """Return the error with which to fail a pending request. A ClientClosed gets the command's
+    number."""
     if isinstance(error, ClientClosed) and not request.is_query:
         error = copy(error)
         error.request = request.number

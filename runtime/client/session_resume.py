@@ -1,7 +1,7 @@
 """How a process resumes the session of an earlier one, which may have been killed.
 
-It knows only the session's id. Four steps follow, and each is sent again after a reconnect, like
-any other request:
+The new process knows only the session's id. It takes four steps, and each step's requests are sent
+again after a reconnect, like any other request:
 
 1. Probe: a request with an impossible number. The answer OUT_OF_ORDER means that the session
    exists, and SESSION_EXPIRED that it is gone, which is an error. OPEN alone would silently create a
@@ -16,9 +16,10 @@ any other request:
    requests were applied, and the numbers after it are free.
 
 A process that resumed the session may have been killed too. Its fence is then part of what is
-fetched, and is recognized by the same answers. That fence has pushed the earlier replies out of
-the session, so its first and its last request carry a memo of them, which the cluster keeps as
-their reply.
+fetched, and is recognized by the statuses in FENCED. The cluster keeps only a window of replies, so
+a fence pushes the earlier replies out of the session. To preserve them, the fence's first and last
+requests carry a *memo* of those replies, and the cluster keeps the memo as the reply to these two
+requests.
 
 If the earlier process had several commands in flight, a later one may have been applied without an
 earlier one. Two processes must not use one session at the same time. session.py performs the
@@ -39,12 +40,12 @@ PROBE = 0xFFFF_FFFF_FFFF_FFFF
 """A number that no session reaches."""
 
 FENCED = {Status.UNKNOWN_MESSAGE, Status.BAD_REQUEST}
-"""The answers to a fence, of this process or of an earlier one. A real request with such an answer
-has changed nothing either."""
+"""The statuses with which the cluster answers a fence, whether this process or an earlier one sent
+it. A real request with one of these statuses has changed nothing either."""
 
 MEMO_START = b"\0memo"
 MEMO_BYTES_MAX = 12 << 10
-"""Room for the most recent replies; older ones are forgotten."""
+"""The space in a memo for the most recent replies. Older replies are forgotten."""
 MEMO_RUNS_MAX = 64
 _decode_memo = msgspec.msgpack.Decoder(tuple[list[frames.Reply], list[tuple[int, int]]]).decode
 
@@ -62,7 +63,7 @@ class Resumption:
     """The numbers that fences have taken: no request with one of them will ever be applied."""
 
     def opened(self, last: int) -> None:
-        """OPEN was answered."""
+        """Record the number of the session's last request, which the answer to OPEN has told."""
         self.last = last
 
     @property
@@ -74,7 +75,7 @@ class Resumption:
         return number
 
     def take(self, reply: frames.Reply) -> None:
-        """The answer to a fetch or to a fence."""
+        """Record the answer to a fetch or to a fence."""
         number = reply.request
         self.fenced = max(self.fenced, number)
         if reply.status in FENCED:
@@ -88,9 +89,12 @@ class Resumption:
             self._replies[number] = reply
 
     def content(self, number: int, window: int) -> tuple[bytes, int]:
-        """The body and version of a fetch or a fence. Of the two that carry the memo, the first
-        takes effect in the step that drops the replies, and the last if the earlier process has
-        taken the first one's number."""
+        """Return the body and the message version for one request of the fetch or of the fence.
+
+        Only the fence's first and last requests have a body, which is the memo. The first stores
+        the memo in the same step in which the cluster begins to drop the old replies. The last is
+        needed in case a late request of the earlier process has taken the first one's number.
+        """
         if number not in (self.last + 1, self.last + window):
             return b"", 0
         replies: list[frames.Reply] = []
@@ -106,8 +110,11 @@ class Resumption:
         return encode_body(Fence(memo)), message_version(Fence)
 
     def outcome(self, number: int) -> frames.Reply:
-        """The reply to an earlier request. Raises NotApplied if it was not applied, and never
-        will be, AnswerForgotten if the cluster has not kept the answer."""
+        """Return the reply to a request of the earlier process.
+
+        Raises NotApplied if the request was not applied and never will be, and AnswerForgotten if
+        the cluster has not kept the reply.
+        """
         reply = self._replies.get(number)
         if reply is not None:
             return reply

@@ -3,12 +3,17 @@
     a new session       NEW → OPEN
     a resumed one       FINDING → REOPENING → RESUMING → OPEN       session_resume.py
     after a silence     OPEN → QUIET → PROBING → OPEN               session_renewal.py
-    after its expiry    … → UNOPENED → OPENING → OPEN               the same
+    after its expiry    … → UNOPENED → OPENING → OPEN               session_renewal.py
 
-Once OPEN has been answered for an id, no transition leads to sending it again: the cluster would
-recreate an expired session empty, and run its resent commands twice (I9).
+OPEN is the name of a state, and also of the request that creates a session in the cluster. A
+*probe* is a request that only asks whether the session still exists.
 
-session.py acts on the states. A page has three of them (runtime/web/script/leftfold-session.js).
+Once the OPEN request for a session id has been answered, no transition leads to sending it again.
+If the session had expired, the cluster would recreate it empty, and would run its resent commands a
+second time.
+
+session.py acts on the states. The client in a web browser needs only UNOPENED, OPENING and OPEN
+(runtime/web/script/leftfold-session.js).
 """
 
 from enum import Enum, auto
@@ -18,23 +23,28 @@ class State(Enum):
     """What the client knows of its session."""
 
     NEW = auto()
-    """The first OPEN has no answer yet."""
+    """The first OPEN request has no answer yet."""
     FINDING = auto()
     """A probe asks whether an earlier process's session still exists."""
     REOPENING = auto()
-    """The earlier process's session exists, and OPEN asks for its last request."""
+    """The earlier process's session exists. An OPEN request asks for the number of the last request
+    that it applied."""
     RESUMING = auto()
-    """The earlier process's replies are being fetched, and its numbers fenced."""
+    """The client fetches the replies to the earlier process's requests. It also *fences* that
+    process: it uses up the request numbers that may still be in flight, so that no late request can
+    run."""
     OPEN = auto()
     """Commands may be sent."""
     QUIET = auto()
-    """The cluster may have forgotten the session. The next command sends a probe."""
+    """The cluster may have forgotten the session. Before the next command, the client sends a
+    probe."""
     PROBING = auto()
     """The probe of a quiet session is in flight."""
     UNOPENED = auto()
-    """The cluster has not confirmed this id. The next command sends OPEN."""
+    """The cluster has not confirmed this session id. Before the next command, the client sends
+    OPEN."""
     OPENING = auto()
-    """The OPEN of a renewed session is in flight."""
+    """The OPEN request of a renewed session is in flight."""
     FAILED = auto()
     """The session ended before it could be used."""
     ENDED = auto()
@@ -42,7 +52,8 @@ class State(Enum):
 
 
 class Trigger(Enum):
-    """What may change the state."""
+    """An event that may change the state. In this class, OPEN names the request and not the
+    state."""
 
     ASKED = auto()
     """OPEN or a probe was sent for a waiting command."""
@@ -55,7 +66,7 @@ class Trigger(Enum):
     FOUND = auto()
     """A probe has found the session."""
     FENCED = auto()
-    """The outcomes of all of an earlier process's requests are known."""
+    """The fence is complete, so the outcomes of all of an earlier process's requests are known."""
     DOUBTED = auto()
     """The session may be gone, as after a long silence."""
     REPLACED = auto()
@@ -121,6 +132,7 @@ TRANSITIONS: dict[State, dict[Trigger, State]] = {
 AWAITS_OPEN = (State.NEW, State.REOPENING, State.OPENING)
 AWAITS_PROBE = (State.FINDING, State.PROBING)
 STARTING = (State.NEW, State.FINDING, State.REOPENING, State.RESUMING, State.FAILED)
-"""The states in which none of the program's requests has been sent yet."""
+"""The states in which none of the program's requests has been sent yet. That includes FAILED, in
+which the session has ended without ever being usable."""
 UNCONFIRMED = (State.QUIET, State.PROBING, State.UNOPENED, State.OPENING)
-"""Commands wait, while queries and subscriptions, which need no session, go on."""
+"""The states in which commands wait. Queries and subscriptions need no session, and go on."""

@@ -1,4 +1,9 @@
-"""Process 2 of a replica: runs Raft over the rings. Start with process.py.
+"""The consensus process of a replica, which runs Raft over the rings. Start with process.py.
+
+These files name the replica's three other processes. The *gateway* owns the sockets, the *journal*
+writes the log to disk, and *logic* applies committed entries to the actors. *Housekeeping* is the
+set of checks that the main loop runs several times a second. Labels such as I4 refer to the
+invariants in ARCHITECTURE.md, which also lists the rings.
 
 process.py            the main loop: read the inputs, step Raft, execute its output
 startup.py            builds Raft from the recovered state

@@ -74,7 +74,8 @@ NS_PER_MS = 1_000_000
 
 
 class Assembly:
-    """Holds the components until `consensus` hands them over."""
+    """The components of the consensus process while they are built. `consensus()` returns the
+    result."""
 
     def __init__(
         self,
@@ -278,7 +279,7 @@ class Assembly:
         snapshot = self.recovered.snapshot_index
         self.counters.counters["snapshot_index"].set(snapshot)
         self.counters.counters["log_first_index"].set(self.recovered.first)
-        if snapshot:  # Logic must restore it before any entry.
+        if snapshot:  # The logic process must restore the snapshot before it gets any entry.
             self.feed.restart(
                 snapshot, self.recovered.snapshot_bytes, self.recovered.snapshot_build
             )
@@ -413,7 +414,8 @@ class Assembly:
     def _peers(
         self, raft: Raft, journal: JournalWrites, snapshots: SnapshotSchedule, tick_ns: int
     ) -> PeerMessages:
-        """The messages to and from peers, with the components that need nothing else."""
+        """Build the exchange of messages with peers, and the components that depend on nothing
+        else."""
         config, report = self.config, self.report
         peers = PeerMessages(
             raft,

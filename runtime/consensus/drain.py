@@ -1,8 +1,9 @@
 """Ends a graceful stop, once the gateway takes no more commands.
 
-Logic gets DRAIN only after every command and query that was accepted, so when it returns to the
-gateway, all of them have been answered. Before that, a leader hands over to another replica, if one
-can take its place. The supervisor is told when nothing is left to write.
+Consensus sends the logic process a DRAIN message after every command and query that was accepted,
+and logic passes DRAIN on to the gateway. So when DRAIN reaches the gateway, all of those requests
+have been answered. Before sending it, a leader hands over to another replica, if there is one that
+can lead. The supervisor is told when nothing is left to write.
 """
 
 from collections.abc import Callable
@@ -29,7 +30,7 @@ class Drain:
     snapshot_at_stop: bool
     report: Callable[[dict[str, Any]], None]
     is_sent: bool = field(default=False, init=False)
-    """Whether logic has been given DRAIN. It gets no entry after that."""
+    """Whether logic has been given DRAIN, after which it gets no more entries."""
     is_settled: bool = field(default=False, init=False)
     _hand_over_until_ns: int = field(default=0, init=False)
 
@@ -50,8 +51,8 @@ class Drain:
             self.report({"settled": self.feed.fed})
 
     def stepped_down(self) -> None:
-        """Stop handing over the lead. If this replica is elected again, its peers are stopping
-        too."""
+        """Give up any further handover, now that this replica has stepped down. If it is elected
+        again, its peers must be stopping too, and handing over once more would be pointless."""
         self._hand_over_until_ns = min(self._hand_over_until_ns, 1)
 
     def _has_handed_over(self, now_ns: int) -> bool:

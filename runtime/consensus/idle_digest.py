@@ -1,9 +1,11 @@
 """Decides when an idle leader adds an entry, so that the log covers its last replies with a digest.
 
-Each entry records the digest of an earlier one (runtime/logic/replay_digests.py), so the newest
-commands have none until another entry follows. A TIME entry fills that gap for every copy of the
-log: backups, and replicas that catch up later. It emits nothing unless a timer is due, so it needs
-no successor. A client that closes its session needs none either: that entry has the digest.
+A *digest* is a running checksum of all replies and events, by which a replay verifies that it gets
+the original results (runtime/logic/replay_digests.py). Each entry records the digest as of an
+earlier entry, so the newest commands are not covered until another entry follows. A TIME entry
+fills that gap for every copy of the log: backups, and replicas that catch up later. The TIME entry
+emits nothing unless a timer is due, so it need not be covered in turn. No TIME entry is needed
+after a client closes its session, because the entry that closes it records the digest.
 """
 
 from attrs import define, field
@@ -19,14 +21,17 @@ class IdleDigest:
 
     raft: Raft
     delay_ns: int
-    """How long the log must be idle; 0: never add an entry."""
+    """How long the log must be idle before an entry is added. 0 means that none is ever added."""
     _last: int = field(default=0, init=False)
     _due_ns: int | None = field(default=None, init=False)
     """When to examine the log next, or None once it has been examined up to `_last`."""
 
     def is_due(self, now_ns: int, applied: int, digest: int, covered: int) -> bool:
-        """Whether to propose the entry now; true at most once in each idle period. Logic has
-        reached `digest` at entry `applied`, and no replay needs the entries up to `covered`."""
+        """Return whether to propose the entry now. This is true at most once in each idle period.
+
+        The logic process has reached `digest` at entry `applied`. No replay needs the entries up to
+        `covered`, because a snapshot includes them.
+        """
         last = self.raft.log.last
         if last != self._last or applied < last:
             self._last, self._due_ns = last, now_ns + self.delay_ns
@@ -41,7 +46,9 @@ class IdleDigest:
         while index > covered:
             entries = log.entries(index, index) if index >= log.first else None
             if entries is None:
-                return True  # Reading it from disk would cost more than the entry.
+                # Assume so, since reading the entry from disk would cost more than adding a new
+                # one.
+                return True
             distance, recorded = slots.read_outputs_note(entries[0].note)
             if distance and recorded == digest:
                 return False

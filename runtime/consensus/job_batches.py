@@ -1,9 +1,13 @@
-"""When a leader proposes the next batch of jobs, which logic has chosen (runtime/logic/jobs.py).
+"""Decides when a leader proposes the next batch of jobs.
 
-A client's command waits for every batch that is ahead of it in the log. So among nearby replicas, one
-batch is in flight at a time. Over a distance that would leave logic idle for most of each round trip.
-There the leader repeats the offer at a steady pace, with as many copies in flight as one round trip
-needs. They reach logic one by one, each after the previous one has ended.
+A *job* visits many actors, a batch at a time. The logic process chooses the next batch and sends it
+to consensus as an *offer* (runtime/logic/jobs.py). The batch runs once it is in the log, as the
+body of a TIME entry.
+
+A client's command waits for every batch that is ahead of it in the log. So among nearby replicas,
+one batch is in flight at a time. Over a distance that would leave logic idle for most of each round
+trip. There the leader repeats the offer at a steady pace, with as many copies in flight as one
+round trip needs. The copies are spaced so that each reaches logic after the previous one has ended.
 
 Among nearby replicas, fast_path/leader_loop.c proposes most batches, by the same rules.
 
@@ -24,7 +28,8 @@ IN_FLIGHT_MAX = 48
 """The most batches in flight, which is enough for 300,000 visits a second at 70 ms. More would
 lengthen the clients' wait when visits suddenly become slow."""
 INTERVAL_MIN_NS = 1_400_000
-"""Shorter distances keep to about the same rate, so they have fewer batches in flight."""
+"""The shortest interval between batches. It gives nearer replicas about the same rate as distant
+ones, with fewer batches in flight."""
 LOGIC_SHARE = 0.8
 """Batches are spaced so that they take this share of logic's time. The rest is for clients."""
 UNMEASURED_NS = 6_000_000
@@ -59,8 +64,10 @@ class JobBatches:
     def due(
         self, term: int, now_ns: int, round_trip_ns: int, memory: MemoryRoom, build_index: int
     ) -> bytes:
-        """Return the body of the TIME entry to propose now; empty if there is none. `build_index` is
-        that of the last entry that may change the build."""
+        """Return the body of the TIME entry to propose now, or b"" if none is due.
+
+        `build_index` is the index of the last entry that may change the app's build.
+        """
         self.wake_ns = None
         if term != self._term:  # The batches of an earlier term may never be applied.
             self._term = term
@@ -70,10 +77,12 @@ class JobBatches:
         # Near the end of memory, what each batch has used is measured before the next is sent.
         if round_trip_ns < NEARBY_NS or memory.refusal or memory.is_paced:
             return b""
-        if self._offer_index < build_index:  # The new code may be much slower.
+        # The offer was sized for the previous build, and the new code may be much slower.
+        if self._offer_index < build_index:
             return b""
         on_the_network = round_trip_ns // self._interval_ns(round_trip_ns)
-        needed = on_the_network + 2  # One more is being synced, and one applied.
+        # Besides those on the network, one batch is being synced and one is being applied.
+        needed = on_the_network + 2
         if len(self._in_flight) >= min(needed, self._offer.copies_max, IN_FLIGHT_MAX):
             return b""
         if now_ns < self._next_ns:
@@ -97,7 +106,7 @@ class JobBatches:
         return True
 
     def pause(self) -> None:
-        """Note that this replica may not propose for now, so that no time is worth waking for."""
+        """Cancel the wake-up for the next batch, because this replica may not propose for now."""
         self.wake_ns = None
 
     def proposed(self, index: int, now_ns: int, round_trip_ns: int) -> None:

@@ -1,10 +1,11 @@
-"""Sends Raft's writes to the journal, and tracks which of them are durable (I4).
+"""Sends Raft's writes to the journal, and tracks which of them are durable.
 
 Raft must know which write is durable, and (term, index) does not identify it: a vote changes no
-index, and an index can be written, truncated and written again. So consensus and the journal both
-count the bytes that have passed `persist`, and PERSISTED names a write by that count.
+index, and an index can be written, truncated and written again. So consensus and the journal
+process both count the bytes that have passed through the ring `persist`. The journal's
+acknowledgement, PERSISTED, names a write by that count.
 
-Writes that do not fit the ring wait here, in order, and consensus continues (I12). Their size is
+Writes that do not fit the ring wait here, in order, so that consensus never blocks. Their size is
 limited by what a leader may have in flight; callers that add more check `full` first.
 """
 
@@ -34,9 +35,9 @@ class JournalWrites:
     waiting: deque[memoryview] = field(factory=deque[memoryview], init=False)
     waiting_bytes: int = field(default=0, init=False)
     repeated: bytes = field(default=b"", init=False)
-    """The HARD_STATE slot that was written last. In a cluster each write repeats it: so a damaged
-    record loses no vote, and the peers can repair the log (runtime/journal/salvage.py). Empty if
-    the replica has no peers."""
+    """The HARD_STATE slot (term, vote and commit index) that was written last; empty if the replica
+    has no peers. In a cluster, each write repeats it. A damaged record therefore loses no vote, and
+    the peers can repair the log (runtime/journal/salvage.py)."""
     writes: deque[tuple[int, int]] = field(factory=deque[tuple[int, int]], init=False)
     """(bytes handed over, sequence) of the writes that the journal has not confirmed."""
     repair_end_bytes: int = field(default=0, init=False)
@@ -86,8 +87,11 @@ class JournalWrites:
         self.writes.append((self.handed_bytes, persist.sequence))
 
     def confirm_repair(self) -> None:
-        """Find out when the journal has removed its record of the damage. It confirms only writes,
-        and an idle cluster has none, so this repeats the hard state."""
+        """Request a confirmation that the journal has removed its record of the damage.
+
+        The journal confirms only writes, and an idle cluster has none. So this writes the hard
+        state again.
+        """
         assert self.repeated, "only peers can repair a log"
         self.write(self.repeated)
         self.repair_end_bytes = self.handed_bytes
@@ -103,7 +107,7 @@ class JournalWrites:
         self.flush()
 
     def slot_of(self, entry: Entry, tag: int) -> bytes:
-        """An entry as a padded ENTRY slot with this tag."""
+        """Encode an entry as a padded ENTRY slot with this tag."""
         if entry is self._packed_entry and not tag:
             return self._packed
         return entry_slot(entry, tag)
@@ -123,8 +127,11 @@ class JournalWrites:
         repeated: bytes,
         unwritten: bytes,
     ) -> None:
-        """Take over from the fast path, which has handed over this many bytes since the start:
-        `writes` are not confirmed, and `unwritten` found no room."""
+        """Adopt the state in which the fast path (the main loop in C) has stopped.
+
+        `handed_bytes` counts all bytes since the start. `writes` are not confirmed yet, and
+        `unwritten` found no room in the ring.
+        """
         self.writes = deque(writes)
         self.handed_bytes = handed_bytes - len(unwritten)
         if self.repeated:

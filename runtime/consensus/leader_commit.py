@@ -33,8 +33,10 @@ class LeaderCommit:
     any."""
 
     def index(self, now_ns: int) -> int | None:
-        """Return an index that covers all that was committed when this follower started, or None
-        until the leader has answered."""
+        """Return an index that covers all that was committed when this follower started.
+
+        Until the leader has answered, this asks the leader and returns None.
+        """
         if self._answer:
             return self._answer
         raft = self.raft
@@ -53,10 +55,11 @@ class LeaderCommit:
                 self._answer = self._answer or message.index
             return
         is_new = waiting is None or waiting.term != raft.term
-        if is_new and raft.read_index(-message.source):  # The contexts of queries are positive.
+        # A negative context marks a follower's request, since those of queries are positive.
+        if is_new and raft.read_index(-message.source):
             self._requests[message.source] = evolve(message, term=raft.term)
 
     def confirmed(self, context: int, index: int) -> None:
-        """Raft has confirmed a follower's request."""
+        """Answer a follower's request, now that Raft has confirmed this replica's leadership."""
         request = self._requests.pop(-context)
         self.send(ReadIndex(self.raft.id, request.source, request.term, request.token, index))

@@ -1,8 +1,8 @@
 """How far a replica is between its start and its stop, and whether it leads.
 
-A replica replays its log, then serves, and in the end drains. It may lead in any of these phases.
-The main loop moves it through the phases, and only proposing/term.py changes `leader`. All other
-components only read this.
+A replica replays its log, then serves clients, and in the end *drains*: it answers the requests
+that it has accepted, and stops. It may lead in any of these phases. The main loop moves it through
+the phases, and only proposing/term.py changes `leader`. All other components only read this.
 """
 
 from attrs import define, field
@@ -25,7 +25,11 @@ class Lifecycle:
 
     @property
     def is_alone(self) -> bool:
-        """Whether the cluster has no other member. Then clients wait until this replica is ready,
-        and are not refused. A damaged log may lack the entries by which the others joined."""
+        """Whether the cluster has no other member.
+
+        The clients of a lone replica wait until it is ready, instead of being refused. A replica
+        with a damaged log never counts as alone, since it may have lost the entries by which the
+        others joined.
+        """
         raft = self.raft
         return raft.membership.members == frozenset({raft.id}) and not raft.is_damaged

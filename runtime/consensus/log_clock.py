@@ -1,7 +1,8 @@
 """Keeps a leader's log time in step with the wall clock, and reports when they differ.
 
-replica/clock.py defines how log time is adjusted. A forward jump of more than LEAP_NS is logged
-like the start of a term, as time that did not elapse, so that it expires no sessions.
+*Log time* is the time that the leader records in each entry, and the only time that handlers see.
+replica/clock.py defines how it is adjusted. A forward jump of more than LEAP_NS is logged like the
+start of a term, as time that did not elapse, so that it expires no sessions.
 """
 
 from collections.abc import Callable
@@ -30,7 +31,8 @@ class LogClock:
     """Whether the operator has been warned that log time is ahead."""
 
     def start_term(self, last_ns: int) -> None:
-        """Start the log time of a new term; the log ends at `last_ns`, or is empty (0)."""
+        """Start the log time of a new term. `last_ns` is the time of the log's last entry, or 0 if
+        the log is empty."""
         now_ns, wall = self.clocks.clock.monotonic_ns(), self.clocks.wall()
         self.time = LogTime.start_term(now_ns, last_ns, wall)
         gap_ns = self.time.base_log_ns - last_ns
@@ -46,7 +48,7 @@ class LogClock:
         self._report_skew()
 
     def stop(self) -> None:
-        """The term of this leader has ended."""
+        """Stop keeping log time, because this leader's term has ended."""
         self.time = None
 
     def leap_ns(self) -> int:

@@ -1,10 +1,12 @@
-"""Gives logic committed entries in index order, each once (I5), and between them queries and
-snapshots to restore.
+"""Feeds the logic process through the ring `apply`.
+
+Logic gets the committed entries in index order, each exactly once. Between them, it gets queries,
+and snapshots to restore.
 
 Entries come from Raft's memory. Older ones (for the replay after a start, or for a replica that was
 far behind) are requested from the journal, ahead of time, so that journal and logic work at the
 same time. A query follows once logic has all the entries that its answer must reflect. Anything
-that does not fit in `apply` is retried in a later iteration (I12).
+that does not fit in `apply` is retried in a later iteration, so that consensus never blocks.
 
 A follower marks entries SILENT, so that logic emits nothing for them, unless a client has
 subscribed to this replica.
@@ -47,12 +49,13 @@ class LogicFeed:
     unfed_bytes: int = field(default=0, init=False)
     """The room that entries proposed by this replica still need in `apply`."""
     readable: deque[tuple[int, bytes]] = field(factory=deque[tuple[int, bytes]], init=False)
-    """(index, run): queries, and the entry that logic must be given before them."""
+    """The queries that wait to be given to logic, as (index, run). Each run must follow the entry
+    with that index."""
     restore: tuple[int, int, str] | None = field(default=None, init=False)
     """(index, content bytes, build) of the snapshot that logic must restore before anything
     else."""
     restoring: int = field(default=0, init=False)
-    """The index of that snapshot, until logic has restored it; 0 if there is none."""
+    """The index of the snapshot that logic is to restore, until it has done so; otherwise 0."""
     has_subscribers: bool = field(default=False, init=False)
     """Whether a client has subscribed here. If so, logic emits events even on a follower."""
 
@@ -69,8 +72,11 @@ class LogicFeed:
         self.unfed_bytes += body_bytes + slots.ENTRY_OVERHEAD_BYTES
 
     def replaced_from(self, index: int) -> None:
-        """Note that the log was truncated at `index`: the commands of the entries that replace the
-        old ones were never answered."""
+        """Record that the log was truncated at `index`.
+
+        The entries that replace the removed ones were never answered, so they must not be marked as
+        replayed.
+        """
         self.replay_through = min(self.replay_through, index - 1)
 
     def restart(self, index: int, content_bytes: int, build: str) -> None:
@@ -120,7 +126,8 @@ class LogicFeed:
         if self.asked_through > self.fed:
             return self._ask_journal(tag)  # The entries requested from the journal come first.
         log, last, done = self.raft.log, min(self.feedable, self.fed + ENTRIES_MAX), 0
-        while self.fed < last:  # One by one: there may be room for only some of them.
+        # Take the entries one by one, since there may be room for only some of them.
+        while self.fed < last:
             entries = log.entries(self.fed + 1, self.fed + 1)
             if entries is None:
                 return self._ask_journal(tag)
@@ -175,7 +182,8 @@ class LogicFeed:
         )
 
     def resume(self, fed: int, feedable: int, unfed_bytes: int, given_bytes: int) -> None:
-        """Take over from the fast path, which has given logic the entries up to `fed`."""
+        """Adopt the state of the fast path (the loop in C), which has given logic the entries up to
+        `fed`."""
         self.fed = self.asked_through = fed
         self.feedable, self.unfed_bytes = feedable, unfed_bytes
         self.snapshots.log_given(given_bytes)
@@ -195,7 +203,8 @@ class LogicFeed:
             if entry.index <= self.fed or entry.index > self.asked_through:
                 if done > start:
                     break
-                start = done = done + length  # Requested before logic was given a snapshot.
+                # Skip an entry that was requested before logic was given a snapshot.
+                start = done = done + length
                 continue
             index += 1
             assert entry.index == index, f"entry {entry.index} was read where {index} was expected"

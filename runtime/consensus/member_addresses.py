@@ -8,7 +8,8 @@ A replica that starts at a new address and finds no leader reports that once: al
 have moved, and be unable to find each other.
 
 Clients get the roster: the leader, and where the members serve them. The gateway passes on each
-change (runtime/client/reconnecting/lookout.py). Each poll repeats it, so the gateway notices if consensus hangs.
+change (runtime/client/reconnecting/lookout.py). Each poll sends the roster again, so that the
+gateway notices from its absence if consensus hangs.
 """
 
 from collections.abc import Callable
@@ -56,7 +57,7 @@ class MemberAddresses:
                 self.report({"notice": _advice(raft.id, listed, self.own)})
 
     def publish_roster(self) -> None:
-        """Give the gateway the roster. Without room, the next poll does."""
+        """Give the gateway the roster. If the ring is full, the next poll tries again."""
         raft, serves, send = self.raft, self.peers.serves, self.peers.send
         members = {id: serves.get(id, "") for id in sorted(raft.membership.members)}
         election_ms = self.election_timeout.current_ms
@@ -67,10 +68,12 @@ class MemberAddresses:
     def _leader(self) -> int:
         raft, config = self.raft, self.raft.config
         if raft.role is not Role.LEADER:
-            # A learner that is cut off never campaigns, so only its link shows that.
+            # Name the leader only while there is a link to it. A learner that is cut off never
+            # campaigns, so it would otherwise name the old leader forever.
             return raft.leader_id if raft.leader_id in self.peers.serves else 0
-        # A leader that is cut off steps down long after its successor is elected. Its subscribers
-        # must look around before that.
+        # A leader that is cut off steps down long after its successor is elected. So it stops
+        # naming itself as soon as it misses a majority, and its subscribers can look for the new
+        # leader.
         ticks = max(config.election_ticks // 2, 2 * config.heartbeat_ticks)
         silent = {id for id, progress in raft.progress.items() if progress.is_silent(ticks)}
         voters = raft.membership.voters

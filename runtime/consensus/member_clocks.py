@@ -1,10 +1,11 @@
 """Compares the members' clocks, so that a single wrong clock is detected and does no harm.
 
-Every ASK_NS, each replica asks its peers for their wall clocks (protocol/condition.py) and computes
-their offsets from its own. The median is taken as the true time, so a leader with a wrong clock
-follows the others, and every replica can tell which clock is wrong. With only two clocks that
-disagree there is no telling: the true time is taken to lie between them, and log time continues
-unadjusted. A replica that is alone, or whose peers are too old to reply, uses its own clock.
+Once per ASK_NS, each replica asks its peers for their wall clocks (protocol/condition.py) and
+computes their offsets from its own. The median is taken as the true time, so a leader with a wrong
+clock follows the others, and every replica can tell which clock is wrong. If only two clocks are
+known and they disagree, nobody can tell which is wrong. The true time is taken to lie between them,
+and log time continues unadjusted. A replica that is alone, or whose peers are too old to reply,
+uses its own clock.
 
 After its clock is stepped or the machine wakes from sleep, a replica asks again before trusting it.
 
@@ -23,7 +24,8 @@ from ..replica.clock import Clock, WallTime
 
 ASK_NS = 2_000_000_000
 SLOW_ANSWER_NS = 500_000_000
-"""A slower reply measures the peer's clock too imprecisely."""
+"""A reply that takes longer than this measures the peer's clock too imprecisely, and is not
+used."""
 WRONG_NS = 1_000_000_000
 """Two clocks that are further apart than this are not both right."""
 CLOCK_STEP_NS = 100_000_000
@@ -49,7 +51,7 @@ class MemberClocks:
     report: Callable[[dict[str, Any]], None]
     sync_ns: int = field(default=0, init=False)
     full: bool = field(default=False, init=False)
-    """This replica's disk health, for its replies."""
+    """Whether this replica's disk is full. This field and `sync_ns` go into its replies."""
     known: dict[int, Condition] = field(factory=dict[int, Condition], init=False)
     """The last answer of each replica."""
     ahead_ns: dict[int, int] = field(factory=dict[int, int], init=False)

@@ -16,7 +16,8 @@ from .member_clocks import MemberClocks
 
 SAMPLES = 5
 LOADED_BYTES = 64 * 1024
-"""The bytes in flight above which a sample may show our own queue instead of the distance."""
+"""The bytes in flight above which a sample may measure this replica's own queue instead of the
+distance."""
 
 
 @define(eq=False)
@@ -29,7 +30,7 @@ class Network:
     """The newest round trips of each open link."""
 
     def link_opened(self, replica: int) -> None:
-        """Measure anew, since the replica may have moved."""
+        """Start measuring a link from scratch, since the replica may have moved."""
         self._samples[replica] = deque(maxlen=SAMPLES)
         self.clocks.ask(replica)
 
@@ -48,8 +49,12 @@ class Network:
         samples.append(sample_ns)
 
     def poll(self, *, paces_job: bool) -> None:
-        """Take extra samples of new links, and of all while elections may be failing for lack of them,
-        or while the pace of a job depends on them."""
+        """Take extra samples where they are needed.
+
+        A new link is sampled until it has SAMPLES. All links are sampled while there is no leader,
+        since elections may be failing because of outdated estimates, and while the pace of a job
+        depends on them.
+        """
         for replica, samples in self._samples.items():
             if len(samples) < SAMPLES or not self.raft.leader_id or paces_job:
                 self.clocks.ask(replica)

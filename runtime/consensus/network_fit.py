@@ -1,4 +1,5 @@
-"""Fits everything that depends on round trips to the latest measurements, and publishes them."""
+"""Adapts timeouts and limits on data in flight to the measured round trips, and publishes those
+measurements as metrics."""
 
 from attrs import define
 
@@ -30,7 +31,8 @@ class NetworkFit:
     counters: Counters
 
     def poll(self, now_ns: int, *, paces_job: bool) -> None:
-        """Measure and adjust. `paces_job`: whether this replica proposes the batches of a job."""
+        """Measure and adjust. `paces_job` says whether this replica proposes the batches of a
+        job."""
         self.network.poll(paces_job=paces_job)
         self.election_timeout.poll(now_ns)
         self.lag_handover.fit(self.election_timeout.current_ms * NS_PER_MS)

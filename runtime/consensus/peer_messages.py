@@ -1,12 +1,12 @@
 """Sends and receives Raft's messages: consensus's side of the gateway's links
 (runtime/gateway/peers/links.py).
 
-A message that does not fit its ring is dropped, and Raft sends it again (I12). Only a bulk transfer,
-whose window can exceed the ring, has a queue. An AppendEntries
-larger than a slot is sent as several. Entries that are no longer in memory, and snapshot chunks,
-are requested from the journal, which answers on `read`; Raft is given the answer. Whenever the
-members change, the gateway is told to which replicas it must connect; that message waits for room
-and is never dropped.
+A message that does not fit its ring is dropped, so that consensus never blocks. Raft sends it
+again. Only bulk transfers (snapshots and catch-up entries) have a queue, because they may have more
+in flight than the ring holds. An AppendEntries larger than a slot is sent as several. Entries that
+are no longer in memory, and snapshot chunks, are requested from the journal, which answers on
+`read`; Raft is given the answer. Whenever the members change, the gateway is told to which replicas
+it must connect; that message waits for room and is never dropped.
 """
 
 from __future__ import annotations
@@ -58,7 +58,8 @@ FOR_REPAIR = 1 << 63
 MESSAGE_FIXED_BYTES = 128
 TAKE_BYTES = 1024 * 1024
 UNSENT_BULK_MAX = 64
-"""The most bulk messages that may wait. When full, this many hold the largest window."""
+"""The most bulk messages that may wait. This many messages of the maximum size fill the largest
+window."""
 REPORT_NS = 1_000_000_000
 DECLINE_NS = 20_000_000
 """How often a replica whose disk is full answers entries that it cannot take."""
@@ -91,7 +92,7 @@ class PeerMessages:
     divergence_notice: Diverged | None = field(default=None, init=False)
     """The leader's message that this replica differs from the others."""
     ordinals_wanted: int = field(default=0, init=False)
-    """The entry for which the leader asks for the digest after each ordinal, or 0."""
+    """The entry for which the leader has asked for the digest after each command, or 0."""
     disk_low: bool = field(default=False, init=False)
     """Whether the disk has no room. Then entries are dropped, and the leader sends them again."""
     serves: dict[int, str] = field(factory=dict[int, str], init=False)
@@ -299,8 +300,11 @@ class PeerMessages:
         return 1
 
     def _forget_offers(self) -> None:
-        """Forget what unlinked replicas have offered, but not before the log has begun. A new
-        cluster's first entry activates the build that all offer, even if one has just failed."""
+        """Forget the builds that unlinked replicas have offered, unless the log is still empty.
+
+        A new cluster's first entry activates the build that all replicas offer, and must do so even
+        if one of them has just failed.
+        """
         if self.raft.log.last:
             for replica in self.offers.keys() - self.serves.keys():
                 del self.offers[replica]
@@ -341,7 +345,8 @@ class PeerMessages:
         return message.source == self.raft.leader_id and message.term == self.raft.term
 
     def _lose_link(self, replica: int) -> None:
-        """The link to a replica is gone. A leader whose connection broke has most likely failed."""
+        """Handle the loss of the link to a replica. If that is the leader, it has most likely
+        failed."""
         self.network.link_closed(replica)
         self.placement.forget(replica)
         if replica == self.raft.leader_id:
@@ -364,9 +369,12 @@ class PeerMessages:
         ):
             if self.disk_low:
                 if now_ns < self._decline_again_ns:
-                    return  # Each answer makes the leader send all that is missing again.
+                    # Answer only rarely, since each answer makes the leader resend all that is
+                    # missing.
+                    return
                 self._decline_again_ns = now_ns + DECLINE_NS
-            # `bulk` tells Raft that the leader's log does not end here.
+            # Drop the entries. Without `bulk`, an empty message would mean that the leader's log
+            # ends here.
             message = evolve(message, entries=(), bulk=True)
         bytes_before = self.windows.bulk_bytes_in_flight(message.source)
         try:

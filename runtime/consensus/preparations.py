@@ -1,16 +1,21 @@
 """Has the replicas prepare their state for a new build, so that activating it causes no pause.
 
-While the leader wants to activate a build, it asks its own logic and its peers at each housekeeping
-how far they are, and asking is what starts them. It proposes the build once it and a majority are
-ready. None of this is replicated: a replica that is not ready reaches the same state, only later.
-A replica without memory for a second copy counts as ready.
+A *build* is one version of the app's code. To *prepare* is to convert a copy of the state for that
+build in the background, which each replica's logic process does. A *rollout* is the automatic
+switch to a build that all voters were restarted with.
+
+While the leader wants to activate a build, it asks its own logic and its peers several times a
+second how far they are. The first such request starts the preparation. The leader proposes the
+build once it is ready itself, and so is a majority. None of this is replicated: a replica that is
+not ready reaches the same state, only later. A replica without memory for a second copy counts as
+ready.
 
 If the new build cannot read the leader's state, the leader puts the reason into the log, and the build
 waits for `leftfold upgrade --now`. A replica that is no longer asked frees its copy.
 
-For `leftfold upgrade --back` and `--now`, the leader asks whenever that command asks it, and proposes
-nothing until the command requests the switch. So a new leader has nothing to inherit, and a command
-that is interrupted changes nothing.
+For `leftfold upgrade --back` and `--now`, the leader asks the replicas only when that command polls
+the leader, and proposes nothing until the command requests the switch. So a new leader has nothing
+to inherit, and a command that is interrupted changes nothing.
 """
 
 from collections.abc import Callable, Mapping
@@ -28,7 +33,8 @@ from .admission.memory_room import NEARLY_FULL, ROOMY, MemoryRoom
 UNASKED_NS = 10_000_000_000
 """How long a copy is kept without a request; enough for an election or a restart."""
 OPERATOR_NS = 3_000_000_000
-"""How long an operator's request holds back a rollout, which needs another copy."""
+"""How long an operator's request holds back a rollout. The two would need different copies of the
+state."""
 RULES_MAX = 0xFFFF
 """The largest cluster version that a build's record can hold."""
 MESSAGES = {
@@ -109,8 +115,10 @@ class Preparations:
     # The leader
 
     def is_ready(self, rules: int, now_ns: int, goal: Goal = Goal.ROLLOUT) -> bool:
-        """Whether the goal's build can be activated with this cluster version. If not, the replicas
-        are asked again."""
+        """Return whether the goal's build can be activated under the cluster version `rules`.
+
+        If it cannot be yet, this asks the replicas again.
+        """
         raft = self.raft
         if goal is not self._goal:
             self._goal = goal
@@ -130,13 +138,16 @@ class Preparations:
         return False
 
     def _counts_as_ready(self, replica: int) -> bool:
-        """A replica that cannot prepare counts as ready, since waiting for it would not help."""
+        """Return whether a replica is ready. One that lacks the memory to prepare counts as ready,
+        since waiting for it would not help."""
         return self.progress.get(replica, Progress()).stage in (Stage.READY, Stage.NO_MEMORY)
 
     def for_operator(self, rules: int, now_ns: int, goal: Goal) -> tuple[bool, str]:
-        """Whether an operator's command should stop waiting; and if so, why its switch would fail.
+        """Return whether an operator's command should stop waiting, and why its switch would fail,
+        or "".
 
-        It does not wait for what may never end: `--now` is the way out of a rollout's preparation.
+        `--now` does not wait while a rollout is being prepared. That preparation may never end, and
+        `--now` is the operator's way out of it.
         """
         is_rolling_out = self._goal is Goal.ROLLOUT and not self.failure
         if goal is Goal.NOW and is_rolling_out:
@@ -149,7 +160,8 @@ class Preparations:
         return True, own.failure
 
     def take_forecast(self, goal: Goal) -> str:
-        """Why a switch without consent would be refused, if logic has just found that out."""
+        """Return, only once, logic's finding of why the switch would be refused without the
+        operator's consent, or ""."""
         own = self._own_progress(goal)
         if own.forecast:
             self.progress[self.raft.id] = evolve(own, forecast="")

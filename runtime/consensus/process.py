@@ -1,12 +1,17 @@
 """The consensus process: runs Raft over the rings. The leader decides the order of all commands.
 
 `leftfold.raft` makes all Raft decisions. This file holds the main loop, which passes each input and
-each of those decisions to the component that owns the state concerned; what a leader adds to the log
-is in proposing/. `Startup` (startup.py) builds the components, once the journal and logic have
-reported their initial state. The process never waits for room in a ring (I12).
+each of those decisions to the component that owns the state concerned; what a leader adds to the
+log is in proposing/. `Startup` (startup.py) builds the components, once the journal and logic have
+reported their initial state. The process never waits for room in a ring, so it cannot be part of a
+deadlock (invariant I12 in ARCHITECTURE.md).
 
-Recovery: the state of the newest snapshot goes from the journal to logic, then the entries after
-it. The common case runs in C (fast_path/), and everything else in Python.
+Three other processes are named here. The *gateway* owns the sockets, and delivers clients' requests
+through the ring `ingress`. The *journal* writes the log to disk. *Logic* applies committed entries
+to the actors.
+
+At a start, the journal sends logic the state in the newest snapshot, and consensus then feeds logic
+the entries after it. The common case runs in C (fast_path/), and everything else in Python.
 """
 
 from collections.abc import Callable
@@ -87,7 +92,8 @@ REPAIRED_NOTICE = (
 
 @define(eq=False, kw_only=True)
 class Consensus:
-    """Process 2. Commands in; entries to disk, to peers and, once committed, to logic."""
+    """The consensus process. It turns commands into entries, and sends those to the journal, to the
+    peers and, once they are committed, to logic."""
 
     config: ReplicaConfig
     clock: Clock
@@ -168,9 +174,9 @@ class Consensus:
             self.timers_first.poll(now_ns)
         if housekeeping:
             self._housekeeping(now_ns)
-        # Housekeeping takes whatever is in `ingress`: operators must get an answer even while the
-        # disk or logic hangs. Clients also go before each batch of jobs, since a stream of batches
-        # never lets the disk fall idle.
+        # During housekeeping, take whatever is in `ingress`, because operators must get an answer
+        # even while the disk or logic hangs. Do the same before each batch of a job. Clients'
+        # requests otherwise wait for the disk to fall idle, which a stream of batches never allows.
         job_batch = time_entries.due_job_batch(now_ns) if time_entries.jobs.is_offered else b""
         takes_all = housekeeping or self.skips.is_stalled or bool(job_batch)
         self.ingress.ring.want(self.ingress.wanted_bytes(now_ns, takes_all=takes_all))
@@ -213,7 +219,7 @@ class Consensus:
         self.queries.times.poll(now_ns)
         self.proposer.measure_memory(now_ns)
         if not lifecycle.is_alone:
-            if lifecycle.serving:  # Until then, this replica must repair a difference itself.
+            if lifecycle.serving:  # Until it serves, this replica must repair a difference itself.
                 self.divergence.compare(now_ns)
             self.repair.poll(now_ns)
             is_ready = self.readiness.is_ready and self._takes_clients
@@ -223,7 +229,8 @@ class Consensus:
         interval_ns = self.tick_ns if self.divergence.urgent else HOUSEKEEPING_NS
         self.next_housekeeping_ns = now_ns + interval_ns
         self.build_entries.poll(now_ns)
-        covered = self.snapshots.taken if lifecycle.is_alone else 0  # A peer may lack the snapshot.
+        # In a cluster, no snapshot counts as covering the last entries, since a peer may lack it.
+        covered = self.snapshots.taken if lifecycle.is_alone else 0
         self.time_entries.record_last_digest(now_ns, covered)
         self._forget(now_ns)
         if self.config.peer_address:
@@ -248,7 +255,8 @@ class Consensus:
         return min(self.next_housekeeping_ns, self.time_entries.jobs.wake_ns or NEVER_NS)
 
     def sleep_ns(self) -> int:
-        """The time until the next tick, housekeeping, timer, group commit or turn of the queue.
+        """Return the time until the next tick, housekeeping, timer, group commit or turn of the
+        admission queue.
 
         Everything else that the process waits for comes through a ring, such as logic's report that
         it has applied a TIME entry.
@@ -278,7 +286,9 @@ class Consensus:
             if kind == slots.PERSISTED:
                 _, index, durable_bytes = slots.unpack_persisted(slot)
             elif kind == slots.SNAPSHOT_STATE:
-                self._take_applied(now_ns)  # Logic has reported the snapshot's entries before.
+                # Logic has already reported applying the snapshot's entries. Read that report
+                # first.
+                self._take_applied(now_ns)
                 self.compaction.snapshot_ended(state := slots.unpack_snapshot_state(slot))
                 if state.reason == slots.WRITER_HUNG and not (
                     self.lifecycle.draining or self.snapshots.busy
@@ -350,7 +360,8 @@ class Consensus:
         elif tag == BUILD_ACTIVE:
             active = self.upgrades.active = unpack_active_build(slot)
             self._update_link_policy()
-            # A snapshot ends the dependence on the code that applied the entries before.
+            # Once there is a snapshot of the new build, a restart no longer needs the code that
+            # applied the earlier entries.
             if active.is_first or active.since > self.snapshots.last_requested:
                 self.snapshots.want(slots.BY_SCHEDULE)
         else:
@@ -358,7 +369,8 @@ class Consensus:
             self.proposer.floor.take_part(part, is_last=tag == BUILD_OUTDATED)
 
     def applied(self, index: int, digest: int, deadline_ns: int | None) -> None:
-        """Logic reports the last entry that it has applied, and when it next needs the time."""
+        """Take logic's report of the last entry that it has applied, and of when it next needs the
+        time."""
         self.feed.applied(index, digest)
         if deadline_ns != self.time_entries.deadline_ns:
             self.time_entries.set_deadline(deadline_ns)
@@ -380,7 +392,7 @@ class Consensus:
 
     def _take_ingress(self) -> int:
         """Propose the commands as one entry, and pass on queries and operators' requests."""
-        # The clock is read last, so that no request gets a time from before it has arrived.
+        # The clock is read after the ring, so that no request gets a time from before its arrival.
         arrived_bytes = len(self.ingress.ring.peek())
         now_ns = self.clock.monotonic_ns()
         if self.timers_first.outlook.has_timers:
@@ -424,7 +436,10 @@ class Consensus:
         return 0
 
     def _forget(self, now_ns: int) -> None:
-        """Write a sweep, and request a snapshot, if the period of forgetting calls for them."""
+        """Propose a sweep, and request a snapshot, if old data is due to be forgotten.
+
+        A sweep is a TIME entry that removes old events and replies from the state.
+        """
         proposer, log_time = self.proposer, self.proposer.log_clock.time
         propose = partial(self.time_entries.propose_sweep, now_ns=now_ns)
         if log_time is not None and proposer.is_open() and proposer.floor.is_reached:
@@ -447,7 +462,11 @@ class Consensus:
 
     def _update_link_policy(self) -> None:
         """Allow links to replicas with different code only while the log has the active build's
-        sources. A starting replica does not know that yet, and defers to its peers."""
+        sources.
+
+        A replica that is still starting does not know yet whether the log has them, so it leaves
+        the decision to its peers.
+        """
         upgrades, offer = self.upgrades, self.peers.offer
         presumed = not self.lifecycle.serving and bool(upgrades.offered.sources)
         has_sources = upgrades.active.has_sources or presumed
@@ -530,8 +549,10 @@ class Consensus:
     # Feeding logic
 
     def _feed(self, now_ns: int) -> int:
-        """Give logic the committed entries, the queries that wait for them, and at the end the
-        drain."""
+        """Give logic the committed entries and the queries that wait for them.
+
+        During a graceful shutdown, the DRAIN message follows the last of these.
+        """
         if not self.skips.are_told:
             if not self._may_feed():
                 return 0
@@ -545,8 +566,11 @@ class Consensus:
         return done
 
     def _may_feed(self) -> bool:
-        """Whether logic may be given entries. If this replica is alone, its skips must be committed
-        before anything is replayed."""
+        """Return whether logic may be given entries.
+
+        A replica that is alone may have to skip commands that crashed it. It commits those skips
+        before anything is replayed.
+        """
         if not self.lifecycle.is_alone:
             return True
         return self.term.serve_from is not None and self.feed.feedable >= self.term.serve_from
@@ -562,7 +586,9 @@ class Consensus:
             check = propose if self.proposer.may_propose(0) else None
             last = self.raft.log.last
             if not self.divergence.checked(check, self.feed.fed, now_ns):
-                return self.raft.log.last - last  # The next iteration sends any CHECK.
+                # If a CHECK entry was just proposed, report work, so that the next iteration sends
+                # it.
+                return self.raft.log.last - last
         allows_interim = self.memory.level == ROOMY and not self.lifecycle.draining
         return self.compaction.take_snapshot(now_ns, allows_interim=allows_interim)
 

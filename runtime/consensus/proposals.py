@@ -1,8 +1,9 @@
 """The entries with clients' commands that a leader has proposed and logic has not applied.
 
 A leader that steps down refuses these commands. Clients send them again to the next leader under
-the same numbers, and a command that was committed after all is answered with its cached reply (I9).
-This file also measures how long each entry took until it was durable, and until it was applied.
+the same numbers, and a command that was committed after all is answered with its cached reply, so
+it runs only once. This file also measures how long each entry took until it was durable, and until
+it was applied.
 """
 
 from collections import deque
@@ -22,11 +23,12 @@ class Proposals:
     _reached: deque[tuple[int, int]] = field(factory=deque[tuple[int, int]], init=False)
     """(index, time) of each write that became durable, until it is recorded."""
     _undurable: deque[tuple[int, int]] = field(factory=deque[tuple[int, int]], init=False)
-    """(index, time of the proposal)"""
+    """The entries that are not yet recorded as durable, as (index, time of the proposal)."""
     _unapplied: deque[tuple[int, int, bytes, int]] = field(
         factory=deque[tuple[int, int, bytes, int]], init=False
     )
-    """(index, time of the proposal, body, number of commands)"""
+    """The entries that logic has not applied, as (index, time of the proposal, body, number of
+    commands)."""
 
     def add(self, index: int, now_ns: int, body: bytes, count: int) -> None:
         """Add an entry that was just proposed."""
@@ -34,7 +36,8 @@ class Proposals:
         self._unapplied.append((index, now_ns, body, count))
 
     def newest(self, last: int) -> tuple[int, bytes, int] | None:
-        """(time of the proposal, body, count) of the log's last entry, if it is one of these."""
+        """Return (time of the proposal, body, number of commands) for the log's last entry, or None
+        if that is not an unapplied proposal."""
         unapplied = self._unapplied
         return unapplied[-1][1:] if unapplied and unapplied[-1][0] == last else None
 
@@ -64,8 +67,11 @@ class Proposals:
         return first > applied and (not unapplied or unapplied[0][0] > applied)
 
     def in_flight(self) -> tuple[int, dict[int, tuple[int, int]], list[tuple[int, int]]]:
-        """The state for the fast path: the first entry that is not recorded as durable, or 0;
-        (time, count) by index; and the writes that are not recorded yet."""
+        """Return the state that the fast path (the main loop in C) starts from.
+
+        It has three parts: the first entry that is not recorded as durable, or 0; each unapplied
+        entry's (time, count) by index; and the durable writes whose times are not recorded yet.
+        """
         undurable = self._undurable[0][0] if self._undurable else 0
         known = {index: (since_ns, count) for index, since_ns, _, count in self._unapplied}
         return undurable, known, list(self._reached)
@@ -76,7 +82,7 @@ class Proposals:
         in_flight: Iterable[tuple[int, int, bytes, int]],
         reached: Iterable[tuple[int, int]],
     ) -> None:
-        """Take over from the fast path."""
+        """Adopt the state in which the fast path has stopped."""
         self._unapplied = deque(in_flight)
         self._undurable = deque(
             proposal[:2] for proposal in self._unapplied if proposal[0] >= undurable

@@ -1,11 +1,10 @@
-"""Handles clients' requests that are not in the log: queries, which wait for Raft's confirmation,
-and subscriptions. It also refuses requests.
+"""Handles queries and subscriptions, which bypass the log, and sends the refusals for all requests.
 
 A leader passes a run of queries to Raft, which tells when they may be answered and which entries
-the answers must reflect (thesis §6.4); then logic is given them (logic_feed.py). A replica that
-does not lead refuses queries and commands with the leader's address. It serves subscriptions,
-unless it is still replaying its log. A refusal that finds no room in `send` is dropped: a client
-without an answer asks again (I12).
+the answers must reflect (§6.4 of Ongaro's Raft thesis). Then the logic process is given them
+(logic_feed.py). A replica that does not lead refuses queries and commands with the leader's
+address. It serves subscriptions, unless it is still replaying its log. A refusal that finds no room
+in `send` is dropped: a client without an answer asks again.
 """
 
 from attrs import define, field
@@ -36,7 +35,8 @@ class Queries:
     leads: bool = field(default=False, init=False)
     """Whether this replica leads, and has started its term."""
     waiting: dict[int, bytes] = field(factory=dict[int, bytes], init=False)
-    """The runs that Raft has not confirmed, by context."""
+    """The runs of queries that Raft has not confirmed, by the number (the *context*) that Raft was
+    given for each."""
     next_context: int = field(default=1, init=False)
 
     @property
@@ -61,7 +61,7 @@ class Queries:
         self._refuse_each(queries)
 
     def confirmed(self, context: int, index: int) -> None:
-        """Raft confirms a run: logic may be given it after the entry `index`."""
+        """Queue a run that Raft has confirmed, to be given to logic after the entry `index`."""
         if context < 0:
             self.peers.leader_commit.confirmed(context, index)
         else:
@@ -74,7 +74,8 @@ class Queries:
         context, self.next_context = self.next_context, self.next_context + 1
         self.waiting[context] = run
         accepted = self.raft.read_index(context, needs_last=not self.times.is_own_entry_pending)
-        # Raft may have stepped down in this very iteration, at whose end `waiting` is refused.
+        # Raft may have stepped down earlier in this iteration. Then the queries in `waiting` are
+        # refused at the iteration's end.
         assert accepted or self.raft.role is not Role.LEADER, "a leader takes all that may wait"
 
     def _subscribe(self, slot: memoryview, now_ns: int) -> None:

@@ -4,13 +4,14 @@ against a specification.
 Each replica has one file, to which every start appends; the times are those of the machine's
 monotonic clock. A line is complete before its step has any effect outside this process. So after
 kill -9 the trace has everything that other processes can have seen. It is for tests and debugging:
-consensus writes the file itself, and waits for it. It is the only file that consensus ever opens.
+consensus writes the file itself, and blocks while it does. This is the only file that consensus
+ever opens.
 
     t_ns what id term vote role commit last durable [first] [voters outgoing learners] [message]
 
 `what` is an `EventKind` of raft/observer.py, or `start`; a start also has `terms`, the (first
-index, term) of each term in the log. A message has its type and fields; of an entry only index,
-term, kind and the CRC-32 of the body are written, of a chunk its length.
+index, term) of each term in the log. A message has its type and fields; an entry in it is reduced
+to its index, term, kind and the CRC-32 of its body, and a chunk to its length.
 """
 
 import json

@@ -1,11 +1,14 @@
-"""Tells logic when the last entry's time is too old for the reads that arrive, and notes when one of
-them waits for a new entry. Only logic finds out which reads use the time (runtime/logic/reads.py).
+"""Keeps the time that queries and subscriptions (*reads*) see from becoming stale.
 
-Guarantees: a read that is not announced as needing a newer time arrived within READ_LAG_NS of the
-log's last entry, which it will see. That is measured by the monotonic clock, so it also holds while
-log time runs at half speed. Any later entry satisfies all reads that wait. The other reads do not
-wait for an entry that is written only for them, so a lone replica whose disk hangs still answers
-them.
+A read sees the time of the log's last entry, which falls behind in an idle cluster. This file tells
+the logic process when that time is too old for the reads that arrive. Only logic can find out
+whether a read uses the time (runtime/logic/reads.py). If one does, logic holds it back, and asks
+for a new entry.
+
+Guarantees: unless logic is told that a newer time is needed, a read has arrived within READ_LAG_NS
+of the last entry, which it will see. That is measured by the monotonic clock, so it also holds
+while log time runs at half speed. Any later entry satisfies all reads that wait. Reads that do not
+use the time never wait for such an entry, so a lone replica whose disk hangs still answers them.
 """
 
 from attrs import define, field
@@ -45,25 +48,30 @@ class ReadTimes:
         return self.awaited_ns > 0
 
     def note_own_entry(self) -> None:
-        """An entry has just been proposed only because `is_entry_wanted`."""
+        """Record that the last entry was proposed only because a read waits for the time."""
         self._own_entry = self.raft.term, self.raft.log.last
 
     @property
     def is_own_entry_pending(self) -> bool:
-        """Whether that entry is uncommitted, and the last. Logic holds back the reads that need it,
-        since the announced time is later than that of all entries before it."""
+        """Whether the log's last entry was proposed only for reads, and is not committed yet.
+
+        New queries need not wait for that entry in Raft. Logic itself holds back those that use the
+        time, since the announced time is later than that of all earlier entries.
+        """
         raft = self.raft
         return raft.commit < raft.log.last and self._own_entry == (raft.term, raft.log.last)
 
     def before_reads(self, now_ns: int) -> None:
         """Call this before logic is given queries or subscriptions that arrive now."""
         needed = self._needed(now_ns)
-        # A snapshot may have replaced what a follower has announced (`LogicFeed.restart`).
+        # A follower announces every time, because restoring a snapshot may have discarded its
+        # earlier announcement (`LogicFeed.restart`).
         if needed != self.announced or needed.time_ns == UNREACHABLE_NS:
             self._announce(needed)
 
     def poll(self, now_ns: int) -> None:
-        """Tell the reads that wait if an obstacle has come or gone."""
+        """Tell logic if the reason why no entry can be written, such as a full disk, has appeared
+        or gone."""
         if not self.announced.time_ns:
             return
         needed = self._needed(now_ns)
@@ -81,7 +89,8 @@ class ReadTimes:
             leader = Refusal.of(reason, self.peers.leader_serves, bytes_max).text
             return NeededTime(UNREACHABLE_NS, reason, leader)
         if now_ns < log_time.reached_at(last_ns) + READ_LAG_NS:
-            return NeededTime(min(self.announced.time_ns, last_ns))  # Usually that is no news.
+            # The last entry is recent enough. This usually equals the previous announcement.
+            return NeededTime(min(self.announced.time_ns, last_ns))
         if refusal := self.compaction.refusal:
             return NeededTime(last_ns + 1, refusal.reason, refusal.text)
         return NeededTime(last_ns + 1)

@@ -1,10 +1,11 @@
 """Decides when a replica that has started may serve, and reports its progress until then.
 
-Ready means that logic has applied and checked everything that was committed when the replica
-started, so that an operator may stop the next one. On a leader, the entries that start its term
-cover that. A follower has to ask (leader_commit.py). The digests that check those entries are in
-later entries, so the follower then also applies what has been committed in the meantime. It does
-that only once: a member with a slower disk never draws level while clients write.
+Ready means that the logic process has applied and checked everything that was committed when the
+replica started, so that an operator who restarts the replicas in turn may stop the next replica. A
+leader is ready once it has applied the entries that start its term. A follower has to ask the
+leader for the commit index (leader_commit.py). The digests that check those entries are in later
+entries, so the follower then also applies what has been committed in the meantime. It does that
+only once, because a member with a slower disk might never draw level while clients write.
 
 A follower that had lost entries also waits until its disk records the end of the repair. Otherwise a
 crash would put it under repair again, when the operator may already have wiped the next disk.
@@ -108,7 +109,8 @@ class Readiness:
         """Say how far the replay has got, or that a new cluster waits for its members."""
         if now_ns >= self._next_report_ns and (goal := self._replay_goal(now_ns, applied)):
             self._next_report_ns = now_ns + REPORT_NS
-            # Logic confirms thousands of small entries at a time, however long they take.
+            # Logic's reports can be thousands of entries apart, however long those take. Its status
+            # in shared memory is more recent.
             if self.running is not None and (index := self.running.words[INDEX]) <= goal:
                 applied = max(applied, index - 1)
             self.report({"replayed": applied, "of": goal})

@@ -1,7 +1,8 @@
 """The ends of the rings that consensus holds, and which of them wake it.
 
-Consensus never waits for room in a ring (I12). It leaves the input where it is, and stops watching
-that ring until an output has room again.
+Consensus never waits for room in a ring, so that it cannot deadlock. If an output is full, it
+leaves the input that would need the room where it is, and stops watching that input's ring until an
+output has room again.
 """
 
 from collections.abc import Mapping

@@ -38,7 +38,9 @@ BEST_SURVIVOR = (
 
 
 def wait_for_batch(raft: Raft, linked: Collection[int]) -> str:
-    """Say which members the cluster waits for because this one has dropped a batch, if it does."""
+    """Return a message that names the absent members, if no leader can be elected without them
+    because this replica has dropped an unreadable last batch of its journal (raft/doubt.py).
+    Otherwise return ""."""
     absent = [id for id in sorted(raft.membership.electors) if id != raft.id and id not in linked]
     if not raft.is_in_doubt or not absent or raft.leader_id:
         return ""

@@ -1,12 +1,13 @@
-"""Starts consensus: builds Raft from the first messages of journal and logic. assembly.py adds the rest.
+"""Starts the consensus process: builds Raft from the first messages of the journal and logic
+processes. assembly.py adds the other components.
 
 The journal reports what was on disk (RECOVERED), and logic the build of the app that the replica was
 started with (BUILD). No term is started, and nothing is replayed, before both are known. Raft starts
 with the state that was last synced, and with the newest snapshot.
 
-Raft's limits derive from the ring sizes: what may be in flight to a peer fits in its `persist`
-(given the same limits), and a snapshot chunk fits in every ring on its path. They suit a round trip of
-zero, and windows.py widens them.
+Raft's limits derive from the ring sizes: what may be in flight to a peer fits in that peer's ring
+`persist`, if the peer has the same limits, and a snapshot chunk fits in every ring on its path.
+These limits suit a network without delay, and windows.py widens them for longer round trips.
 """
 
 import os
@@ -61,7 +62,8 @@ def start_consensus(wiring: Wiring, running_command: RunningCommand) -> Startup:
 
 @define(eq=False)
 class Startup:
-    """Stands in for `Consensus` in the duty cycle until that has been built."""
+    """The consensus process in its first phase. The main loop runs it until `Consensus` has been
+    built."""
 
     config: ReplicaConfig
     clock: Clock

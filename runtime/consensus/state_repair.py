@@ -1,10 +1,11 @@
 """Replaces state that failed the replay check with a peer's snapshot, or stops the replica.
 
-Logic reports that its outputs are not the acknowledged ones (runtime/logic/replay_digests.py). The
-log is intact, so the replica still votes and acknowledges entries, but serves no clients. Once it
-has caught up, it asks all peers for a snapshot of its commit index or a later entry. A peer whose
-own replay is wrong stays silent. Any other peer answers, takes such a snapshot, and sends it part
-by part. The journal checks and stores it, and the supervisor restarts the replica from it.
+A repair begins when the logic process reports that replaying the log gives other replies and events
+than clients originally received (runtime/logic/replay_digests.py). The log is intact, so the
+replica still votes and acknowledges entries, but serves no clients. Once it has caught up, it asks
+all peers for a snapshot of its commit index or a later entry. A peer whose own replay is wrong
+stays silent. Any other peer answers, takes such a snapshot, and sends it part by part. The journal
+checks and stores it, and the supervisor restarts the replica from it.
 
 If no peer answers for PEER_TIMEOUT_NS, or there is none, the replica stops and says what to do. Any
 message may be lost: requests are repeated once no part has arrived for a while.
@@ -38,7 +39,8 @@ SOURCE_SILENT_NS = 2_000_000_000
 TRANSFER_RETRY_NS = 1_000_000_000
 PART_LATE_NS = SOURCE_SILENT_NS // 2
 READS_MAX = 128
-"""The journal queues twice as many requests, and Raft needs some of them."""
+"""The most parts that the journal may be reading for peers. It can queue twice as many requests,
+but Raft needs some of that room."""
 
 
 @define(eq=False)
@@ -78,7 +80,7 @@ class StateRepair:
         return part and (part.offset + len(part.chunk), part.size)
 
     def take_verdict(self, verdict: ReplayVerdict) -> None:
-        """Logic's verdict has changed."""
+        """Take logic's new verdict on the replay, and abandon any repair that has begun."""
         self.verdict, self.through, self._part = verdict, 0, None
         # Take a snapshot, so that the next start need not accept the difference again.
         if verdict.finding is Finding.ACCEPTED:
@@ -110,7 +112,8 @@ class StateRepair:
         self._ask()
 
     def stored(self, received: ReceivedSnapshot) -> bool:
-        """The journal has checked a snapshot. Returns whether it belongs to this repair."""
+        """Take the journal's verdict on a received snapshot, and return whether it belongs to this
+        repair."""
         part = self._part
         if part is None or part.index != received.index:
             return False
@@ -140,7 +143,8 @@ class StateRepair:
             self.peers.send_own(AskSnapshot(raft.id, peer, raft.term, self.through, 0))
 
     def _ask_after(self, part: SnapshotPart) -> None:
-        """Keep a window of parts on their way. All but the last have the same size."""
+        """Request the parts that follow `part`, up to the window. All parts but the last have the
+        same size."""
         raft = self.raft
         part_bytes = len(part.chunk)
         received_bytes = part.offset + part_bytes
@@ -192,7 +196,9 @@ class StateRepair:
         if isinstance(message, SnapshotPart):
             self._take(message, now_ns)
         elif not self.verdict.is_wrong and self._reads < READS_MAX:
-            self.snapshots.hold_interim(now_ns)  # A newer snapshot would make the peer start over.
+            # Postpone the next interim snapshot, since a newer snapshot would make the peer start
+            # over.
+            self.snapshots.hold_interim(now_ns)
             self._provide_snapshot(message)
 
     def _provide_snapshot(self, request: AskSnapshot) -> None:
@@ -205,12 +211,13 @@ class StateRepair:
             return
         if self.is_verified and raft.applied_index >= request.through and not snapshots.busy:
             if snapshots.last_requested >= request.through:
-                return  # That snapshot has failed.
+                # A recent enough snapshot was already requested, and has failed. Stay silent.
+                return
             snapshots.want(slots.BY_SCHEDULE)
         self.peers.send_own(SnapshotPart(raft.id, request.source, raft.term))
 
     def part_read(self, peer: int, index: int, offset: int, chunk: bytes) -> None:
-        """The journal has read a part for a peer."""
+        """Send a peer the part that the journal has read for it."""
         self._reads -= 1
         raft, snapshots = self.raft, self.snapshots
         if index == snapshots.taken:

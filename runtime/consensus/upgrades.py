@@ -6,11 +6,15 @@ the same build, the leader proposes an UPGRADE entry for it. New code therefore 
 same entry everywhere, after the last voter has been restarted with it.
 
 The leader does not re-propose a build that an operator rolled back or aborted, or that logic has
-refused. The replicas first prepare their state for it (preparations.py). But if a leader has not
-served yet, and the voters offer a new build, the first entry of its term names that build.
+refused. The replicas first prepare their state for it (preparations.py). There is one exception: if
+the voters offer a new build before a leader has served, the first entry of its term activates that
+build without preparation.
 
-Logic may object to a build, and the leader then records a refusal instead. Logic has to know
-the active build for that, so at the start of a term, such a build waits until the log is applied.
+The logic process examines the offered build's code (*screening*), and may object to it. The leader
+then logs a refusal instead of the build. Screening needs the active build, so at the start of a
+term, a build that has to be screened waits until the log is applied.
+
+In this file, `rules` is a cluster version.
 """
 
 import os
@@ -46,7 +50,8 @@ class Upgrades:
     """How much of the sources fits into one entry."""
     random_bytes: Callable[[int], bytes] = field(default=os.urandom, kw_only=True)
     history_id: bytes = field(default=b"", kw_only=True)
-    """This replica's random proposal, which counts only if the log has no id yet."""
+    """The random id that this replica proposes for the log's history. It counts only if the log has
+    no id yet."""
     is_restored: bool = field(default=False, kw_only=True)
     """Whether this is the first start of a restored directory, at which logic objects to other code."""
     active: ActiveBuild = field(factory=ActiveBuild, init=False)
@@ -55,12 +60,14 @@ class Upgrades:
     """The last entry of this leader that may change the build: an UPGRADE, or the start of its term.
     Until logic has applied it, `active` may be out of date."""
     awaits_screening: bool = field(default=False, init=False)
-    """Whether this term's first entry has left the offered build for later."""
+    """Whether this term's first entry has left out the offered build, because logic must screen it
+    first."""
     _different_since_ns: int = field(default=0, init=False)
     _is_reported: bool = field(default=False, init=False)
 
     def record(self, rules: int) -> bytes:
-        """The record of the offered build, with these rules."""
+        """Return the body of an entry that activates the offered build under the cluster version
+        `rules`."""
         return self.entry_for(evolve(self.offered, rules=rules))
 
     def entry_for(self, record: BuildRecord) -> bytes:
@@ -69,7 +76,8 @@ class Upgrades:
         return evolve(record, history_id=self.history_id, entropy=entropy).encode()
 
     def split(self, body: bytes) -> tuple[list[bytes], bytes]:
-        """The bodies of the BUILD_PART entries that this body needs, and the one that follows them."""
+        """Split a body that may be too large for one entry. Return the bodies of the BUILD_PART
+        entries, and the body of the final entry that follows them."""
         return split_build(body, self.part_bytes)
 
     def offers_of_voters(self) -> dict[int, BuildOffer]:
@@ -113,8 +121,11 @@ class Upgrades:
         return self.record(rules) if self._is_wanted(rules) else None
 
     def noting_failure(self, failure: str = "") -> bytes | None:
-        """The body of an UPGRADE entry that records why the offered build could not be prepared,
-        or logic's objection to it; None if there is neither, or if the voters offer other builds."""
+        """Return the body of an UPGRADE entry that refuses the offered build.
+
+        The reason is logic's objection to the build, or else the `failure` of its preparation.
+        Returns None if there is no reason, or if the voters do not all offer this build.
+        """
         failure = self.active.objection or failure
         if failure and self.common_version() is not None:
             return refusing(self.offered.names, failure)
@@ -175,7 +186,8 @@ class Upgrades:
         builds = [offer.build for offer in offers if offer.build]
         current = Build.read(self.active.names) or builds[0]
         if all(build.strictly_matches(current) for build in builds):
-            self._different_since_ns = 0  # A voter is unreachable.
+            # The voters disagree only because one of them is unreachable.
+            self._different_since_ns = 0
         elif not self._different_since_ns:
             self._different_since_ns = now_ns
         elif not self._is_reported and now_ns - self._different_since_ns >= DIFFERENT_NS:

@@ -1,12 +1,15 @@
-"""Keeps a leader from serving under a cluster version older than OLDEST_LIVE.
+"""Keeps a leader from serving under a cluster version older than OLDEST_LIVE, the *floor*.
 
-Guarantee: until logic reports such a version or a later one, the leader admits no request, and
-proposes no entry for timers or jobs. Operators' requests are still answered.
+A cluster version selects the rules by which entries are applied. Versions below the floor are
+supported only for replaying old logs.
 
-Normally the entry that starts a term ends that at once, since it activates the offered build
-(upgrades.py). If the voters offer different builds, or theirs is refused or withdrawn, the leader
-logs the active build's own sources at the floor. If the log names no build, as in a new cluster,
-there is nothing to log until the voters agree.
+Guarantee: until the logic process reports a version at or above the floor, the leader admits no
+request, and proposes no entry for timers or jobs. Operators' requests are still answered.
+
+Normally the entry that starts a term reaches the floor at once, since it activates the offered
+build (upgrades.py). If the voters offer different builds, or theirs is refused or withdrawn, the
+leader logs the active build again, with its version raised to the floor. If the log names no build,
+as in a new cluster, there is nothing to log until the voters agree.
 """
 
 from collections.abc import Callable
@@ -50,8 +53,12 @@ class VersionFloor:
         self._tried = None
 
     def next_attempt(self) -> bytes | None:
-        """The body of an UPGRADE entry that keeps the active build, and raises its version. A build
-        is tried once in a term. The caller has checked that no other build is taking effect."""
+        """Return the body of an UPGRADE entry that keeps the active build and raises its version,
+        or None.
+
+        Each build is tried once per term. The caller has checked that no other build is taking
+        effect.
+        """
         if self.is_reached or self._outdated in (None, self._tried):
             return None
         assert self._outdated is not None

@@ -1,4 +1,5 @@
-"""Looks for whatever has stopped or fallen behind: logic, the disk, a member or the whole cluster.
+"""Looks for whatever has stopped or fallen behind: the logic process, the disk, a member or the
+whole cluster.
 
 Its checks warn the operator, or have a leader hand over to a member that would do better.
 """
@@ -43,10 +44,13 @@ class Watchdog:
         self.counters.counters["logic_stalled"].set(lag.is_stalled)
 
     def check_disk(self, now_ns: int) -> None:
-        """Publish whether the disk hangs. Nothing else shows that on a follower: it still answers its
-        leader, its logic has nothing to do, and a sync is timed only when it ends."""
+        """Publish whether the disk hangs.
+
+        On a follower, nothing else would show that: it still answers its leader, its logic process
+        has nothing to do, and a sync is timed only when it ends.
+        """
         raft = self.feed.raft
-        # A pause of the whole machine is not the disk's fault.
+        # Limit the step, since a pause of the whole machine is not the disk's fault.
         step_ns = min(now_ns - self._disk_checked_ns, STEP_NS_MAX)
         is_waiting = self._durable == raft.durable < raft.log.last
         self._disk_waited_ns = self._disk_waited_ns + step_ns if is_waiting else 0

@@ -1,7 +1,10 @@
-"""Sizes what a leader may have in flight, so that a long link is as full as a short one. No I/O.
+"""Sizes a leader's *windows*: how much it may send to a peer before it gets an acknowledgement. No
+I/O.
+
+A link with a long round trip needs a larger window than a short one to carry the same rate.
 
 New entries get an allowance for each millisecond of the round trip, on top of the limits that suit
-one machine. Clients decide how much of it is used.
+one machine. How much of that allowance is used depends on the clients' load.
 
 A snapshot or a catch-up would use any allowance at once, and fill the queues that heartbeats and
 commands pass through. So its window follows the rate at which the peer acknowledges.
@@ -17,11 +20,13 @@ from .network import Network
 BYTES_PER_MS = 128 * KIB
 """What a link of about one gigabit per second carries."""
 ENTRIES_PER_MS = 8
-"""A leader proposes an entry after each sync, and a fast disk syncs this often."""
+"""The allowance of entries per millisecond. A leader proposes an entry after each sync, and a fast
+disk syncs this often."""
 ENTRIES_MAX: int = lib.LEADER_FLIGHTS
 GAIN = 2
-"""A window of twice what a round trip has delivered doubles until the link is full. From then on, it
-keeps at most one round trip's worth of data waiting."""
+"""A bulk transfer's window is this multiple of what the last round trip has delivered. The window
+therefore doubles until the link is full. From then on, at most one round trip's worth of data waits
+in queues."""
 
 
 @frozen
@@ -106,7 +111,8 @@ class Windows:
         return progress.in_flight_bytes if progress.bulk else 0
 
     def acknowledged(self, peer: int, bytes_before: int, now_ns: int) -> None:
-        """Resize a peer's window after its acknowledgement, before which this much was in flight."""
+        """Resize a peer's window after an acknowledgement. `bytes_before` were in flight before
+        it."""
         progress = self.raft.progress.get(peer)
         count_bytes = bytes_before - self.bulk_bytes_in_flight(peer)
         if progress is None or count_bytes <= 0:

@@ -1,6 +1,9 @@
-"""The journal process. It writes the log and the snapshots to disk, and reads them (I3).
+"""The journal process. It writes the log and the snapshots to disk, and reads them.
 
-It reads two rings and writes three:
+It serves two other processes: *consensus*, which runs Raft, and *logic*, which applies the log to
+the actors. Labels such as I4 refer to the invariants in ARCHITECTURE.md.
+
+The journal reads two rings and writes three:
 
     persist     in: batches of entries to write, and requests such as READ, RESTORE and DISCARD
     snapshot    in: logic has started a child that writes a snapshot; the child has ended; the
@@ -14,8 +17,9 @@ The main loop never waits for space in a ring. If a reply does not fit, the loop
 next iteration, and writes batches in the meantime. Pending requests and replies are bounded. A
 thread does the slow work of writing snapshots and removing segments (snapshot_writer.py).
 
-The journal writes a mark only after 5 ms without a batch (QUIET_NS), and prepares its files only
-after 100 ms (IDLE_NS) or when it must, so that this work rarely delays a client's next command.
+Two chores wait for idle time, so that they rarely delay a client's next command. The journal writes
+a *mark*, which records that the last batch was complete, only after 5 ms without a batch
+(QUIET_NS). It prepares the files for future batches only after 100 ms (IDLE_NS), or when it must.
 """
 
 import socket
@@ -59,7 +63,8 @@ REPORTS_MAX = 64
 READ_PIECE_BYTES = 256 * 1024
 SLEEP_NS = 100_000_000
 IDLE_NS = SLEEP_NS
-"""Filling a piece of a file takes as long as many syncs, so a short pause is not enough for it."""
+"""How long the journal must be idle before it prepares its files. Filling a piece of a file takes
+as long as many syncs, so it must not begin in a short pause between commands."""
 WRITING_SLEEP_NS = 5_000_000
 """The sleep while the snapshot writer works, since it does not wake the loop when it is done."""
 SPACE_CHECK_NS = 1_000_000_000
@@ -129,7 +134,8 @@ class JournalProcess:
     snapshot: Consumer
     restore: Producer
     packets: socket.socket
-    """This process's end of the socket to logic's children. `close` closes it."""
+    """This process's end of the socket through which logic's child processes send their snapshots.
+    `close` closes it."""
     clock: Clock
     disk_limits: DiskLimits = field(factory=DiskLimits)
     counters: Counters | None = None
@@ -160,7 +166,8 @@ class JournalProcess:
     _requests: deque[Request | ReadChunk | bytes] = field(
         factory=lambda: deque[Request | ReadChunk | bytes](), init=False
     )
-    """What is still to be sent on `read`. Bytes are a further part of RECOVERED."""
+    """The answers that are still to be sent on `read`. An item of type `bytes` is a further part of
+    the RECOVERED summary."""
     _restores: deque[Restoring] = field(factory=lambda: deque[Restoring](), init=False)
     snapshot_receiver: SnapshotReceiver = field(init=False)
     snapshot_sender: SnapshotSender = field(init=False)
@@ -250,9 +257,10 @@ class JournalProcess:
             raise
 
     def run_fast_path(self, spin_ns: int) -> bool:
-        """Sleep, and write common-case batches in C as they come.
+        """Sleep in C until a batch arrives, and write ordinary batches there as they come.
 
-        Return False if it could not even wait. Raises the same errors as `work`.
+        Returns False if the fast path could not be entered at all. Raises the same errors as
+        `work`.
         """
         unsent = self._durable or self._reports or self._answer or self._requests or self._restores
         if unsent or self._undecided:
@@ -595,7 +603,8 @@ class JournalProcess:
         self._publish_oldest_files()
 
     def _publish_oldest_files(self) -> None:
-        """Consensus reads these counters, to know how far back the files reach."""
+        """Publish the oldest snapshot and the log's first time, from which consensus learns how far
+        back the files reach."""
         if self.counters is not None:
             counters, kept = self.counters.counters, self.store.kept
             counters["oldest_snapshot_index"].set(kept[0].index if kept else 0)
@@ -611,9 +620,12 @@ class JournalProcess:
             self._report(slots.pack_disk_space(tag, self._truncated(self.disk_space.message)))
             self.journal.spare.refused = (
                 self.disk_space.low
-            )  # The space that is left is reserved for snapshots.
+                # While the disk is low, no spare segment is prepared: the space is reserved for
+                # snapshots.
+            )
         if self.repeats_votes:
-            self.journal.repeat_vote()  # The disk may have been too full for the vote's copy.
+            # Try again, since the disk may have been too full for the vote's second copy.
+            self.journal.repeat_vote()
         has_room = self.snapshot_writer.reserve_room(self.disk_space)
         if self.counters is not None:
             self.counters.words["room_for_interim"][0] = has_room
@@ -623,7 +635,7 @@ class JournalProcess:
             self.counters.counters["restore_used_bytes"].set(self.restore.used())
         self._publish_oldest_files()
         if self.kept_states:
-            # Room for another segment and another snapshot.
+            # Kept states must leave room for another segment and another snapshot.
             snapshot_bytes = max((each.file_bytes for each in self.store.kept), default=0)
             needed_bytes = self.journal.segment_bytes + snapshot_bytes
             missing_bytes = partial(self.disk_space.missing_bytes, needed_bytes)

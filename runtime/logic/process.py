@@ -1,21 +1,24 @@
 """The logic process: runs the application's actors between the `apply` ring and `egress` and
 `applied`.
 
-It receives committed entries only, in index order, each once (I5). It reads no clock and does no
-I/O except through its rings (I3): the times in its metrics never reach an actor. It may wait for
-space in the rings that it writes, and for nothing else (I12).
+Labels such as I5 refer to the invariants in ARCHITECTURE.md.
 
-Entries marked REPLAY change the state and the digest, but their outputs go nowhere: they were
-answered before the restart, and a client that got no answer asks again. Entries marked SILENT are
-answered by the leader; here they emit nothing, unless a client has subscribed to this replica's
+The process, called *logic* for short, receives committed entries only, in index order, each once
+(I5). It reads no clock and does no I/O except through its rings (I3): the times in its metrics
+never reach an actor. It may wait for space in the rings that it writes, and for nothing else (I12).
+
+An entry's *outputs* are its replies and events, and the *digest* is a running checksum of all
+outputs. Entries marked REPLAY change the state and the digest, but their outputs go nowhere: they
+were answered before the restart, and a client that got no answer asks again. Entries marked SILENT
+are answered by the leader; here they emit nothing, unless a client has subscribed to this replica's
 events.
 
 Until the replica serves, the outputs are checked against the digests in the log (replay_guard.py).
 While they differ, logic emits nothing, answers no query and takes no snapshot.
 
 The log says which build of the application applies the entries (build_loader.py). Consensus and the
-operator are told when that changes (build_changes.py). Web servers are told too, ahead of the new
-build's events, and even by a SILENT entry.
+operator are told when that changes (build_changes.py). Web servers are told too, before they
+receive the new build's events, and even if the entry is marked SILENT.
 
 TAKE_SNAPSHOT forks a child that writes the state as it is after that entry, while logic continues
 (snapshots.py). RESTORE replaces the state by the snapshot that the journal sends on
@@ -97,8 +100,9 @@ from .timer_pacing import TimerPacer
 
 APPLY_RUN_BYTES = 512 * 1024
 COLLECT_EVERY_BYTES = 1024 * 1024
-"""The garbage collector scans each new object once in any case. Running it often keeps the pauses
-short: at most a millisecond per 10,000 new objects."""
+"""Garbage is collected after this many bytes of requests. The collector has to scan each new object
+once in any case, and running it often keeps the pauses short: at most a millisecond per 10,000 new
+objects."""
 JOB_STEP_BYTES = 64
 """The bytes that one step of a job counts for when collections are scheduled, as if it were a small
 command."""
@@ -109,8 +113,9 @@ COLLECT_EVERY_NS = 25_000_000
 """A small request can leave any amount of garbage, but needs time to make it. So the youngest
 generation is also collected this often, while there is work."""
 COLLECT_EVERY_OBJECTS = 50_000
-"""A small request can also add any number of objects, so this many cause a collection too. They
-must not pile up for the collection before a fork."""
+"""Both young generations are collected after this many new objects, since a small request can add
+any number of them. Otherwise they would pile up, and lengthen the collection that precedes a
+fork."""
 RESTORE_RUN_BYTES = 1024 * 1024
 REPORT_NS = 100_000_000
 SLEEP_NS = 100_000_000
@@ -126,7 +131,7 @@ ENTRY_ACTIVITIES: dict[int, Activity] = {
 
 @define(eq=False)
 class Logic:
-    """Process 4. Committed entries in, replies and events out."""
+    """The logic process. It applies committed entries, and sends out their replies and events."""
 
     machine: Machine
     builds: BuildChanges
@@ -149,17 +154,20 @@ class Logic:
     spin_ns: int | None = None
     """If set, `work` also waits for further fast-path entries, and first spins for this long."""
     acknowledged: memoryview = field(factory=lambda: memoryview(bytearray(8)).cast("Q"))
-    """The word of runtime/replica/acknowledged.py."""
+    """The word in which logic records the last entry whose outputs clients may have seen
+    (runtime/replica/acknowledged.py)."""
     query_guard: QueryGuard = field(
         default=Factory(lambda logic: QueryGuard(logic.running_command), takes_self=True)
     )
     on_replay: Callable[[bool], None] = lambda _: None
     """Called before each entry that Python applies, with whether it is replayed."""
     clock_ns: Callable[[], int] = field(default=monotonic_ns, kw_only=True)
-    """Paces jobs and timers, by way of the log."""
+    """The clock that measures how long work takes. It affects the state only through the log, where
+    it sizes the next batch of jobs or timers."""
     slow_calls: SlowCalls = field(factory=SlowCalls, kw_only=True)
     swept: int = field(default=0, init=False)
-    """The last sweep that consensus was told of."""
+    """The index of the last sweep that consensus was told of. A sweep is an entry that removes old
+    events and replies from the state."""
     digests: array[int] = field(factory=lambda: array("I"), init=False)
     digests_first: int = field(default=0, init=False)
     recent: RecentOutputs = field(factory=RecentOutputs, init=False)
@@ -177,8 +185,8 @@ class Logic:
     watched: Ends = field(init=False)
 
     _progress: bytearray = field(factory=bytearray, init=False)
-    """The slots that tell consensus about this run. They go in one write, because each write wakes
-    consensus, which may take logic's core."""
+    """The slots that report this iteration's progress to consensus. They go in one write, because
+    each write wakes consensus, which may then take over logic's CPU core."""
     _request_costs: RequestCosts = field(init=False)
     _entry_io: EntryIO = field(init=False)
 
@@ -334,7 +342,7 @@ class Logic:
         self._collect(passed_bytes)
 
     def _fast_path_clock_ns(self) -> int:
-        """A clock that stands still while the fast path waits for entries."""
+        """Return the time by a clock that stands still while the fast path waits for entries."""
         return self.clock_ns() if self.spin_ns is None else self.counters.histograms["apply_ns"].sum
 
     @property
@@ -355,8 +363,11 @@ class Logic:
         return self.watched
 
     def sleep_ns(self) -> int:
-        """Return how long logic may sleep. Only a held query has a timer, since the state's time
-        arrives in entries."""
+        """Return how long logic may sleep.
+
+        Only a long poll's timeout shortens the sleep. Actors' timers do not, since they are fired
+        by entries in the log.
+        """
         polls = self.long_polls
         return max(0, min(SLEEP_NS, polls.due_ns - self.clock_ns())) if polls.count else SLEEP_NS
 
@@ -387,7 +398,9 @@ class Logic:
             if not is_checked or not self.has_peers:
                 raise
             words[RUNNING] = IDLE
-            self.replay.digests.halt(entry.index, str(error))  # A peer's snapshot may not need it.
+            # Halt instead of failing: after a repair from a peer's snapshot, this build may not be
+            # needed.
+            self.replay.digests.halt(entry.index, str(error))
             self._report_verdict()
             return 0
         words[RUNNING] = IDLE
@@ -398,7 +411,8 @@ class Logic:
             self._pace(tag, began_ns, len(egress), has_jobs=bool(batch))
         elif is_priced:
             self._request_costs.applied(entry.index, body, began_ns, self.clock_ns())
-        if not is_replayed:  # Before the replies leave, since a client may answer at once.
+        # Publish the timers before the replies leave, since a client may react to a reply at once.
+        if not is_replayed:
             self.timer_pacer.publish_outlook(machine)
 
         if is_checked:
@@ -478,8 +492,8 @@ class Logic:
         return run
 
     def _send_ordinals(self, index: int) -> None:
-        """A replica differs at this entry: send the digests by which consensus finds the
-        command."""
+        """Send the digest after each command of an entry at which a replica differs, so that
+        consensus can find the command at fault."""
         child, digests = self.digest_child, None
         if index == child.index and child.table is not None:
             digests = child.table.values
@@ -502,8 +516,11 @@ class Logic:
             self._write(self.applied, part)
 
     def _settle(self, entry: slots.EntryHeader, body: memoryview, tag: int) -> None:
-        """A QUARANTINE entry makes the digests of all replicas equal again. The leader puts the
-        actor's state into the log."""
+        """Do logic's part in settling a difference between replicas.
+
+        A QUARANTINE entry takes an actor out of service, and makes the digests of all replicas
+        equal again. The leader then puts its copy of the actor's state into the log.
+        """
         if entry.kind == EntryKind.TIME:
             fired = ((entry.index, timer) for timer in self.machine.fired)
             self.recent.fired.extend(fired)
@@ -524,7 +541,7 @@ class Logic:
             if kind not in READS:
                 yield kind, tag, slot
             elif self.replay.verdict.is_wrong:
-                pass  # The client retries after our restart.
+                pass  # Drop the read. The client sends it again after this replica has restarted.
             elif kind == slots.SUBSCRIBE:
                 refusals, done = self.reads.receive(run)
                 self._send(refusals)
@@ -547,7 +564,7 @@ class Logic:
             self._write(self.egress, self.query_guard.answer_one(self.machine, memoryview(query)))
 
     def _continue_reads(self) -> int:
-        """Returns whether a subscription has had a slice."""
+        """Continue the reads that wait, and return whether a subscription has made progress."""
         had_slice = self.reads.has_subscriptions
         for answer in self.reads.work(self.machine):
             self._send(answer)
@@ -566,12 +583,15 @@ class Logic:
     # Snapshots
 
     def _take_snapshot(self, request: slots.TakeSnapshot) -> None:
-        """Fork the child, or report at once why there will be no snapshot."""
+        """Fork the child that writes the snapshot, or report at once why there will be no
+        snapshot."""
         assert not self.replay.verdict.is_wrong, "only a replica that serves takes snapshots"
         self.snapshots.make_way(request)
         self._collect_children()
-        self._collect_young()  # Frozen garbage would stay for good.
-        gc.freeze()  # A collection would write to the pages shared with the child, and copy them.
+        self._collect_young()  # Collect first, because garbage that is frozen is never freed.
+        # Freeze, because a collection would write to the pages shared with the child, which would
+        # then be copied.
+        gc.freeze()
         with self._timed(Activity.FORK):
             reason = self.snapshots.begin(self.machine, request, self._write_to_journal)
         if reason:
@@ -579,7 +599,7 @@ class Logic:
             self._write(self.applied, slots.pack_snapshot_state(state))
 
     def _digest_state(self, group: Group | None) -> None:
-        self._collect_young()  # The fork freezes all objects.
+        self._collect_young()  # Collect first, because the fork freezes all objects.
         with self._timed(Activity.FORK):
             self.digest_child.begin(self.machine, group)
         if not self.digest_child.pid:
@@ -625,7 +645,8 @@ class Logic:
         """Replace the state by the snapshot of `index`. Raises OperatorError if this code cannot
         read it."""
         self.replay.build_check.build = Build.read(build)
-        self._collect_young()  # Frozen garbage would keep what it leads to of the former state.
+        # Collect first. Garbage that is frozen below would keep parts of the former state alive.
+        self._collect_young()
         began_ns = self.clock_ns()
         try:
             with self._timed(Activity.RESTORE):
@@ -637,13 +658,15 @@ class Logic:
             ) from error
         assert machine.state.index == index, f"{machine.state.index} was restored for {index}"
         self.snapshots.loaded(self.clock_ns() - began_ns)
-        if self.has_peers:  # Subscribers here did not get the events and activations in between.
+        # Tell this replica's subscribers that they have missed the events and activations that the
+        # snapshot skips.
+        if self.has_peers:
             restored = slots.HEADER.pack(slots.HEADER_BYTES, slots.RESTORE, 0)
             self._write(self.egress, restored + Activation(index).pack())
         else:
             machine.note_sole_writer(build.encode())
         self.reports.failures.collect(self.machine)
-        self.machine.stopwatch.enter(Activity.IDLE)  # The new machine has its own.
+        self.machine.stopwatch.enter(Activity.IDLE)  # The new machine has a stopwatch of its own.
         self.machine = machine
         self.builds.restart(machine, self._announce)
         self.recent.restart(index)
@@ -652,7 +675,7 @@ class Logic:
         gc.freeze()  # All of these objects live long.
 
     def _content(self, index: int, content_bytes: int) -> Iterator[bytes]:
-        """The snapshot's content as it arrives from the journal."""
+        """Yield the snapshot's content as it arrives from the journal."""
         done = 0
         report_ns = monotonic_ns()
         last = False
@@ -677,8 +700,8 @@ class Logic:
     # The end of the replay, and garbage collection
 
     def _end_replay(self) -> None:
-        """The replay is over. Its objects are long-lived, so keep the garbage collector from
-        rescanning them."""
+        """Finish the replay, and freeze its long-lived objects so that the garbage collector does
+        not rescan them."""
         self.replaying = False
         self.reports.end_replay(self.machine)
         self.builds.end_replay(self.machine, self._announce)
@@ -715,8 +738,10 @@ class Logic:
         self.collected_ns = monotonic_ns()
 
     def _write(self, producer: Producer, run: bytes | bytearray) -> None:
-        """Write a run in pieces that fit, waiting for space: the only place where logic waits for
-        another process."""
+        """Write a run to a ring in pieces that fit, and wait for space if necessary.
+
+        This is the only place where logic waits for room in a ring.
+        """
         bytes_max = producer.capacity // 4
         if len(run) <= bytes_max and producer.write(run):
             return

@@ -1,4 +1,9 @@
-"""The types of slots, their common header, and the functions that work on slots of any type."""
+"""The types of slots, their common header, and the functions that work on slots of any type.
+
+A *slot* is one message in a ring between a replica's processes. Its header holds its length, its
+type, and a 16-bit *tag* whose meaning depends on the type. Each slot is padded to a multiple of 8
+bytes. A *run* is a sequence of adjacent slots.
+"""
 
 import struct
 from collections.abc import Iterator
@@ -73,13 +78,16 @@ def padded(length: int) -> int:
 
 
 def slots_of(run: memoryview) -> Iterator[tuple[int, int, memoryview]]:
-    """Yield (type, tag, slot) for each slot of a run."""
+    """Yield (type, tag, slot) for each slot of a run.
+
+    A run often holds a single slot, as when one client waits for each reply before its next
+    request. That is the case if only padding, at most 7 bytes, follows the first slot. It is
+    handled without the cost of a generator.
+    """
     end = len(run)
     if end:
         length, kind, tag = HEADER.unpack_from(run)
-        if (
-            end - 8 < length <= end and length >= HEADER_BYTES
-        ):  # A single slot, as from one closed-loop client, needs no generator.
+        if end - 8 < length <= end and length >= HEADER_BYTES:  # The run holds a single slot.
             return iter(((kind, tag, run[:length]),))
     return _slots_of(run)
 
@@ -116,12 +124,12 @@ def pieces(run: memoryview, bytes_max: int) -> list[memoryview]:
 
 
 def text_of(slot: memoryview) -> str:
-    """Return the text of a DISK_SPACE or a FAILED."""
+    """Return the text of a DISK_SPACE or FAILED slot."""
     return bytes(slot[HEADER_BYTES:]).decode(errors="replace")
 
 
 def pack_text(kind: int, tag: int, text: str | bytes) -> bytes:
-    """A slot that holds nothing but a string."""
+    """Encode a slot that holds nothing but a string."""
     encoded = text.encode() if isinstance(text, str) else text
     return with_padding(HEADER.pack(HEADER_BYTES + len(encoded), kind, tag) + encoded)
 

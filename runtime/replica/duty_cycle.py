@@ -1,7 +1,10 @@
-"""The main loop of consensus, journal and logic: work, and wait on the doorbell when idle.
+"""The main loop of the consensus, journal and logic processes: work, and sleep when idle.
 
-Each of the three implements `Process`. The gateway has a loop of its own, because it waits for
-sockets in epoll.
+An idle process sleeps on its *doorbell* in shared memory, which the other processes ring when they
+have written to one of its inputs or made room in one of its outputs.
+
+Each of the three processes implements `Process`. The gateway has a loop of its own, because it
+waits for sockets in epoll.
 """
 
 from collections.abc import Callable
@@ -10,7 +13,8 @@ from typing import Protocol
 from ...shm import Consumer, Producer, Waiter
 
 SLEEP_NS_MAX = 100_000_000
-"""The longest wait, after which Python runs signal handlers. No wake-up depends on it."""
+"""The longest sleep, after which Python can run signal handlers. No work depends on this
+timeout."""
 
 Ends = tuple[Consumer | Producer, ...]
 
@@ -29,11 +33,13 @@ class Process(Protocol):
         ...
 
     def ends(self) -> Ends:
-        """The ring ends to wait for. An input is left out while there is no space for its data."""
+        """Return the ring ends to wait for. An input is left out while there is no space for its
+        data."""
         ...
 
     def sleep_ns(self) -> int:
-        """The longest time to wait until `work` must be called again, for example for a timer."""
+        """Return the longest time to wait until `work` must be called again, for example for a
+        timer."""
         ...
 
 
@@ -46,7 +52,7 @@ def run(
 ) -> None:
     """Work and wait until `stopped()`.
 
-    `run_fast_path` does both in C for as long as it can, and returns whether it did anything.
+    `run_fast_path` works and waits in C for as long as it can, and returns whether it did anything.
     """
     while not stopped():
         if not process.work() or not process.more:

@@ -1,4 +1,4 @@
-"""Names what is installed here, so that replicas notice when they differ in it.
+"""Describes the installed software, so that replicas can notice when their installations differ.
 
 All libraries count, since the app's own imports have dependencies of their own. Their versions are
 read from the names of `*.dist-info` folders: importlib.metadata would slow down every start.
@@ -13,7 +13,8 @@ from ..protocol.release import Installation, Release
 
 
 def installation() -> Installation:
-    """The installation that this process runs from."""
+    """Return the running release of leftfold, and a checksum of the libraries' names and
+    versions."""
     names = {
         folder.stem.lower() for entry in sys.path for folder in Path(entry).glob("*.dist-info")
     }

@@ -4,9 +4,9 @@
     name=shop role=client token=SECRET
     SECRET
 
-A line that holds only a secret has every permission, as it did before there were roles. A line
-that cannot have been meant as one, such as a heading, grants nothing and is reported by its number.
-No message quotes the file, since any part of a malformed line may be a secret.
+A line that holds only a secret has every permission, as it did before there were roles. A line that
+is clearly not meant as a secret, such as a heading, grants nothing, and a warning gives its line
+number. No message quotes the file, since any part of a malformed line may be a secret.
 """
 
 import codecs
@@ -27,7 +27,8 @@ ROLES = {
     "client": "query, subscribe and send commands",
     "read": "query and subscribe",
 }
-"""What each role may do, the most powerful first."""
+"""What each role may do, with the most powerful role first. To "name callers" is to say on whose
+behalf a request is made."""
 PREVIOUS_TOKENS_STAY = (
     "The previous tokens stay valid. To revoke them, write a file that has only new ones."
 )
@@ -47,7 +48,14 @@ NOT_A_SECRET = re.compile(
     """,
     re.VERBOSE,
 )
-"""Random secrets may begin with // or --, so a marker alone does not make a comment."""
+"""Matches the lines that nobody can have meant as a secret. These are examples of its alternatives,
+in order: `-----`, `//note`, `[tokens]` or `<secret>`, `$TOKEN`, `TOKEN=`, `Production:`,
+`name role token`, and `role: client`.
+
+A random secret may begin with a comment marker such as // or --. So a line that begins with a
+marker is rejected only if it also contains a space, or if a single ordinary word follows the
+marker.
+"""
 
 
 @frozen
@@ -60,8 +68,10 @@ class Token:
 
 
 def read_token_file(path: Path, warn: Callable[[str], None] = lambda _: None) -> tuple[Token, ...]:
-    """The tokens in a file, which must have at least one. `warn` is told of each line that grants
-    nothing. Raises OperatorError."""
+    """Return the tokens in a file, which must have at least one. Raises OperatorError.
+
+    `warn` is called with a message for each line that grants nothing.
+    """
     try:
         data = path.read_bytes()
         is_utf_16 = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
@@ -112,12 +122,18 @@ def _parse(line: str, number: int) -> Token:
 
 
 def unnamed(secrets: Iterable[str]) -> tuple[Token, ...]:
-    """Tokens from the command line or the environment, which have every permission."""
+    """Create tokens from secrets on the command line or in the environment. They have every
+    permission."""
     return tuple(Token(secret, f"token-{number}") for number, secret in enumerate(secrets, 1))
 
 
 def secret_for(role: str, tokens: Iterable[Token]) -> str:
-    """The secret with which a replica's own helpers act in this role; empty if there are no tokens.
-    If no token has enough rights, another one is returned, so that the refusal names the role."""
+    """Return the secret with which a replica's own helper processes act in `role`, or "" if there
+    are no tokens.
+
+    A token of exactly that role is preferred, and then an operator's. Failing both, the first token
+    is returned. If that has too few rights, the replica's refusal names the role, which is more
+    helpful than an error about a missing token.
+    """
     ranked = sorted(tokens, key=lambda token: (token.role != role, token.role != "operator"))
     return ranked[0].secret if ranked else ""

@@ -1,9 +1,10 @@
-"""The table of a replica's processes and of the rings between them (I2).
+"""The table of a replica's processes, and of the shared-memory rings between them.
 
-If `waits` is set, the ring's producer may block until the consumer frees space. The other producers
-never block on a full ring: they keep the data and read less of their own input, or drop a message
-that Raft will send again. The graph of the rings with `waits` has no cycle, so the processes cannot
-deadlock (I12); a test checks that.
+Each ring has one producer and one consumer (invariant I2 in ARCHITECTURE.md). If `waits` is set,
+the ring's producer may block until the consumer frees space. The other producers never block on a
+full ring: they keep the data and read less of their own input, or drop a message that Raft will
+send again. The graph of the rings with `waits` has no cycle, so the processes cannot deadlock
+(I12); a test checks that.
 """
 
 import hashlib
@@ -90,5 +91,9 @@ def segment_prefix(directory: Path) -> str:
 
 
 def segment_name(directory: Path, generation: int, ring: str) -> str:
-    """Return the shared memory name of a ring or a doorbell in one generation."""
+    """Return the shared memory name of a ring or a doorbell in one generation.
+
+    A generation is one start of the four processes. A doorbell is what a process sleeps on until
+    another process wakes it.
+    """
     return f"/{segment_prefix(directory)}{generation}-{ring}"

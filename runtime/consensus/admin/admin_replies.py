@@ -1,4 +1,4 @@
-"""Replies to admin requests, queued until `send` has room so that consensus never blocks (I12).
+"""Replies to admin requests, queued until `send` has room so that consensus never blocks.
 
 Like a query, a request (CONTROL) has a number within its session and bypasses the log. Its body is
 JSON. The reply is an ANSWER slot holding either JSON or, with a rejected status, the reason.

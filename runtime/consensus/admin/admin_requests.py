@@ -80,7 +80,8 @@ class AdminRequests:
     election_timeout: ElectionTimeout | None = None
     network: Network | None = None
     kept_indexes: Sequence[int] = field(default=(), kw_only=True)
-    """The journal's words with the entry of each kept state's release, or 0."""
+    """The journal's counters that list the states which it keeps from before releases. Each holds
+    the index of a release's entry, or 0."""
     added: Addition | None = field(default=None, init=False)
     """The addition that is not committed yet. Until it is, Raft rejects other changes."""
 
@@ -163,7 +164,8 @@ class AdminRequests:
         return body
 
     def prepare(self, control: slots.Control, now_ns: int) -> None:
-        """Have the replicas prepare for `back` or `now`, and say how far they are."""
+        """Have the replicas prepare their state for `leftfold upgrade --back` or `--now`, and
+        report how far they are."""
         goal = Goal.BACK if self._body(control)["prepare"] == "back" else Goal.NOW
         if self.raft.role is not Role.LEADER:
             self._refuse(control, self._not_leader())
@@ -318,8 +320,11 @@ class AdminRequests:
         }
 
     def _name_of(self, offered: Build) -> str:
-        """Name an offered build for the operator. If only its data files were rolled back or
-        refused, the name includes them, since its usual name equals the active build's."""
+        """Return the name of an offered build, for the operator.
+
+        If only its data files were rolled back or refused, its usual name would equal the active
+        build's. The name then identifies the data files too.
+        """
         active = self.upgrades.active
         name = BuildRecord(offered.text, active.rules).data_name
         return name if name in (active.withdrawn, active.refused) else str(offered)

@@ -1,12 +1,14 @@
-"""Skips commands at an operator's request, without relying on logic, which may be stuck in one.
+"""Skips commands at an operator's request, without relying on the logic process, which may be stuck
+in the very command.
 
-Logic must know of a skip before it is given the command. So it is told all skips in the log before
-the replay, and later ones as soon as they are appended. If it was given the command already, the
-replica restarts once the SKIP entry is committed, and replays without it. It also restarts if a SKIP
-entry that logic knows of is overwritten.
+Logic must know of a skip before it is given the command. So logic is told all skips in the log
+before the replay, and later skips as soon as they are appended. If logic was given the command
+already, the replica restarts once the SKIP entry is committed, and replays without it. The replica
+also restarts if a SKIP entry that logic knows of is overwritten.
 
-`leftfold skip` asks the leader for such an entry. The leader refuses if the command may have been
-answered. It stops its logic process first, so that no reply can leave while the entry is committed.
+`leftfold skip` asks the leader to append a SKIP entry. The leader refuses if the command may have
+been answered. Otherwise it first stops its logic process with SIGSTOP, so that no reply can leave
+while the entry is being committed.
 """
 
 import os
@@ -34,9 +36,12 @@ STOPPED_NS = 50_000_000
 def skips_to_write(
     requested: tuple[Position, ...], recovered: slots.Recovered
 ) -> tuple[Position, ...]:
-    """The `--skip` positions that can take effect. Raises OperatorError for a command that the
-    snapshot holds. One that the log has discarded is ignored: its SKIP entry may be gone as
-    well."""
+    """Return the `--skip` positions that can take effect.
+
+    Raises OperatorError for a command whose result is already in the snapshot. A position that the
+    log has discarded is ignored instead, since it may have been skipped by a SKIP entry that is
+    discarded too.
+    """
     snapshot = recovered.snapshot_index
     for index, ordinal in requested:
         if recovered.first <= index <= snapshot and (index, ordinal) not in recovered.skips:
@@ -75,7 +80,7 @@ class Skips:
     acknowledged: Acknowledged
     """What this replica had acknowledged when it started."""
     known: dict[Position, int]
-    """The skipped commands, each with an index that its SKIP entry does not exceed."""
+    """The skipped commands, each with an upper bound for the index of its SKIP entry."""
     are_told: bool = field(default=False, init=False)
     """Whether logic has been told the skips, and so may be given entries."""
     is_stalled: bool = field(default=False, init=False)
@@ -129,7 +134,7 @@ class Skips:
             self._seen, self._seen_ns = position, now_ns
         self.is_stalled = now_ns - self._seen_ns >= STALLED_NS
         if self._request is not None:
-            # The request's answer leaves before the restart.
+            # Finish the request first, so that its answer leaves before the restart.
             self._continue(self._request, now_ns, propose)
         elif self._restart is not None and self.is_restart_due:
             self.report({"restart": self._restart[1]})
@@ -141,8 +146,11 @@ class Skips:
     # An operator's request
 
     def take(self, control: slots.Control, request: dict[str, Any]) -> None:
-        """`check` asks whether this replica has finished the command. `skip` asks the leader to
-        skip it, and lists the replicas that have passed the check as `checked`."""
+        """Take an operator's request, which has one of two operations.
+
+        `check` asks whether this replica has finished the command. `skip` asks the leader to skip
+        it, and lists the replicas that have passed the check as `checked`.
+        """
         index, ordinal, checked = (request.get(name) for name in ("index", "ordinal", "checked"))
         if not isinstance(index, int) or not isinstance(ordinal, int):
             reason = "Name a command by its index and ordinal."

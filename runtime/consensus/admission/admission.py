@@ -1,13 +1,16 @@
 """Admits clients' requests by the time that they will take, so that overload stays out of the log.
 
 What is committed always runs, even if its caller has long given up. So a leader keeps only AHEAD_NS
-of work in front of logic, plus what is on its way to a quorum (work_ahead.h). The rest waits in a
-fair queue (fair_queue.h). Its clients are told, and can send less or recall a request that would be
-late (runtime/client/throttle.py). A client that knows nothing of this simply waits.
+of work in front of the logic process, plus what is on its way to a quorum (work_ahead.h). The other
+requests wait in a fair queue (fair_queue.h). Their clients are told that they wait. A client can
+then send less, or *recall* (withdraw) a request that would be late (runtime/client/throttle.py). A
+client that knows nothing of this simply waits.
 
-Nothing here is state, so it may depend on clocks. While nothing waits, requests bypass the queue,
-and fast_path/leader_loop.c applies the same test. Otherwise Python serves the queue every few
-milliseconds, which is soon enough because logic has work for longer than that.
+Nothing here is replicated, so the decisions may depend on clocks.
+
+While nothing waits, requests bypass the queue, and fast_path/leader_loop.c applies the same test.
+Otherwise Python serves the queue every few milliseconds, which is soon enough because logic has
+work for longer than that.
 """
 
 import secrets
@@ -29,9 +32,11 @@ if TYPE_CHECKING:
     from ..._native import CData
 
 AHEAD_NS = 50 * NS_PER_MS
-"""Enough to keep logic busy while consensus waits for a core, and little for a caller to wait."""
+"""How much work may be in front of logic. It is enough to keep logic busy while consensus waits for
+a CPU core, yet short for a caller to wait."""
 POLL_NS_MIN, POLL_NS_MAX = 200_000, 10 * NS_PER_MS
-"""The queue is served quickly at first, since requests may wait only because their cost is unknown."""
+"""The range of intervals at which the queue is served. The interval starts short, since requests
+may be waiting only because their cost is not known yet."""
 NOTICES_NS = 25 * NS_PER_MS
 SILENT_HOLD_NS = 200 * NS_PER_MS
 """Clients hear of a hold (work_ahead.h) only after this time, so that a short pause throttles nobody."""
@@ -41,7 +46,8 @@ SUSTAINED_NS = NS_PER_S
 DRAIN_NS = NS_PER_S
 """A replica that is stopping serves its queue for this long, and then refuses the rest."""
 QUEUE_RINGS = 4
-"""The queue holds this many times as much as `apply`. Beyond that, connections are not read."""
+"""The queue holds this many times as many bytes as the ring `apply`. Beyond that, the gateway stops
+reading its connections."""
 COMMIT_SAMPLES = 5
 SERVICE_SAMPLES = 40
 UNLIMITED_NS = 1 << 62
@@ -64,22 +70,24 @@ class Admission:
     """The `struct work_ahead`, which the fast path shares."""
     is_queueing: bool = field(default=False, init=False)
     held_from_ns: int = field(default=HOLD_NONE, init=False)
-    """The app's requests that came at this time or later wait for a backlog of timers
-    (../proposing/timers_first.py)."""
+    """The app's requests that arrived at this time or later must wait for a backlog of timers
+    (../proposing/timers_first.py). HOLD_NONE means that no request waits, and HOLD_ALL that all
+    do."""
     wake_ns: int = field(default=0, init=False)
     """When the queue is served next; 0 while it is empty."""
     _queue: CData = field(init=False, repr=False)
     _work: CData = field(init=False, repr=False)
-    """The `struct work` of the last split."""
+    """The estimated cost (`struct work`) of the requests that `split` last let through."""
     _waits: Histogram = field(init=False, repr=False)
-    """Keeps the histogram mapped while C writes to it."""
+    """The histogram of waiting times. This reference keeps it mapped while C writes to it."""
     _output: CData = field(init=False, repr=False)
     _began_ns: int = field(default=0, init=False)
     _served_ns: int = field(default=0, init=False)
     _next_notices_ns: int = field(default=0, init=False)
     _drain_by_ns: int = field(default=UNLIMITED_NS, init=False)
     _overloaded_ns: int = field(default=0, init=False)
-    """How long the queue has been in use, less its gaps and the pauses, such as a wait for timers."""
+    """How long the queue has been in use. Gaps in its use are subtracted, and pauses such as a wait
+    for timers do not count."""
     _round_trip_ns: int = field(default=0, init=False)
     _timed_entry: tuple[int, int] | None = field(default=None, init=False)
     """(index, time of the proposal) of the entry whose commit is being timed."""
@@ -120,8 +128,12 @@ class Admission:
         return now_ns >= self._drain_by_ns
 
     def is_clients_turn(self, now_ns: int) -> bool:
-        """Whether timers and jobs must wait, because even a single one may take far longer than the
-        clients' work that is ahead of it. That work is the last part of the clients' turn."""
+        """Return whether timers and jobs must wait until the queued clients have had their turn.
+
+        Even a single timer may take far longer than all the clients' work that is admitted ahead of
+        it. That admitted work counts as the last part of the clients' turn, so the wait ends early
+        by that much.
+        """
         if not self.is_queueing or self.waits_for_timers:
             return False
         return now_ns + self.ahead.budget_ns < self.ahead.costs.clients_turn_ns
@@ -134,14 +146,16 @@ class Admission:
         return True
 
     def split(self, split: CData, now_ns: int, *, refuses_all: bool) -> None:
-        """Take the run of a `struct wire_split`, and fill its buffers with what may go on."""
+        """Sort the requests in a `struct wire_split` into its buffers of commands, queries and
+        operators' requests. Any that may not go on yet are put into the queue instead."""
         if not self.is_queueing:
             malformed = lib.wire_split_ingress(split)
             assert not malformed, "gateway put a malformed run into ingress"
             if self.costs is None:
                 return
             fits = lib.work_ahead_fits(self.ahead, split, self._work, now_ns)
-            # The queue would leave a DRAIN slot in the ring, even with nothing ahead of it.
+            # Only commands and queries wait for timers. Otherwise a lone DRAIN slot would go to the
+            # queue, which would leave it in the ring even with nothing ahead of it.
             must_wait = self.waits_for_timers and bool(split.body_count or split.queries_count)
             if (fits and not must_wait) or refuses_all:
                 return
@@ -150,7 +164,8 @@ class Admission:
             self._overloaded_ns = max(0, self._overloaded_ns - (now_ns - self._served_ns))
             self._began_ns = self._served_ns = now_ns
             self.wake_ns = now_ns + POLL_NS_MIN
-            # Until now, nobody was watching for the ends of batches.
+            # Discard the timings so far, which are unreliable: nobody was watching for the ends of
+            # batches.
             self.ahead.slowest_ns = self.ahead.costliest_ns = 0
         self._serve_queue(split, now_ns, refuses_all=refuses_all)
 
@@ -180,8 +195,11 @@ class Admission:
             self.wake_ns, self._timed_entry = 0, None
 
     def refused(self, rest: bytes, now_ns: int) -> None:
-        """Record that only the requests in `rest` were admitted, and the others of their split were
-        refused after all. Refusals take none of logic's time, so more requests may follow now."""
+        """Record that only the requests in `rest` were admitted, and that the others from the last
+        `split` were refused after all.
+
+        Refusals take none of logic's time, so more requests may follow at once.
+        """
         if self.is_queueing:
             self.wake_ns = now_ns
         if self.costs is not None:
@@ -189,7 +207,8 @@ class Admission:
             lib.work_add(self._work, self.costs.table, rest, len(rest), now_ns)
 
     def admitted(self, now_ns: int) -> None:
-        """The split's commands become the next entry, and its queries go to logic."""
+        """Count the requests from the last `split` as work ahead of logic. Their commands become
+        the next entry."""
         if self.costs is None:
             return
         work, index = self._work, self.feed.raft.log.last + 1
@@ -201,7 +220,8 @@ class Admission:
     # The way to a quorum
 
     def fit(self, quorum_round_trip_ns: int) -> None:
-        """Allow for the work that logic lacks only because it is not committed yet."""
+        """Widen the budget by the time of a commit, during which admitted work cannot reach logic
+        yet."""
         self._round_trip_ns = quorum_round_trip_ns
         self.ahead.budget_ns = AHEAD_NS + self._commit_ns
 
@@ -220,7 +240,10 @@ class Admission:
     # Reports
 
     def _tell_clients(self, now_ns: int, *, is_paused: bool) -> None:
-        """Raft's messages need `send` too, so this leaves most of it free."""
+        """Send clients the queue's refusals, and notices that their requests wait.
+
+        Raft's messages need the ring `send` too, so this uses at most a quarter of it.
+        """
         room = max(0, min(len(self._output), self.send.capacity // 4 - self.send.used()))
         size = lib.fair_queue_refusals(self._queue, self._output, room)
         if now_ns >= self._next_notices_ns:
@@ -242,7 +265,9 @@ class Admission:
 
     def poll(self, now_ns: int, *, has_work_ahead: bool) -> None:
         """Update the signs of overload. Call this several times a second."""
-        if not has_work_ahead:  # Logic never gets what a deposed leader has admitted.
+        # Clear the estimate if logic is idle, or if this replica no longer leads. Logic may never
+        # get what a deposed leader has admitted.
+        if not has_work_ahead:
             lib.work_ahead_clear(self.ahead)
         if now_ns - self._served_ns >= CALM_NS:
             self._overloaded_ns = 0

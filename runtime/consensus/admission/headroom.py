@@ -1,11 +1,12 @@
 """Leaves a follower time to catch up while the leader is overloaded. No I/O.
 
 A follower that is as fast as a saturated leader never draws level, so after a restart it could
-neither take over nor finish a release. While one lags, the leader gives commands only SHARE of its
-time. Queries may use the rest, since followers do not run them.
+neither take over nor finish a release. While one lags, the leader gives commands only the fraction
+SHARE of its time. The time that this leaves free is the *headroom*. Queries may use the rest, since
+followers do not run them.
 
-The time for this is rationed, so a follower that is simply too slow costs a few percent in the
-long run.
+Headroom is rationed (RATION_NS), so a follower that is simply too slow costs only a few percent of
+the throughput in the long run.
 """
 
 from collections import deque
@@ -19,9 +20,11 @@ from ...replica.config import NS_PER_MS, NS_PER_S
 SHARE = 0.75
 LAGGING_NS = 1_200 * NS_PER_MS
 LEVEL_NS = 600 * NS_PER_MS
-"""Headroom begins when a follower lacks what was committed LAGGING_NS ago, and ends at LEVEL_NS."""
+"""Headroom begins when a follower lacks what was committed LAGGING_NS ago. It ends once the
+follower has what was committed LEVEL_NS ago."""
 RATION_NS = 300 * NS_PER_S
-"""Catching up takes about five times the downtime, and a release restarts each replica in turn."""
+"""The longest time for which headroom is given at a stretch. Catching up takes about five times the
+downtime, and a release restarts each replica in turn."""
 REFILL_RATE = 0.1
 """The ration grows back at this rate."""
 BURST_NS = 50 * NS_PER_MS
@@ -33,10 +36,11 @@ class Headroom:
 
     raft: Raft
     applied: Mapping[int, int]
-    """The last entry that each follower is known to have applied. One that replays reports none."""
+    """The last entry that each follower is known to have applied. A follower that is still
+    replaying its log is missing here."""
     is_given: bool = field(default=False, init=False)
     _commits: deque[tuple[int, int]] = field(factory=deque[tuple[int, int]], init=False)
-    """(time, commit index), as far back as is needed."""
+    """Recent samples of (time, commit index), as far back as is needed."""
     _ration_ns: int = field(default=RATION_NS, init=False)
     _free_from_ns: int = field(default=0, init=False)
     """When the commands admitted so far will have had their share of time."""
@@ -57,7 +61,7 @@ class Headroom:
         self.is_given = is_overloaded and self._ration_ns > 0 and self._is_behind(now_ns - lag_ns)
 
     def _is_behind(self, then_ns: int) -> bool:
-        """Whether a follower that answers has yet to apply what was committed then."""
+        """Return whether a responsive follower has yet to apply what was committed at `then_ns`."""
         commit = max((commit for at_ns, commit in self._commits if at_ns <= then_ns), default=0)
         return any(
             self.applied.get(id, 0) < commit and progress.is_heard(self.raft.config.election_ticks)
@@ -69,7 +73,7 @@ class Headroom:
         return min(room_ns, now_ns - self._free_from_ns) if self.is_given else room_ns
 
     def spend(self, commands_ns: int, now_ns: int) -> None:
-        """Commands of this cost were admitted."""
+        """Charge the bucket for admitted commands that will take `commands_ns`."""
         if self.is_given:
             begin_ns = max(self._free_from_ns, now_ns - BURST_NS)
             self._free_from_ns = begin_ns + round(commands_ns / SHARE)

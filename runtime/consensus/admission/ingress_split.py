@@ -1,5 +1,5 @@
-"""Splits the content of `ingress` into the body of the next entry, queries, and operators' requests
-(CONTROL).
+"""Splits the content of the ring `ingress`, which comes from the gateway, into the body of the next
+entry, queries, and operators' requests (CONTROL).
 
 A single C call does this for the whole ring, so Python never touches individual commands. If the
 body cannot become an entry, a second call builds a rejection for each of its slots, so that no
@@ -32,9 +32,12 @@ TEXT_BYTES_MAX = 512
 
 @define
 class IngressSplit:
-    """`body` is the body of an entry, with `count` slots; `queries` goes to logic without the log;
-    `controls` is for consensus itself. The class is not frozen, which would cost 0.6 µs for each
-    batch."""
+    """The requests that were taken from `ingress`, by destination.
+
+    `body` is the body of an entry, with `count` slots. `queries` goes to the logic process,
+    bypassing the log. `controls` holds operators' requests to consensus itself. The class is not
+    frozen, because that would cost 0.6 µs for each batch.
+    """
 
     body: bytes
     count: int
@@ -78,9 +81,12 @@ class IngressSplitter:
         controls: bool = True,
         run_bytes: int | None = None,
     ) -> IngressSplit:
-        """Take what fits from the ring, and release it. With `controls=False`, an operator's
-        request stays in the ring, with everything after it. `fill` makes the C call. `run_bytes` is
-        the result of an earlier `peek`, beyond which nothing is taken."""
+        """Take what fits from the ring, and release it.
+
+        `fill` makes the C call that sorts the slots. With `controls=False`, an operator's request
+        stays in the ring, along with everything after it. `run_bytes` is the result of an earlier
+        `peek`, beyond which nothing is taken.
+        """
         call = self._call
         call.run_bytes = len(ingress.peek()) if run_bytes is None else run_bytes
         call.run = ffi.cast("uint8_t *", ingress.address) if call.run_bytes else ffi.NULL

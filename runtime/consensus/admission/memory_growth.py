@@ -11,7 +11,8 @@ PERIOD_NS, PERIODS = 2 * NS_PER_S, 3
 
 @define(eq=False)
 class MemoryGrowth:
-    """The slowest growth of the last few periods."""
+    """A measurement of memory's growth. It reports the slowest of the last few periods, so a single
+    jump does not count."""
 
     _last: tuple[int, int] | None = field(default=None, init=False)
     _rates: deque[int] = field(factory=lambda: deque([0] * PERIODS, PERIODS), init=False)

@@ -1,15 +1,16 @@
-"""Which commands a leader still takes while memory is full (memory_room.py), so that there is a way
-out.
+"""Decides which commands a leader still takes while memory is full (memory_room.py), so that users
+can free memory again.
 
 The leader takes the app's commands that are marked `frees=True`, unless an exporter has to catch up
-first, and the cache's deleting commands. An imported message counts as its command.
+first, and the built-in cache's commands that delete. An imported message counts as the command that
+it contains.
 
 It takes leftfold's own requests: sessions, effects' results, exporters' positions and operators'
 changes. It also takes the empty commands with which clients use up the number of a refused command,
 or fetch its stored reply.
 
-It takes the posts of other clusters for as long as they add little, because two full clusters may
-each free memory only when the other has answered.
+It takes *posts*, which are messages from the actors of other clusters, for as long as they use
+little memory, because two full clusters may each free memory only when the other has answered.
 
 It refuses the rest. This file looks at each command in Python, but only while memory is full.
 """
@@ -27,7 +28,7 @@ from ...protocol.build_slots import ActiveBuild
 
 IMPORTS = (system_requests.ImportMessage, system_requests.RetryDeadLetter)
 FOR_CLIENTS = (web_requests.RunOnce, operator_requests.AskAs)
-"""The system requests that count as the command in them."""
+"""The system requests that wrap a client's command, and are treated like that command."""
 DELETING = frozenset(
     b"DEL UNLINK GETDEL HDEL FLUSHDB FLUSHALL EXPIRE PEXPIRE EXPIREAT PEXPIREAT".split()
 )
@@ -61,7 +62,8 @@ def sort_out(body: bytes, build: ActiveBuild, *, takes_posts: bool = False) -> t
 
 @cache
 def _harmless(reads: str) -> frozenset[bytes]:
-    """The cache's commands of which a pipeline or a transaction may consist."""
+    """Return the cache's commands that use no more memory. A pipeline or a transaction is taken
+    only if it consists of these."""
     return DELETING | FRAMING | frozenset(reads.encode().split())
 
 

@@ -1,31 +1,35 @@
 """Decides when memory is full, so that a leader refuses commands before they enter the log
 (memory_refusal.py). No handler may decide that, since memory use differs between replicas. Nor is
-full memory a reason to hand over: the others hold the same state.
+full memory a reason to hand over the lead, since the other replicas hold the same state.
 
 The last tenth of the limit, up to RESERVE_BYTES_MAX, is a reserve for queries, timers and the
-commands that free memory; `Thresholds` divides it. There are two figures. The kernel's is what is
-*taken*. What is *in use* leaves out what logic has freed and can reuse
-(runtime/logic/reusable_memory.py), although such holes may be of the wrong size.
+commands that free memory; `Thresholds` divides it.
 
-The invariant: whatever is refused, there is room for the commands that free memory. They may emit
-the actors' data as events, so in an app that could do that, the room for retained events always
-counts as taken. Beyond that room, events wait for an exporter, and once little memory is left, the
-freeing commands wait too.
+Memory is measured in two ways. What is *taken* is the kernel's figure. What is *in use* is that
+figure less the *holes*: memory that the logic process has freed and can reuse
+(runtime/logic/reusable_memory.py). The holes may turn out to be of the wrong size for new objects.
+
+The invariant: whatever is refused, there is room for the commands that free memory. These commands
+may archive an actor by emitting its data as events. So in an app that could do that, the room for
+retained events always counts as taken. Events beyond that room stay in memory until an exporter has
+read them. If that leaves little memory, the freeing commands are refused too.
 
 Timers and posts from other clusters go on while memory is full, since they may free some. But the
-cluster drops nothing that it owes, so timers and posts that emit events or start effects would use
-up the reserve. So during a refusal, both wait while an exporter is behind. Posts also wait once
-logic has grown by a `step`, and timers (../proposing/time_entries.py) once they have grown it by
-that much themselves. A timer or a post that is marked `frees=True` waits only when the freeing
-commands do.
+cluster never drops an event or an effect that it has yet to deliver, so timers and posts that
+create those would use up the reserve. While commands are refused, both therefore wait if an
+exporter is behind. Posts also wait once logic has grown by `Thresholds.step`, and timers
+(../proposing/time_entries.py) once they have grown it by that much themselves. A timer or a post
+that is marked `frees=True` waits only when the freeing commands do.
 
-Memory may be full only of dropped cycles. So a refusal begins with a search for them
-(runtime/logic/cycle_pacing.py). Commands wait for its end, and are refused only if memory is still full.
+Memory may seem full only because of garbage in reference cycles (*dropped cycles*). So a refusal
+begins with a search for such garbage (runtime/logic/cycle_pacing.py). Commands wait for its end,
+and are refused only if memory is still full.
 
-Memory is measured at each housekeeping. If the growth per command could use up the room between two
-measurements, the leader is *paced*: it takes no more commands than will fit. Python then measures
-before each entry. The fast path goes on until it has taken that many, or logic has worked long
-enough to fill half of the room. While memory is full, the leader is paced and stays in Python.
+Memory is measured several times a second. If the growth per command could use up the room between
+two measurements, the leader is *paced*: it takes no more commands than will fit. Python then
+measures before each entry. The fast path (the main loop in C) goes on until it has taken that many
+commands, or logic has worked long enough to fill half of the room. While memory is full, the leader
+is paced and stays in Python.
 """
 
 from collections.abc import Callable
@@ -51,12 +55,13 @@ from .memory_growth import MemoryGrowth
 RESERVE_SHARE, RESERVE_BYTES_MAX = 10, 2 * GIB
 EVENTS_KEPT_BYTES = Limits().events_kept_bytes_max
 OUTPUTS_KEPT_BYTES = 8 << 20
-"""What runtime/logic/recent_outputs.py keeps of the same events."""
+"""The memory in which runtime/logic/recent_outputs.py keeps a second copy of recent events."""
 WARNING_SHARE = 0.8
 REFRESH_NS = 2_000_000_000
 CAUGHT_UP_NS = 1_000_000_000
-"""A refusal lasts until an exporter has kept up for this long. Otherwise each of its batches would
-end one, and its backlog would take the step that is meant for trying the holes."""
+"""A refusal lasts until an exporter has kept up for this long. Otherwise each batch that it exports
+would end the refusal. Its backlog would then use up the `step` that is meant for finding out
+whether new objects fit the holes."""
 ASK_SOON_NS, ASK_RARELY_NS = 400_000_000, 60_000_000_000
 ASK_TIME_SHARE = 50
 """Logic spends at most 1/N of its time measuring."""
@@ -69,8 +74,9 @@ FILL_BYTES_PER_NS = 10
 FIRST_GUESS_BYTES, RECENT_COMMANDS = 256 * 1024, 2048
 """The growth per command that is assumed at first, and over how many commands it is averaged."""
 HALF_LIFE_COMMANDS = 50_000
-"""The highest such average is forgotten slowly: commands that fill holes show no growth, until the
-holes are gone. One above the first guess goes sooner, since it would hold the leader back too much."""
+"""The number of commands after which the highest such average is halved. It fades slowly, because
+commands that fill holes show no growth until the holes are gone. An average above FIRST_GUESS_BYTES
+fades sooner, since it would hold the leader back too much."""
 
 ROOMY, NO_ROOM_TO_DOUBLE, NEARLY_FULL = range(3)
 WARNINGS = {
@@ -79,8 +85,8 @@ WARNINGS = {
 }
 REMEDY = "Delete actors, or give every replica more memory."
 OWED_COUNT_NAMED = 1_000
-"""The number of effects, results and dropped timers from which they are named as a cause of full
-memory."""
+"""Once this many effects, results and dropped timers are pending, messages name them as a cause of
+full memory."""
 EXPORT_REMEDY = "Commands that free memory are refused too, until an exporter has caught up."
 
 
@@ -115,7 +121,8 @@ class Thresholds(NamedTuple):
 
 
 def level_of(in_use_bytes: int, logic_bytes: int, limit_bytes: float) -> int:
-    """How short memory is. tools/metrics/alerts.yml has the same thresholds."""
+    """Return how short memory is: ROOMY, NO_ROOM_TO_DOUBLE or NEARLY_FULL. tools/metrics/alerts.yml
+    has the same thresholds."""
     if in_use_bytes > WARNING_SHARE * limit_bytes:
         return NEARLY_FULL
     return NO_ROOM_TO_DOUBLE if in_use_bytes + logic_bytes > limit_bytes else ROOMY
@@ -155,7 +162,8 @@ class MemoryRoom:
     _reusable_bytes: int = field(default=0, init=False)
     _event_bytes: int = field(default=0, init=False)
     _allowed_bytes: int = field(default=0, init=False)
-    """What the kernel's figure may reach, if deleting has lifted a refusal without lowering it."""
+    """How much may be taken, if deleting has ended a refusal without lowering the kernel's
+    figure."""
     _full_at_bytes: int = field(default=0, init=False)
     """The most that was in use during this refusal."""
     _grown_max_bytes: int = field(default=0, init=False)
@@ -178,7 +186,8 @@ class MemoryRoom:
     _asked: tuple[int, int] = field(default=(-ASK_RARELY_NS, -1), init=False)
     """When logic was last asked, and the entry that it had applied."""
     _pause_ns: int | None = field(default=0, init=False)
-    """The least time between two questions; None while one is unanswered."""
+    """The least time between two requests to logic for a measurement, or None while one is
+    unanswered."""
 
     @property
     def is_tight(self) -> bool:
@@ -202,7 +211,8 @@ class MemoryRoom:
                 self.gauge.refresh(logic)
                 self._refresh_ns = now_ns + REFRESH_NS
             before, self.usage = self.usage, self.gauge.read(logic)
-        except OSError:  # The supervisor is about to restart everything.
+        # The logic process is probably gone, and the supervisor is about to restart everything.
+        except OSError:
             return
         grown_bytes = self.usage.logic_bytes - before.logic_bytes if before.limit_bytes else 0
         # What logic has returned to the kernel was probably among the reusable memory.
@@ -231,8 +241,12 @@ class MemoryRoom:
         self._reusable_bytes, self._pause_ns = reusable_bytes, ASK_TIME_SHARE * took_ns
 
     def _note_events(self, grown_bytes: int) -> None:
-        """New events that have not made logic grow have filled holes. They can fill all of them before
-        logic is asked again."""
+        """Subtract new events from the reusable memory, unless they have made the logic process
+        grow.
+
+        Such events must have filled holes. They could fill all holes before logic next measures
+        them.
+        """
         assert self.running is not None
         before, self._event_bytes = self._event_bytes, self.running.words[EVENT_BYTES]
         filled_bytes = max(0, self._event_bytes - before - max(0, grown_bytes))

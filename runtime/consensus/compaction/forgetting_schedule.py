@@ -1,9 +1,10 @@
 """Makes a replica forget deleted data within a period (`--forget-after`), and reports if it cannot.
 
-The leader writes sweeps, which put the period into the log and clear the state of old events and
-replies (actors/machine/sweeps.py). Each replica then follows the log's period, whatever its own
-option says: it takes snapshots by time, and starts a segment with each, so that the usual compaction
-removes the older files. The delays add up, to about three quarters of the period:
+The leader writes *sweeps*: entries that put the period into the log, and remove old events and
+replies from the state (actors/machine/sweeps.py). Each replica then follows the log's period,
+whatever its own option says: it takes snapshots by time, and starts a new file of the log (a
+*segment*) with each, so that the usual compaction removes the older files. The delays add up, to
+about three quarters of the period:
 
     events and replies stay in the state        1/4, and up to 1/16 until a sweep finds them
     the older of two snapshots holds that state  2 x 3/16 at most
@@ -37,7 +38,8 @@ LATE_SHARE = 0.8
 
 
 class Copy(NamedTuple):
-    """The oldest copy of deleted data that one keeper, such as the log or a snapshot, still has."""
+    """The oldest copy of deleted data that one *keeper* still has. A keeper is whatever holds on to
+    data, such as the log or a snapshot."""
 
     time_ns: int
     keeper: Keeper
@@ -64,7 +66,8 @@ class ForgettingSchedule:
     """The log time at which the last snapshot was requested."""
 
     def take(self, state: Forgetting) -> None:
-        """Logic has applied a sweep, or restored a snapshot."""
+        """Take the state that logic reports after it has applied a sweep, or restored a
+        snapshot."""
         if state.expired != self.state.expired and state.period_ns:
             self.report({"expired_ns": state.expired.time_ns})
         self.state = state
@@ -97,7 +100,8 @@ class ForgettingSchedule:
         period_ns, now_ns = self.state.period_ns, self.raft.log.last_time_ns
         late_ns = now_ns - int(LATE_SHARE * period_ns) if period_ns else 0
         files = self._files() if period_ns else []
-        # A peer that is this far behind gets a snapshot instead of the log.
+        # If the log reaches back too far, it is discarded even if a slow peer needs it. That peer
+        # gets a snapshot instead.
         self.compaction.is_log_too_old = any(
             copy.keeper is Keeper.LOG and copy.time_ns < late_ns for copy in files
         )
@@ -133,8 +137,12 @@ class ForgettingSchedule:
     # The oldest copy
 
     def oldest_copy(self) -> Copy | None:
-        """The date of the oldest copy, and what keeps it; None without a period. If it is overdue,
-        a cause is named rather than the files that it has left behind."""
+        """Return the date of the oldest copy of deleted data and what keeps it, or None without a
+        period.
+
+        If a copy is overdue, the result names the root cause, such as an exporter that is behind,
+        rather than the files that are old as a consequence.
+        """
         copies = self._copies()
         if not copies:
             return None
@@ -190,7 +198,8 @@ class ForgettingSchedule:
             copies.append(Copy(kept_ms * (NS_PER_S // 1_000), Keeper.KEPT_STATE))
         if history_ms := self.journal_counters["history_begin_ms"].value:
             copies.append(Copy(history_ms * (NS_PER_S // 1_000), Keeper.LOG, "its history"))
-        if keeper is Keeper.STALLED_LOG:  # Then the files cannot be replaced either.
+        # While the log is stalled, no new snapshot can replace the old files either.
+        if keeper is Keeper.STALLED_LOG:
             return [min(copies)._replace(keeper=keeper)]
         return copies
 

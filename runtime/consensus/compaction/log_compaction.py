@@ -1,13 +1,13 @@
 """Keeps the log short, and the disk from filling up: requests snapshots, and discards entries.
 
-When a snapshot is due (snapshot_schedule.py), consensus tells logic to write one after the last
-entry it was given. Once the journal has verified it, entries that no snapshot or reachable replica
-needs are discarded, in memory and on disk.
+When a snapshot is due (snapshot_schedule.py), consensus tells the logic process to write one after
+the last entry that logic was given. Once the journal process has verified the file, entries that no
+snapshot or reachable replica needs are discarded, in memory and on disk.
 
 While the disk is full, commands are rejected with the journal's message, timers are paused, and
 snapshots are taken so that the log can be compacted. Timers pause because an app can cause
-thousands of TIME entries a second. One TIME entry is written if the second snapshot needs an index
-of its own.
+thousands of TIME entries a second. Compacting takes two snapshots at different entries, so a single
+TIME entry is still written if there is no other entry between them.
 
 A clean stop takes its snapshot last, after the last answer. A second signal skips it: the log has
 everything.
@@ -90,8 +90,10 @@ class LogCompaction:
         return is_of_use and self.snapshots.is_interim_due(now_ns, share=self.share())
 
     def share(self) -> float:
-        """The factor by which this replica waits longer than the schedule says, so that not all
-        replicas fork at once, and the leader last."""
+        """Return the factor by which this replica waits longer than the schedule says.
+
+        The factors differ so that the replicas do not all fork at once, and the leader forks last.
+        """
         members = sorted(self.raft.membership.members)
         if len(members) < 2:
             return 1.0
@@ -172,7 +174,7 @@ class LogCompaction:
     # Disk space
 
     def take_room(self, tag: int, message: str, slot_bytes_max: int) -> None:
-        """The journal reports whether the disk has room."""
+        """Take the journal's report of whether the disk has room."""
         if tag == slots.DISK_LOW:
             if self.refusal is None:
                 self.report({"warning": message})

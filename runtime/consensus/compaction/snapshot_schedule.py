@@ -6,13 +6,14 @@ writing more to the disk than the log does. A requested snapshot is a regular on
 
 With slow handlers, that much log takes minutes to replay. So an *interim* snapshot is due once
 applying entries has taken 8 s (`--snapshot-replay-s`), and ten times the CPU time of the last
-snapshot. That counts the child, and the pages that logic had to copy, so these snapshots take at most
-a tenth of the rate even without a spare core. An interim snapshot only shortens a restart: it releases
-no log, comes with no comparison of the states and no check of the invariants, and does not put off the
-next regular snapshot.
+snapshot. That CPU time includes the forked child that writes the snapshot, and the pages that the
+logic process had to copy. So interim snapshots cost at most a tenth of the throughput, even without
+a spare core. An interim snapshot only shortens a restart: it releases no log, comes with no
+comparison of the states and no check of the invariants, and does not put off the next regular
+snapshot.
 
-In a cluster each replica waits for a different amount beyond these, the leader for the largest, so
-that not all fork at once.
+In a cluster each replica exceeds these limits by a different amount, and the leader by the largest,
+so that not all fork at once.
 
 There is one snapshot at a time, from the request until the journal has verified it or reported a
 failure. After a failure, the next attempt waits for the same amount of log again, or for twice the
@@ -106,7 +107,7 @@ class SnapshotSchedule:
         costs = self.costs
         cost_ns = (costs[SNAPSHOT_CPU_NS] or costs[LOAD_NS]) + costs[COPYING_NS]
         limit_ns = max(self.replay_ns, COST_FACTOR * cost_ns)
-        # Replicas are only half as far apart here, since this wait adds to a restart.
+        # Apply only half of the stagger between replicas, since any extra wait lengthens a restart.
         limit_ns *= self._backoff * (1 + share) / 2
         return costs[APPLIED_NS] - costs[APPLIED_AT_FORK_NS] >= limit_ns
 

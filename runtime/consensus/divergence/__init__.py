@@ -9,4 +9,8 @@ state.py             compares digests of the whole state, at CHECK entries
 check_schedule.py    when the states are compared between snapshots
 check_timer.py       when a CHECK entry that lacks a digest is repeated
 first_difference.py  the first command of an entry at which the outputs differ
+
+A *digest* is a checksum. The logic process, which applies the log, keeps a running digest of its
+*outputs* (replies and events). A CHECK entry makes every replica compute a digest of its whole
+state.
 """

@@ -1,6 +1,7 @@
 """Decides when the states are compared, other than before the leader's regular snapshots.
 
-A quiet cluster may go for months without such a snapshot. So a comparison is also due:
+The replicas' states are compared at a CHECK entry, where each replica computes a digest of its
+state. A quiet cluster may go for months without such a snapshot. So a comparison is also due:
 
 - a day after the last, if any entry was applied since;
 - when a replica with another Python or other libraries begins to serve, and again after new entries
@@ -42,7 +43,8 @@ class CheckSchedule:
     """The linked replicas whose installation differs from this one's."""
     _different_since_ns: int = field(default=0, init=False)
     _unchecked: set[int] = field(factory=set[int], init=False)
-    """The replicas that have entered or left that set since this one had them compared."""
+    """The replicas that have entered or left `_different` since this replica last had them
+    compared."""
 
     def poll(self, now_ns: int) -> None:
         """Look at the installations of the linked replicas."""

@@ -1,10 +1,11 @@
 """Tells a leader when the digests that are missing for a CHECK entry are overdue.
 
-The larger the state, the longer a digest takes, and a replica skips every CHECK that it applies in
-the meantime. A fixed timeout would therefore repeat the entry while some replicas are still busy,
-and they might never digest the same one. So the timer starts when the leader's own digest has
-ended, and runs for a multiple of the time that this took. Each repetition doubles it, in case a
-follower is much slower.
+At a CHECK entry, every replica computes a digest (a checksum) of its state. The larger the state,
+the longer that takes, and a replica skips every further CHECK that it applies in the meantime. A
+fixed timeout would therefore repeat the entry while some replicas are still busy, and they might
+never digest the same one. So the timer starts when the leader's own digest has ended, and runs for
+a multiple of the time that this took. Each repetition doubles the wait, in case a follower is much
+slower.
 """
 
 from attrs import define, field
@@ -31,12 +32,13 @@ class CheckTimer:
         return self._began_ns is not None
 
     def began(self, now_ns: int) -> None:
-        """The leader has proposed a CHECK."""
+        """Record that the leader has proposed a CHECK."""
         if self._began_ns is None:
             self._began_ns = now_ns
 
     def ended(self, now_ns: int) -> None:
-        """The leader has a digest, of that entry or of an earlier one, or its child has failed."""
+        """Start the timer, because the leader's child process has finished a digest or has failed.
+        The digest may be for this CHECK or for an earlier one."""
         self.took_ns = 0 if self._began_ns is None else now_ns - self._began_ns
         patience_ns = max(PATIENCE_NS_MIN, PATIENCE_FACTOR * self.took_ns)
         self._began_ns, self._due_ns = None, now_ns + (patience_ns << self.repetitions)

@@ -1,6 +1,7 @@
 """Finds the first command of an entry at which the outputs of two replicas differ.
 
-Once it is known which entry differs, the leader asks for the digests after each of its ordinals:
+A command's *ordinal* is its position within its entry. Once it is known which entry differs, the
+leader asks for the digest (the running checksum of all outputs) after each ordinal:
 
     leader ── AskOrdinals ──► the replicas that differ, and one that is right; its own logic too
     leader ◄── OrdinalDigests ── each, in parts, from the outputs that its logic has kept
@@ -22,8 +23,8 @@ from .outputs import Mismatch, Verdict, may_answer
 
 TIMEOUT_TICKS = 300
 RETRY_TICKS = 50
-"""Logic answers only after it has applied everything that it was given before, which takes a while
-under full load."""
+"""The ticks before a request is repeated. Logic answers only after it has applied everything that
+it was given before, which takes a while under full load."""
 ORDINALS_MAX = 65_536
 """A limit on an entry's ordinals, which is more than any entry has."""
 _VALUE = Struct("<I")
@@ -38,8 +39,12 @@ class _Ordinals:
     knows: bool = True
 
     def is_usable(self, verdict: Verdict) -> bool:
-        """Whether these are the digests that were asked for. Logic keeps only its newest table, and
-        answers for an older CHECK as for any entry without outputs."""
+        """Return whether these are the digests that were asked for.
+
+        For a difference of states, they must be a table with one digest per group of actors. Logic
+        keeps only its newest table. Asked about an older CHECK, it answers as for any entry without
+        outputs.
+        """
         is_table = len(self.digests) == _VALUE.size * (GROUPS + 1)
         return self.knows and (is_table or not verdict.of_state)
 

@@ -1,15 +1,17 @@
 """Compares this replica with its peers, and stops it if it diverges from the majority for a reason
 other than an actor (settlement.py).
 
-Followers send the leader the digest after each entry (outputs.py). At the first difference the
-majority decides which replica is wrong, and the leader asks for that entry's digests command by
-command (first_difference.py). The wrong replica stops, and names (index, ordinal), the command and
-both digests. Before each of its regular snapshots, and whenever check_schedule.py says so, the leader
-writes a CHECK entry into the log: there every replica computes a digest of its whole state, in a
-child, and the same rule decides (state.py). This also finds a fault that has affected no output.
+After each entry, followers send the leader their *digest*, a running checksum of their replies and
+events (outputs.py). At the first difference the majority decides which replica is wrong, and the
+leader asks for that entry's digests command by command (first_difference.py). The wrong replica
+stops, and names (index, ordinal), the command and both digests. Before each of its regular
+snapshots, and whenever check_schedule.py says so, the leader writes a CHECK entry into the log:
+there every replica computes a digest of its whole state, in a child, and the same rule decides
+(state.py). This also finds a fault that has affected no output.
 
-A leader that diverges first transfers leadership. If there is no majority but all voters are up,
-one replica that differs from the leader stops. The leader goes last, because its notices may be lost.
+A leader that diverges first transfers leadership. If no digest has a majority but all voters are
+up, one replica that differs from the leader stops. A leader that must stop does so after the
+others, because its notices to them may be lost and have to be repeated.
 """
 
 from collections.abc import Callable
@@ -95,7 +97,9 @@ class DivergenceMonitor:
         verdict = self._settle(now_ns)
         self.urgent = verdict is not None or self.settlement.is_busy
         self.suspect = verdict is not None and self.raft.id in verdict.divergent
-        if not self.suspect:  # A replica that was silent may since have confirmed this one.
+        # Cancel any handover. A replica that was silent may since have confirmed this leader's
+        # digest.
+        if not self.suspect:
             self.divergent, self.hand_over_until_ns = None, 0
         if verdict is None:
             return
@@ -110,8 +114,11 @@ class DivergenceMonitor:
             self._stop(verdict, now_ns)
 
     def _settle(self, now_ns: int) -> Verdict | None:
-        """Resolve divergences caused by actors, and return any other. That stops one replica, but
-        never at the cost of the quorum."""
+        """Resolve the divergences that actors have caused, and return the verdict on any other.
+
+        Such a verdict stops a replica. So if no digest has a majority, a verdict is returned only
+        while all voters are up, and it names just one replica, so that the quorum survives.
+        """
         verdict = self.settlement.poll(now_ns, has_room=not self.peers.disk_low)
         if self.settlement.asks_ordinals:
             self._ask_for_ordinals()

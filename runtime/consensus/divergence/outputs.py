@@ -1,10 +1,11 @@
 """Compares the outputs of the replicas' logic, entry by entry, and finds a difference within half a
 second.
 
-Each follower sends the leader its digests as it applies entries, and the leader compares them with
-its own. At the first entry where two differ, the majority of the voters decides: the replica that
-differs stops, and names the entry and both digests. A leader that differs hands over first. Without
-a majority, there is no telling which is right, and monitor.py chooses.
+*Outputs* are replies and events, and a *digest* is a running checksum of them. Each follower sends
+the leader its digests as it applies entries, and the leader compares them with its own. At the
+first entry where two differ, the majority of the voters decides: the replica that differs stops,
+and names the entry and both digests. A leader that differs hands over first. Without a majority,
+there is no telling which is right, and monitor.py chooses.
 
 A digest covers all outputs up to its entry, so a replica that differed once differs from then on.
 A replica whose state alone differs is found by state.py. The digests of the last WINDOW entries are
@@ -83,7 +84,8 @@ class OutputChecks:
 
     def applied(self, first: int, digests: bytes) -> None:
         """Add digests of this replica's own logic, from entry `first` on."""
-        if first != self.base + len(self.own) // 4:  # The first ones at all, or after a snapshot.
+        # These are the very first digests, or the first after a snapshot was restored.
+        if first != self.base + len(self.own) // 4:
             self.base = first
             self.own.clear()
             self.sent_through = first - 1
@@ -174,7 +176,8 @@ class OutputChecks:
         for at in range(0, len(run), 4):
             if run[at : at + 4] != own[at : at + 4]:
                 index = first + at // 4
-                if at:  # Nothing is known of the entries before its first digest.
+                # If the peer's first digest differs, nothing is known about the entries before it.
+                if at:
                     self.agreed[peer] = max(self.agreed.get(peer, 0), index - 1)
                 self.differs[peer] = index, bytearray(run[at:])
                 break

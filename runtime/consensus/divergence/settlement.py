@@ -1,7 +1,7 @@
 """Resolves a divergence caused by one actor's handler, while all replicas keep running.
 
 A handler that depends on a global, a memory address or set order is nondeterministic. Clients saw
-the leader's results, so the leader's take precedence:
+the leader's results, so those results take precedence:
 
     difference of outputs ──► first ordinal (first_difference.py) ──► logic names the actor
     difference of states  ──► CHECKs of ever smaller groups       ──► logic names the actor
@@ -9,11 +9,12 @@ the leader's results, so the leader's take precedence:
     QUARANTINE entry      ──► from there on no replica runs it; all take the leader's state of it
                               (actors/machine/quarantines.py), and the digests are equal again
 
-One more CHECK then shows whether the actor sent wrong messages to others. Divergences that no actor
-caused, such as differing sessions, are left to monitor.py. Nothing here needs prompt or reliable
-delivery: if a step is lost, or undone by a new leader, the divergence is detected again. A leader
-repeats a CHECK that a serving replica has skipped (check_timer.py), or a difference would stay
-hidden until the next comparison. It does not repeat the CHECKs of earlier leaders.
+A CHECK is an entry at which every replica computes a digest of its state. After a quarantine, one
+more CHECK shows whether the actor sent wrong messages to others. Divergences that no actor caused,
+such as differing sessions, are left to monitor.py. Nothing here needs prompt or reliable delivery:
+if a step is lost, or undone by a new leader, the divergence is detected again. A leader repeats a
+CHECK that a serving replica has skipped (check_timer.py), or a difference would stay hidden until
+the next comparison. It does not repeat the CHECKs of earlier leaders.
 """
 
 from collections import deque
@@ -70,7 +71,8 @@ class Settlement:
     _proposed: int = field(default=0, init=False)
     """The last entry proposed for this settlement."""
     _tables: set[int] = field(factory=set[int], init=False)
-    """The CHECK entries of this leader that asked for a table."""
+    """The indexes of this leader's CHECK entries that asked for a *table*: a digest for each group
+    of actors."""
     _pending: AskCulprit | None = field(default=None, init=False)
     """The pending question to logic."""
     _parts: bytearray = field(factory=bytearray, init=False)
@@ -85,8 +87,10 @@ class Settlement:
         return is_waiting or self._proposed > self.raft.applied_index
 
     def poll(self, now_ns: int, *, has_room: bool) -> Verdict | None:
-        """Take the next step. Returns a divergence that no actor caused. `has_room`: whether the
-        disk has room for further entries."""
+        """Take the next step, and return the verdict on a divergence that no actor caused, if any.
+
+        `has_room` says whether the disk has room for further entries.
+        """
         self.asks_ordinals = False
         if self.entries or self._proposed > self.raft.applied_index:
             return None
@@ -110,7 +114,7 @@ class Settlement:
         return self._locate(verdict)
 
     def proposed(self, index: int, now_ns: int) -> None:
-        """The first of the wanted entries is in the log."""
+        """Record that the first of `entries` is now in the log, at `index`."""
         kind, body = self.entries.popleft()
         if kind == EntryKind.CHECK:
             self._check_began(index, now_ns)
@@ -119,12 +123,12 @@ class Settlement:
         self._proposed = index
 
     def check_proposed(self, index: int, now_ns: int) -> None:
-        """The CHECK before a snapshot is in the log."""
+        """Record that the CHECK which precedes a snapshot is now in the log."""
         self._awaited, self.timer.repetitions = index, 0
         self._check_began(index, now_ns)
 
     def take(self, slot: memoryview) -> None:
-        """Receive one part of the next entry to propose from logic."""
+        """Take one part of the entry that logic asks this leader to propose."""
         kind, part, is_last = unpack_culprit(slot)
         self._parts += part
         if is_last:
@@ -134,7 +138,7 @@ class Settlement:
             self._propose(kind, body)
 
     def settled(self, slot: memoryview) -> None:
-        """Logic has applied a QUARANTINE entry: older differences no longer matter."""
+        """Forget the older differences, now that logic has applied a QUARANTINE entry."""
         index = unpack_settled(slot)
         self.output_checks.settle(index)
         self.state_checks.settle(index)
@@ -142,7 +146,7 @@ class Settlement:
         self._pending, self._check_again, self._awaited = None, True, index
 
     def forget(self) -> None:
-        """The role of this replica has changed."""
+        """Abandon the settlement, because the role of this replica has changed."""
         self.entries.clear()
         self._pending, self._proposed = None, 0
         self._tables.clear()

@@ -82,7 +82,8 @@ class StateChecks:
         )
 
     def has_digests_since(self, first: int, peers: AbstractSet[int]) -> bool:
-        """Whether this replica and these all have a digest of one CHECK from entry `first` on."""
+        """Return whether this replica and all `peers` have a digest of the same CHECK, at entry
+        `first` or later."""
         return any(
             index >= first and peers <= self.peers.get(index, {}).keys() for index in self.own
         )

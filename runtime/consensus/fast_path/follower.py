@@ -1,8 +1,8 @@
 """Hands a follower's state to the C fast path (follower_loop.h), and takes it back.
 
-`enter` checks that no component has unusual work pending, and copies the state to C, including a
-few in-flight entries and messages. `leave` copies it back, leaving each component as its own
-methods would have.
+`enter` checks that no component has unusual work pending, and copies the state to C for one *run*
+of many iterations, including a few in-flight entries and messages. `leave` copies it back, leaving
+each component as its own methods would have.
 """
 
 from __future__ import annotations

@@ -24,8 +24,8 @@ if TYPE_CHECKING:
 NEW_ENTRIES_BYTES_MAX = 8 * 1024 * 1024
 """The maximum size of the new entries in one run of C."""
 UNPACKED_MAX = 32
-"""Up to this many entries are unpacked at once: otherwise a quiet replica would have as many packs
-as entries."""
+"""Up to this many new entries are unpacked at once instead of being kept as a pack. A quiet replica
+would otherwise have as many packs as entries."""
 
 NUMBERS = (
     *("sequence", "given_commit", "persisted", "durable", "durable_commit"),

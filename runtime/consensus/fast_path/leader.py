@@ -1,8 +1,8 @@
 """Hands a leader's state to the C fast path (leader_loop.h), and takes it back.
 
-`enter` checks that no component has unusual work pending, and copies the state to C, including a
-few in-flight entries and messages. `leave` copies it back, leaving each component as its own
-methods would have.
+`enter` checks that no component has unusual work pending, and copies the state to C for one *run*
+of many iterations, including a few in-flight entries and messages. `leave` copies it back, leaving
+each component as its own methods would have.
 """
 
 from __future__ import annotations
@@ -174,7 +174,7 @@ class LeaderLoop:
         return True
 
     def _copy_memory_room(self) -> bool:
-        """Tell C how far it may go without measuring memory. Returns False if that is full."""
+        """Tell C how far it may go without measuring memory. Returns False if memory is full."""
         lead, proposer, memory = self._lead, self.consensus.proposer, self.consensus.memory
         lead.commands_left, lead.spent_ns_max = COUNT_MAX, TIME_MAX
         if memory.is_paced:
@@ -376,7 +376,8 @@ class LeaderLoop:
             self._return_jobs()
 
     def _return_jobs(self) -> None:
-        """Return the last batch of jobs that C has proposed. Logic has applied all earlier ones."""
+        """Hand Python the last batch of jobs that C has proposed. Logic has applied all earlier
+        batches."""
         lead = self._lead
         jobs, network = self.consensus.time_entries.jobs, self.consensus.time_entries.network
         proposed_ns = lead.entries[lead.job_entry - lead.first].since_ns
@@ -385,8 +386,8 @@ class LeaderLoop:
         jobs.allowance_ns = lead.job_allowance_ns
 
     def _return_proposals(self, run: memoryview) -> None:
-        """Return the entries that clients wait for: their times are still to be recorded, and they
-        are refused if this leader steps down."""
+        """Hand Python the entries that clients wait for. It has yet to record their times, and must
+        refuse their commands if this leader steps down."""
         lead = self._lead
         reached = ffi.buffer(lead.reached, lead.reached_count * _PAIR.size)
         first_unapplied = lead.applied + 1

@@ -1,10 +1,10 @@
 """Transfers leadership when the leader's disk is full, or much slower than another voter's.
 
-Logic applies an entry only once it is on the local disk, so every client waits for the leader's
-disk, however fast the others are. Each replica measures its journal's sync latency and reports it
-to its peers (member_clocks.py). A disk is slow if its syncs take SLOWER_FACTOR as long as another's,
-and SLOWER_NS longer, for SLOW_WINDOWS in a row. Raft itself handles a disk that hangs
-(OWN_DISK_TIMEOUTS).
+The logic process applies an entry only once it is on the local disk, so every client waits for the
+leader's disk, however fast the others are. Each replica measures its journal's sync latency and
+reports it to its peers (member_clocks.py). A disk is slow if its syncs take both SLOWER_FACTOR
+times as long as another's and SLOWER_NS longer, for SLOW_WINDOWS measurements in a row. Raft itself
+handles a disk that hangs (OWN_DISK_TIMEOUTS).
 
 If no other voter is better off, the leader stays.
 """

@@ -1,7 +1,8 @@
 """Fits the election timeout to the network and the disks, or tells the operator that it does not fit.
 
-Each replica derives its own, unless the operator has set one. They need not agree: timing affects only
-how soon a leader is elected. Clients learn the timeout from the roster (member_addresses.py).
+Each replica derives its own timeout, unless the operator has set one. The timeouts need not agree:
+timing affects only how soon a leader is elected. Clients learn the timeout from the *roster*, the
+list of members that the replicas send them (member_addresses.py).
 """
 
 from collections.abc import Callable
@@ -27,7 +28,8 @@ DERIVED_MS_MAX = 3_000
 MISFIT_NS = 5 * NS_PER_S
 """A timeout that is too short is reported after this long, since a brief stall looks the same."""
 FAILED_TERMS_MAX = 5
-"""Split votes are very unlikely to waste this many terms in a row."""
+"""A warning is due after this many terms without a commit. Split votes alone are very unlikely to
+waste so many in a row."""
 
 
 @define(eq=False)
@@ -76,8 +78,10 @@ class ElectionTimeout:
 
     def _sync_ms(self) -> float:
         """Return the time of a sync: the voters' median, or the longest while there is no leader.
-        An election may need the slowest disk. Until then, that disk must not delay noticing a
-        failure, which may be its own."""
+
+        An election may have to wait for the slowest disk. But while there is a leader, that disk
+        must not lengthen the timeout, since the failure to be noticed may be that very disk's.
+        """
         syncs_ns = [self.network.sync_ns(id) for id in self.raft.membership.electors] or [0]
         sync_ns = median_low(syncs_ns) if self.raft.leader_id else max(syncs_ns)
         return sync_ns / NS_PER_MS
@@ -103,7 +107,7 @@ class ElectionTimeout:
             self._commit = self.raft.commit
             self._failed_terms.clear()
         if len(self._failed_terms) > FAILED_TERMS_MAX:
-            return  # This has been reported.
+            return  # These failed elections have already been reported.
         self._failed_terms.add(self.raft.term)
         if len(self._failed_terms) > FAILED_TERMS_MAX:
             self._warn(f"Elections keep failing with a timeout of {self.current_ms} ms.")

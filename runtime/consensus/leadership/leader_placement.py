@@ -1,9 +1,10 @@
 """Moves the lead to the voter with the highest priority, and among equals to the one nearest a
 quorum.
 
-Raft elects whoever asks first. So the leader compares itself with the other voters
-(protocol/candidacy.py), and hands over to one that is better placed and could serve at once. A
-transfer makes clients wait for about four round trips, and these rules keep it rare:
+Raft elects whoever asks first. So each replica sends the others its *candidacy*: its priority, and
+its round trip to a quorum (protocol/candidacy.py). The leader compares itself with the other
+voters, and hands over to one that is better placed and could serve at once. A transfer makes
+clients wait for about four round trips, and these rules keep it rare:
 
 * The gain must be large, and must have lasted for STEADY_NS.
 * A leader that the operator has chosen stays for TENURE_NS, or until its predecessor has restarted.
@@ -27,13 +28,15 @@ from .logic_lag import LagHandover
 
 FARTHER_FACTOR = 2
 FARTHER_NS = 15 * NS_PER_MS
-"""A leader hands over if a quorum takes FARTHER_FACTOR times as long to answer it, and this much
-longer. Load alone can explain a smaller difference, and load would follow the leader."""
+"""A leader hands over if its round trip to a quorum is both FARTHER_FACTOR times another voter's
+and FARTHER_NS longer. Load alone can explain a smaller difference, and the load would move with the
+lead."""
 STEADY_NS = 5 * NS_PER_S
 """How long another voter must stay better placed before a handover. This covers two of each
 member's reports."""
 TENURE_NS = 600 * NS_PER_S
-"""Enough for an operator to stop the former leader."""
+"""How long an operator's choice of leader holds, and how long any other new leader is on trial. It
+is enough for an operator to stop the former leader."""
 PAUSE_NS_MIN = 10 * NS_PER_S
 PAUSE_NS_MAX = 3_600 * NS_PER_S
 
@@ -59,8 +62,8 @@ class Tenure:
     began_ns: int
     is_operators_choice: bool
     is_on_trial: bool
-    """Whether this leader was chosen as the better placed, so that losing the lead now would count
-    against it."""
+    """Whether this leader was handed the lead for being better placed. If it loses the lead during
+    its trial, it declines the lead for a while."""
     challenged_ns: int | None = None
     """Since when another voter has been better placed."""
     retry: Backoff = field(factory=Backoff)
@@ -83,7 +86,7 @@ class LeaderPlacement:
     _transfer: Candidacy | None = field(default=None, init=False)
     """The last announcement of a transfer to this replica."""
     _operators_choice: int = field(default=0, init=False)
-    """The replica to which an operator has last made this one hand over, or 0."""
+    """The replica to which this one has last handed over at an operator's request, or 0."""
     _tenure: Tenure | None = field(default=None, init=False)
     _declining: Backoff = field(factory=Backoff, init=False)
     _is_willing: bool = field(default=False, init=False)

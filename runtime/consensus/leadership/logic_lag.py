@@ -1,17 +1,20 @@
-"""Measures how far logic is behind, here and on the followers, and hands over leadership when this
-replica's logic keeps clients waiting and another's would not. No I/O.
+"""Measures how far the logic process, which applies the log, is behind, here and on the followers.
+No I/O.
 
-Raft elects by the log alone, so a replica whose logic is stuck can win. It hands over once a voter
-has applied what was committed a moment ago. If none has, all are in the same slow command or under
-the same load, and the leader stays.
+If this replica's logic keeps clients waiting and another's would not, this replica hands over the
+lead.
+
+Raft elects by the log alone, so a replica whose logic is stuck can win. Such a leader hands over
+once another voter has applied what was committed a moment ago. If no voter has, they are all in the
+same slow command or under the same load, and the leader stays.
 
 A follower's progress is read from the digests that it sends anyway (divergence/outputs.py). So this
 needs no message of its own, and followers of every release can take over.
 
 Four things keep leadership steady on a busy machine. Time in which consensus itself did not run is
-not counted. Nor is time in queries, which would follow the leadership. A leader that fell behind in
-its own term gets GRACE_NS to draw level. And if it is slow rather than stuck, each handover doubles
-the pause before the next.
+not counted. Nor is time spent on queries, since the queries would move to the new leader. A leader
+that fell behind in its own term gets GRACE_NS to draw level. And if it is slow rather than stuck,
+each handover doubles the pause before the next.
 """
 
 from collections import deque
@@ -30,7 +33,8 @@ STUCK_TIMEOUTS = 2
 """The time without progress, in election timeouts, after which a leader on a slow network hands
 over."""
 SLOW_FACTOR = 3
-"""Logic that makes progress may be this many times as far behind."""
+"""A leader whose logic is slow but makes progress hands over only when it is this many times as far
+behind."""
 STALLED_NS = 5_000_000_000
 CAUGHT_UP_NS = 1_000_000_000
 """A follower has caught up if it has applied what was committed this long ago."""
@@ -42,7 +46,8 @@ BACKLOG_MAX = 1024
 
 
 class Work(NamedTuple):
-    """An amount of logic's work: entries, and bytes of `apply`, which has the queries too."""
+    """An amount of logic's work, in entries and in bytes of the ring `apply`. The bytes include the
+    queries."""
 
     entries: int
     ring_bytes: int
@@ -65,7 +70,8 @@ class LogicLag:
     """How long work has waited without any progress."""
     _polled_ns: int | None = field(default=None, init=False)
     _counted_ns: int = field(default=0, init=False)
-    """A clock that runs only while logic can be blamed."""
+    """A clock that runs only while a delay can be blamed on logic: not during queries, nor while
+    consensus itself is paused."""
     _backlog: deque[tuple[int, Work]] = field(factory=deque[tuple[int, Work]], init=False)
     _seen: object = field(default=None, init=False)
 
@@ -108,7 +114,7 @@ class LagHandover:
     stuck_ns: int
     report: Callable[[dict[str, Any]], None]
     _commits: deque[tuple[int, int]] = field(factory=deque[tuple[int, int]], init=False)
-    """(time, commit index), back to `stuck_ns` ago."""
+    """Samples of (time, commit index), reaching back by `stuck_ns`."""
     _was_behind: bool = field(default=False, init=False)
     """Whether logic was behind before this replica was elected, and has been since."""
     _overtaken_ns: int | None = field(default=None, init=False)

@@ -1,7 +1,8 @@
 """Writes the entries that activate a build, once upgrades.py and preparations.py have decided to.
 
-A record whose sources do not fit into one entry follows its BUILD_PART entries, and no other entry
-comes between them. If the app uses `context.secure_rng`, an entry with a new key follows it.
+A *build* is one version of the app, and its *record* names it and holds its sources. If the sources
+do not fit into one entry, BUILD_PART entries precede the record, and no other entry comes between
+them. If the app uses `context.secure_rng`, an entry with a new key follows the record.
 """
 
 from collections.abc import Callable
@@ -85,8 +86,12 @@ class BuildEntries:
         return self.proposer.follow_up(kind, last, now_ns)
 
     def add_entropy(self, now_ns: int, *, for_uuids: bool = False) -> int:
-        """Refresh the secret keys, if the app uses `context.secure_rng`. Returns the entry's index,
-        or 0. `for_uuids`: the term has begun without a record, and so without its entropy."""
+        """Propose an entry with new secret keys, if the app uses `context.secure_rng`. Return its
+        index, or 0.
+
+        `for_uuids` forces the entry. It is set when a term has begun without a build's record,
+        which would have carried fresh entropy.
+        """
         if not (self.build.needs_entropy or for_uuids):
             return 0
         return self.time_entries.propose_entropy(self.random_bytes(KEY_BYTES), now_ns)

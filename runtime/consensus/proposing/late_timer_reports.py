@@ -1,8 +1,9 @@
-"""What a leader's output says about late timers.
+"""Tells the operator, in a leader's output, about timers that are late.
 
-Guarantees: a wait that users can notice gets a line when it has begun, and another at its end, unless
-one was reported just before. Timers that keep falling behind get a warning each minute, whether or not
-requests wait for them. These lines name the busiest timer method.
+Guarantees: if requests wait for timers long enough for users to notice, one line reports the start
+of the wait and another its end, unless an earlier wait was reported just before. Timers that keep
+falling behind get a warning each minute, whether or not requests wait for them. These lines name
+the busiest timer method.
 """
 
 from collections.abc import Callable
@@ -41,7 +42,11 @@ class LateTimerReports:
     _next_warning_ns: int = field(default=0, init=False)
 
     def follow_wait(self, began_ns: int | None, late_ns: int, now_ns: int) -> None:
-        """Call this several times a second. `began_ns` is None unless requests wait for a backlog."""
+        """Report the start and the end of a wait for timers. Call this several times a second.
+
+        `began_ns` is when requests began to wait for a backlog of timers, or None if they do not
+        wait.
+        """
         if self._reported_wait_ns is not None and self._reported_wait_ns != began_ns:
             waited = _seconds(now_ns - self._reported_wait_ns)
             self.report({"notice": f"Requests no longer wait for timers, after {waited}."})
@@ -54,7 +59,7 @@ class LateTimerReports:
             self.report({"notice": notice})
 
     def follow_lateness(self, late_ns: int, now_ns: int, *, requests_wait: bool) -> None:
-        """Call this as often."""
+        """Warn if the timers keep falling further behind. Call this several times a second."""
         if now_ns < self._next_comparison_ns:
             return
         is_falling_behind = LATE_NS <= self._earlier_lateness_ns < late_ns
@@ -74,7 +79,7 @@ class LateTimerReports:
         self.report({"warning": warning})
 
     def wait_ran_out(self, wait_ns: int) -> None:
-        """The app's `wait_for_timers_s` is over."""
+        """Warn that requests have waited for the app's whole `wait_for_timers_s`."""
         warning = (
             f"The timers are still late after {wait_ns / NS_PER_S:g} s (wait_for_timers_s), so "
             f"requests now overtake them until they have caught up{self._busiest()}. To prevent "
@@ -83,7 +88,7 @@ class LateTimerReports:
         self.report({"warning": warning})
 
     def order_restored(self) -> None:
-        """The backlog that has outlasted that wait is gone."""
+        """Report that the backlog which outlasted `wait_for_timers_s` is gone."""
         self.report({"notice": "The timers have caught up, and requests follow them again."})
 
     def _busiest(self) -> str:

@@ -1,7 +1,7 @@
 """Puts a leader's entries into the log, and says whether there is room for one.
 
-Each entry gets a log time that never goes back, and logic's ring is told to expect it. The callers
-decide what to propose, and check first that they may.
+Each entry gets a log time that never goes back, and room is reserved for it in the ring to the
+logic process. The callers decide what to propose, and check first that they may.
 """
 
 from attrs import define, field
@@ -69,7 +69,8 @@ class Proposer:
 
     @property
     def records_outputs(self) -> bool:
-        """Whether new entries record the digest of the outputs. It must have been verified."""
+        """Whether new entries record the digest (the checksum) of earlier outputs. They do so only
+        once this replica serves, since its digest has been verified by then."""
         return self.lifecycle.serving
 
     def time_ns(self, now_ns: int) -> int:
@@ -101,8 +102,12 @@ class Proposer:
     def propose_commands(
         self, body: bytes, count: int, now_ns: int, *, follows_timers: bool
     ) -> None:
-        """Propose clients' commands as one entry, and keep them until logic has applied it. An entry
-        for timers that has gone ahead does not count against the room that was found for them."""
+        """Propose clients' commands as one entry, and keep them until logic has applied it.
+
+        `follows_timers` means that an entry for timers was proposed after the caller found room for
+        these commands. Raft's limits are then waived, so that this extra entry cannot cause a
+        refusal.
+        """
         index = self.propose(EntryKind.COMMANDS, body, now_ns, has_no_limit=follows_timers)
         self.proposals.add(index, now_ns, body, count)
         self.counters.counters["commands"].add(count)

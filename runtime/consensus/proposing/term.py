@@ -2,7 +2,7 @@
 
 A leader that steps down refuses the commands that it has proposed and not seen applied, and the
 queries that wait. Clients send them again to the next leader under the same numbers; a command that
-was committed after all is applied only once (I9).
+was committed after all is applied only once.
 """
 
 from collections.abc import Sequence
@@ -23,7 +23,7 @@ from .proposer import Proposer
 from .time_entries import TimeEntries
 
 TERM_BYTES_MAX = 4096
-"""The names of a build take less than this."""
+"""The room that a TERM_START entry needs if it only names a build."""
 
 
 @define(eq=False)
@@ -56,7 +56,8 @@ class Term:
         now_ns = self.clock.monotonic_ns()
         record = self._build_to_activate()
         parts, _ = self.upgrades.split(record or b"")
-        # This entry cannot be a BUILD_PART.
+        # A term's first entry cannot be a BUILD_PART. If the record needs parts, this entry only
+        # names the build, and the record follows.
         body = builds.names() if record is None or parts else record
         last = self.raft.start_term(log_time.at(now_ns), body)
         self.feed.proposed(len(body))
@@ -67,17 +68,22 @@ class Term:
         for position in self.skips:
             last = self.proposer.propose(EntryKind.SKIP, slots.pack_skip_body(*position), now_ns)
         self.serve_from = last
-        self.upgrades.proposed = last  # An earlier leader may have changed the build.
+        # An earlier leader may have changed the build, so the active build is unknown until this
+        # entry is applied.
+        self.upgrades.proposed = last
         self.lifecycle.leader = self.queries.leads = True
         self.time_entries.term_started()
         builds.floor.term_started()
 
     def _build_to_activate(self) -> bytes | None:
-        """The record that starts the term, if any. A build that logic may object to is left for
-        `finish_start`."""
+        """Return the record of the build to activate at the start of the term, or None.
+
+        A build that the logic process may object to is left for `finish_start`.
+        """
         upgrades, lifecycle = self.upgrades, self.lifecycle
         record = None
-        if lifecycle.is_alone or not lifecycle.serving:  # No client waits for the conversion.
+        # Activate a build here only if no client has to wait for the state's conversion.
+        if lifecycle.is_alone or not lifecycle.serving:
             record = upgrades.at_term_start(is_alone=lifecycle.is_alone)
         has_log = self.raft.log.last_time_ns > 0
         needs_screening = self.build_entries.build.needs_screening or upgrades.is_restored
@@ -86,7 +92,8 @@ class Term:
         return None if upgrades.awaits_screening or upgrades.active.objection else record
 
     def finish_start(self, now_ns: int) -> bool:
-        """Write what had to wait until logic had applied the log. Returns whether there was any."""
+        """Write the entries that had to wait until logic had applied the log, and return whether
+        there were any."""
         if self.upgrades.awaits_screening:
             self._activate_screened_build(now_ns)
         elif not self.build_entries.reach_floor(now_ns):
@@ -95,7 +102,8 @@ class Term:
         return True
 
     def _activate_screened_build(self, now_ns: int) -> None:
-        """Logic has now had its chance to object to the build."""
+        """Activate the offered build or log its refusal, now that logic has had its chance to
+        object."""
         upgrades, builds = self.upgrades, self.build_entries
         upgrades.awaits_screening = False
         record = upgrades.at_term_start(is_alone=self.lifecycle.is_alone)

@@ -1,18 +1,20 @@
 """Proposes every TIME entry, each for a `Reason`. Only batches of jobs also come from C
 (fast_path/leader_loop.c).
 
-Logic reports its next deadline with the entries that it has applied. So no entry is proposed for a
-deadline until logic has applied the previous one. Logic also says how many timers that entry should
-fire (runtime/logic/timer_pacing.py). Sweeps, entropy and the entry for a full disk fire timers too,
-but are rare, and wait for no other entry.
+A TIME entry advances log time, and so fires the timers that are due. The logic process reports its
+next deadline along with the entries that it has applied. The deadline is therefore out of date
+until logic has applied the previous TIME entry, and no further entry is proposed for it before
+then. Logic also says how many timers that entry should fire (runtime/logic/timer_pacing.py).
+Sweeps, entropy and the entry for a full disk fire timers too, but are rare, and wait for no other
+entry.
 
-While requests wait for a backlog of timers, the entries fire only timers, and stop the session
-clock. A lasting backlog (timers_first.py) would then keep every session, lease and will for good.
-So in a lasting backlog, the clock runs unless a request has waited for long, and some entries end
-sessions as usual.
+While requests wait for a backlog of timers, the entries fire only timers, and stop the *session
+clock*, by which idle sessions expire. If the backlog never ended, no session or lease would ever
+expire, and no client's will would run. So in a lasting backlog (timers_first.py), the clock runs
+unless a request has waited for long, and some entries end sessions as usual.
 
 While timers wait for memory (../admission/memory_room.py), every entry but the rare kinds above is
-a `MemoryWait`. The deadline then stays due, so they are written at intervals.
+a `MemoryWait`. The deadline then stays due, so these entries are written only at intervals.
 """
 
 from collections import Counter
@@ -42,7 +44,8 @@ from .proposer import Proposer
 NEVER_NS = 1 << 63
 MEMORY_WAIT_NS = 250_000_000
 LONG_WAIT_NS = 10_000_000_000
-"""A lease, or a session, might not outlast a longer wait."""
+"""In a lasting backlog, the session clock stops once a request has waited this long. A lease or a
+session might otherwise expire during the wait."""
 ORDINARY_EVERY_NS = 1_000_000_000
 
 
@@ -86,7 +89,7 @@ class TimeEntries:
     """The entry that logic must apply before another is proposed for timers. Normally it is the
     last timer entry."""
     paces: Paces = field(default=Paces({}, {}), init=False)
-    """The paces that logic has set for the entries that fire timers."""
+    """How many timers one entry may fire, as the logic process has last set it."""
     proposed: Counter[Reason] = field(factory=Counter[Reason], init=False)
     """How many entries Python has proposed for each reason."""
     _is_clock_stopped: bool = field(default=False, init=False)
@@ -103,7 +106,8 @@ class TimeEntries:
         self.proposed[reason] += 1
         if not self.waits_for_memory:
             self.proposer.memory.timers_index = self.proposer.raft.log.last + 1
-        if reason is Reason.ENTROPY:  # No handler may draw from the keys before it.
+        # This entry must directly follow the previous one, so that no handler uses the old keys.
+        if reason is Reason.ENTROPY:
             return self.proposer.follow_up(EntryKind.TIME, body, now_ns)
         return self.proposer.propose(EntryKind.TIME, body, now_ns)
 
@@ -146,7 +150,8 @@ class TimeEntries:
         """Propose an entry for timers, if that is possible. Returns how many were proposed."""
         if not self.is_armed(now_ns, reason):
             return 0
-        if self.proposer.memory.is_tight:  # Timers may fill it long before the next housekeeping.
+        # Measure now, since timers may fill memory long before the next regular measurement.
+        if self.proposer.memory.is_tight:
             self.proposer.measure_memory(now_ns)
         if self.waits_for_memory:
             self._next_memory_wait_ns = now_ns + MEMORY_WAIT_NS
@@ -182,7 +187,7 @@ class TimeEntries:
         if may_record and self.idle_digest.is_due(now_ns, feed.applied_index, feed.digest, covered):
             self.propose(Reason.IDLE_DIGEST, now_ns)
 
-    # Ahead of requests. The caller has checked for room.
+    # Entries that go ahead of requests. The caller has checked for room.
 
     def propose_ahead(self, now_ns: int, *, must_fire_all: bool) -> None:
         """Fire the due timers before the requests that follow."""
@@ -193,8 +198,12 @@ class TimeEntries:
         self._append(Reason.REQUESTS, body.encode(), now_ns)
 
     def stop_session_clock(self, now_ns: int) -> bool:
-        """Keep the commands that pass while others wait for timers from advancing the session
-        clock. Returns whether that took an entry."""
+        """Propose an entry that stops the session clock, if it is meant to be stopped. Return
+        whether one was proposed.
+
+        Some commands pass while others wait for timers. Without this entry, they would advance the
+        clock.
+        """
         if not self._is_clock_stopped:
             return False
         self._append(Reason.REQUESTS, TimersOnly.clock_stop().encode(), now_ns)
@@ -208,24 +217,28 @@ class TimeEntries:
     # Rare entries
 
     def propose_sweep(self, sweep: Sweep, now_ns: int) -> int:
-        """Returns the entry's index, or 0 if there is no room for it."""
+        """Propose a sweep, and return the entry's index, or 0 if there is no room for it."""
         body = sweep.encode()
         has_room = self.proposer.has_room_for(len(body))
         return self._append(Reason.SWEEP, body, now_ns) if has_room else 0
 
     def propose_entropy(self, secret: bytes, now_ns: int) -> int:
-        """Returns the entry's index. No limit applies."""
+        """Propose an entry with a new secret key, and return its index. No limit applies."""
         return self._append(Reason.ENTROPY, Entropy(secret).encode(), now_ns)
 
     def propose_for_full_disk(self, now_ns: int) -> int:
-        """Returns the entry's index. The caller has checked that Raft takes it."""
+        """Propose an entry that gives the next snapshot a new index, and return that index. The
+        caller has checked that Raft takes it."""
         return self._append(Reason.FULL_DISK, Unpaced().encode(), now_ns)
 
     # Jobs
 
     def due_job_batch(self, now_ns: int) -> bytes:
-        """The batch to propose now, or nothing. Jobs wait while the disk is full, and most of them
-        while memory is. They also wait for a backlog that holds requests, unless it is lasting."""
+        """Return the batch of jobs to propose now, or b"".
+
+        Jobs wait while the disk is full, and most of them while memory is full. They also wait
+        while requests wait for a backlog of timers, unless that backlog is lasting.
+        """
         proposer = self.proposer
         waits_for_timers = self.admission.waits_for_timers and not self._is_backlog_lasting
         if not self._is_open(now_ns) or waits_for_timers:
@@ -244,5 +257,6 @@ class TimeEntries:
         index = self._append(Reason.JOBS, body, now_ns)
         self.jobs.proposed(index, now_ns, self.network.quorum_round_trip_ns)
         if self.jobs.spend_allowance() or proposer.memory.is_paced:
-            proposer.measure_memory(now_ns)  # Jobs may fill it long before the next housekeeping.
+            # Measure now, since jobs may fill memory long before the next regular measurement.
+            proposer.measure_memory(now_ns)
         return 1

@@ -1,24 +1,28 @@
 """Keeps requests from overtaking the app's timers.
 
-If a timer is due, an entry that fires timers goes just ahead of the requests. Both commit together, so a
-command pays no further round trip. One entry may not be enough, and then there is a *backlog*. Requests
-wait in admission's queue for as long as it holds a timer that was due when they came:
+If a timer is due, an entry that fires timers goes just ahead of the requests. Both commit together,
+so a command pays no further round trip. One entry may not be enough, and then there is a *backlog*.
+A request waits in admission's queue for as long as the backlog contains a timer that was due when
+the request arrived. Such a timer *holds* the request. The app's option `wait_for_timers_s` says
+which timers do that. In this table, a *tick* is one run of a recurring schedule, which either
+catches up on missed runs or skips them:
 
     wait_for_timers_s   the timers that hold requests      for how long
     not set             all but ticks                      until the requests' own deadlines
     N                   the same, and catch-up ticks       N seconds
     0                   none
 
-Otherwise requests take turns with the backlog. Unless the option is 0, a new leader lets them wait for
-START_NS for all but skipping ticks.
+Otherwise requests take turns with the backlog. Unless the option is 0, a new leader lets requests
+wait for up to START_NS for all timers except ticks that skip missed runs.
 
-Schedules beyond the cluster's capacity make a backlog that never ends. It is *lasting* once the timers
-of its first LASTING_NS have fired. Jobs and the session clock then go on (time_entries.py).
+Schedules beyond the cluster's capacity make a backlog that never ends. It is *lasting* once the
+timers of its first LASTING_NS have fired. Jobs then go on, and so does the *session clock*, by
+which idle sessions expire (time_entries.py).
 
 Guarantees: log time never stops, so no request is backdated. While requests wait, the session clock
-does stop, so the wait ends no session and no presence. A leader that cannot write holds nothing.
-Nor does a leader whose timers wait for memory, since the requests that it still takes may free
-some. `request_follows_timers` (runtime/replica/request_costs.h) says which requests wait, and
+does stop, so the wait ends no session and no presence. A leader that cannot write makes no request
+wait. Nor does a leader whose timers wait for memory, since the requests that it still takes may
+free some. `request_follows_timers` (runtime/replica/request_costs.h) says which requests wait, and
 fast_path/leader_loop.c leaves them to Python while a timer is due.
 """
 
@@ -47,8 +51,9 @@ LASTING_NS = 5 * NS_PER_S
 ROUNDING_NS = 1_000
 """Log time is rounded up to whole microseconds."""
 LATE_NS_MIN, LATE_NS_MAX = 10 * NS_PER_MS, 250 * NS_PER_MS
-"""A late timer may stand for many missed runs, which no forecast counts. So it is taken for a backlog
-once an entry's worth of timers would have fallen due at their recent rate, within these bounds."""
+"""The bounds for how late a timer may be before it counts as a backlog. A late timer may stand for
+many missed runs, which logic's forecast does not count. So a backlog is assumed once enough timers
+to fill an entry would have fallen due, at their recent rate."""
 
 
 class Phase(Enum):
@@ -71,7 +76,8 @@ class TimersFirst:
     """Whether a leader's requests need an entry ahead of them, or have to wait."""
 
     outlook: CData
-    """The `struct timer_outlook` that logic writes."""
+    """The forecast of the app's timers (`struct timer_outlook`), which the logic process writes to
+    shared memory."""
     proposer: Proposer
     term: Term
     time_entries: TimeEntries
@@ -109,7 +115,8 @@ class TimersFirst:
             return HOLD_ALL if self.phase is Phase.LEARNING else HOLD_NONE
         log_time = self.time_entries.log_clock.time
         due_ns = self._first_holding_ns(now_ns) - ROUNDING_NS
-        # Log time ran at another pace before its base.
+        # Log time ran at another pace before its base, so an earlier time cannot be converted to
+        # the monotonic clock.
         if log_time is None or due_ns < log_time.base_log_ns:
             return HOLD_ALL
         return min(log_time.reached_at(due_ns), now_ns)
@@ -164,8 +171,8 @@ class TimersFirst:
 
     @property
     def _has_caught_up(self) -> bool:
-        """Whether logic's outlook is that after the newest entry for timers, and that entry was
-        written for the present backlog."""
+        """Whether logic has applied the newest entry for timers, and that entry was written for the
+        present backlog. Only then does `outlook` show the effect of firing them."""
         if self.phase is not Phase.WAITING and self.phase is not Phase.OVERTAKING:
             return False
         applied_index = self.proposer.feed.applied_index
@@ -205,7 +212,8 @@ class TimersFirst:
         time_ns = self.proposer.time_ns(now_ns)
         if time_ns < self.outlook.deadlines.due_ns:
             return False
-        # The fast path does not tell commands apart either (`would_overtake_timer`).
+        # Any command needs the entry, as on the fast path (`would_overtake_timer`). Only queries
+        # are examined one by one.
         queries = split.queries
         if not (split.count or lib.any_request_follows_timers(self.outlook, queries, len(queries))):
             return False
@@ -225,7 +233,9 @@ class TimersFirst:
         counters["timers_late_ms"].set(late_ns // NS_PER_MS)
         counters["waiting_for_timers"].set(self.admission.waits_for_timers)
         counters["timer_wait_expired"].set(self.phase is Phase.OVERTAKING)
-        if self.phase is Phase.IDLE:  # Cheaper timers would not help.
+        # Do not report lateness: the timers cannot run at all, so making them cheaper would not
+        # help.
+        if self.phase is Phase.IDLE:
             late_ns = 0
         is_waiting = self.phase is Phase.WAITING
         self._reports.follow_wait(self._backlog_began_ns if is_waiting else None, late_ns, now_ns)
