@@ -374,6 +374,9 @@ def test_a_rolling_restart_activates_the_build_that_no_longer_holds_pydantic(
     running.wait_ready()
     join()
     ((old_build, _),) = active()
+    running.folder = tmp_path / "upgraded project"
+    running.folder.mkdir()
+    (running.folder / "club.py").write_text(CLUB.replace("[Club]", "[Club], scratch=[]"))
     for id in running.initial_members:
         assert running.stop(id) == 0
         running.start(id)
