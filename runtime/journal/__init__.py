@@ -1,5 +1,10 @@
 """The journal process, which stores the log and the snapshots on disk. No other process touches
-them (I3).
+them.
+
+The log is a series of files, called *segments*. A *batch* is what the journal writes with one sync,
+and is stored as one *record*. The journal serves two other processes: *consensus*, which runs Raft,
+and *logic*, which applies the log to the actors. Labels such as I4 refer to the invariants in
+ARCHITECTURE.md.
 
 process.py            the process: it reads its rings, writes batches and reports; start here
 startup.py            builds the process from the files on disk

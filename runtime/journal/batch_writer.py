@@ -1,8 +1,8 @@
 """Python's interface to the C fast path for batch writes. See batch_writer.h.
 
-The C leaves all other batches in the ring, and journal.py writes them. These are the batches that
-are long, contain a request or a truncation, begin a new term, or do not fit into the segment. If a
-test has replaced the system calls of `Disk`, journal.py writes every batch.
+The C code writes only ordinary batches. It leaves a batch in the ring for journal.py if the batch
+is long, contains a request or a truncation, begins a new term, or does not fit into the segment. If
+a test has replaced the system calls of `Disk`, journal.py writes every batch.
 """
 
 import os
@@ -26,8 +26,8 @@ if TYPE_CHECKING:
 BYTES_MAX = BUFFER_BYTES // 2
 """The longest batch that C writes."""
 QUIET_NS = 5_000_000
-"""How long after a batch the journal does only urgent disk work. A closed-loop client sends its
-next command within this time, and other work would delay it."""
+"""How long after a batch the journal does only urgent disk work. A client that waits for each reply
+sends its next command within this time, and other work would delay that command."""
 HISTOGRAMS = ("write_ns", "fsync_ns", "batch_bytes")
 COUNTERS = ("batches", "bytes", "syncs", "durable_index")
 
@@ -101,7 +101,8 @@ class BatchWriter:
         limits.persist_bytes = persist_bytes + bytes_max
         limits.until_ns = until_ns
         result: int = lib.batch_run(self._batch, limits, spin_ns, timeout_ns)
-        if result == lib.BATCH_BELL:  # The next wait in Python raises the error.
+        # The doorbell has failed. The next wait in Python raises the error.
+        if result == lib.BATCH_BELL:
             return self._copy_back(persist_bytes, 0) or -1
         return self._copy_back(persist_bytes, result)
 

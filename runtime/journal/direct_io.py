@@ -67,7 +67,8 @@ class BlockBuffer:
         return read == BLOCK_BYTES
 
     def blocks(self, parts: Sequence[Buffer], offset: int) -> Iterator[tuple[memoryview, int]]:
-        """The writes that put these parts at `offset`, each as (blocks, their offset); usually one."""
+        """Yield the writes that put these parts at `offset`, each as (blocks, their offset).
+        Usually there is just one."""
         memory, used = self.memory, offset % BLOCK_BYTES
         offset -= used
         for part in map(memoryview, parts):
@@ -83,7 +84,8 @@ class BlockBuffer:
         yield memory[:end], offset
 
     def advance(self, offset: int, size: int) -> None:
-        """A record of `size` bytes was written at `offset`: keep the block in which it ends."""
+        """Move the last, partial block to the buffer's start, after a record of `size` bytes was
+        written at `offset`."""
         used = (offset % BLOCK_BYTES + size) % len(self.memory)
         rest = used % BLOCK_BYTES
         self.memory[:rest] = self.memory[used - rest : used]

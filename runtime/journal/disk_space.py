@@ -1,4 +1,5 @@
-"""Disk space: the replica refuses commands before the disk is full, because a full disk stops it.
+"""Decides when the disk is too full for commands. The replica refuses them early, because a disk
+that is really full would stop it.
 
 Space is low if the file system has less free space than the reserve, or if journal and snapshots
 together exceed their limit. The next segment counts as used before it exists, because the log
@@ -74,8 +75,12 @@ class DiskSpace:
     _used_bytes: int = field(default=0, init=False)
 
     def missing_bytes(self, needed_bytes: int, kept_bytes: int) -> int:
-        """How much must be freed, so that writing `needed_bytes` would not make space low even if the
-        kept files counted toward the limit."""
+        """Return how many bytes must be freed so that writing `needed_bytes` would not make space
+        low.
+
+        `kept_bytes` is the size of the files that are kept only for the tools. Here they count
+        toward the operator's limit, although they do not in `poll`.
+        """
         limit = self.limits.disk_bytes_max
         excess_bytes = self._used_bytes + kept_bytes + needed_bytes - limit if limit else 0
         return max(0, needed_bytes - self._disk_room_bytes, excess_bytes)

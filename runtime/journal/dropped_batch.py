@@ -1,8 +1,9 @@
 """The record of a log's unreadable end, which recovery has dropped: `dropped.json`, next to the
 segments.
 
-The replica may have acknowledged the batches there. The file is durable before they are dropped, and
-stays until the peers have decided the question (raft/doubt.py). A replica without peers has none.
+The replica may have acknowledged the batches there. The file is durable before they are dropped,
+and stays until the replica has learned from its peers whether they were committed (raft/doubt.py).
+A replica without peers writes no such file.
 """
 
 import json
@@ -42,9 +43,11 @@ def doubted_end(scan: Scan, term: int) -> LogEnd | None:
 
 
 def _is_last_batch(scan: Scan, header: RecordHeader) -> bool:
-    """Whether the damage spares the sector in which a further batch would begin, and none does.
+    """Return whether the damaged batch was certainly the last one written.
 
-    That sector must hold some of this batch. If it is all zeros, it may have lost several batches.
+    A further batch would begin in the sector in which this one ends, so only zeros may follow
+    there. The sector must also still hold some of this batch. If it is all zeros, it may have been
+    wiped along with several batches.
     """
     end = scan.bad_offset + RECORD_HEADER_BYTES + header.body_bytes
     in_last_sector = scan.content[end - end % SECTOR_BYTES : end]

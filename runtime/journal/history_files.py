@@ -1,13 +1,13 @@
 """The files of the *history*: the segments and snapshots that recovery no longer needs.
 
-Just before the journal removes one, it is linked into `kept/0.history/`. Only the tools read these
-files, so they cost a start no time, and damage to them stops no replica. Release 0.5 takes a folder
-of that name for an incomplete kept state, and deletes it. So a rollback leaves no data behind that
-nothing would forget.
+Just before the journal removes such a file, the file is hard-linked into `kept/0.history/`. Only
+the tools read these files, so they cost a start no time, and damage to them stops no replica.
+Release 0.5 takes a folder of that name for an incomplete kept state, and deletes it. So going back
+to that release leaves no data behind that `--forget-after` would miss.
 
-There is no record that a crash could make wrong: what the files can replay follows from their
-headers. Whatever does not lead up to the journal without a gap is useless, such as the log from
-before a leader's snapshot. kept_history.py decides how much is kept.
+The history has no index that a crash could leave wrong: which entries can be replayed follows from
+the files' headers. A file is useless unless it leads up to the journal without a gap, which the log
+from before a leader's snapshot does not, for example. kept_history.py decides how much is kept.
 """
 
 import errno
@@ -66,7 +66,8 @@ class HistoryFiles:
     """What a replica's history holds. The lists have the oldest first."""
 
     starts: list[Start]
-    """Includes the starts in the replica's own snapshots."""
+    """The points from which a replay can start. They include the replica's own current
+    snapshots."""
     segments: list[KeptSegment]
     useless: list[Path]
 
@@ -88,17 +89,21 @@ def link_into_history(replica: Path, files: Sequence[Path]) -> None:
     create_directory(directory.parent, private=True)
     create_directory(directory)
     for path in files:
-        (directory / path.name).unlink(missing_ok=True)  # A crash came before the removal.
+        # The link exists already if a crash came between linking the file and removing it.
+        (directory / path.name).unlink(missing_ok=True)
         os.link(path, directory / path.name)
     sync_directory(directory)
 
 
 def read_history_files(replica: Path, owner: Owner, *, give_up: bool = False) -> HistoryFiles:
-    """Read the headers of the history and of the replica's own files. Raises OSError, and in
-    particular FileNotFoundError if a running replica has just removed one of them. With `give_up`,
-    a file of the history that cannot be read counts as damaged."""
+    """Read the headers of the history and of the replica's own files.
+
+    Raises OSError, and in particular FileNotFoundError if a running replica has just removed one of
+    the files. With `give_up`, a file of the history that cannot be read counts as damaged instead.
+    """
     directory = history_directory(replica)
-    # The replica's own first: a file that moves meanwhile is then listed twice, and not missed.
+    # List the replica's own files first. A file that moves to the history meanwhile is then listed
+    # twice, instead of being missed.
     own_snapshots, own_segments = _snapshots(replica / "snapshots"), _segments(replica / "journal")
     snapshots, segments = _snapshots(directory), _segments(directory)
     paths = segments | own_segments
@@ -165,8 +170,11 @@ def _unbroken_log(
 def _intact(
     read: Callable[[Path], _Header], path: Path, expendable: Container[Path]
 ) -> _Header | None:
-    """The file's header; None if it is damaged. Any other failure may pass, and is raised, so that
-    no file is deleted for it unless it is expendable."""
+    """Return the result of `read(path)`, or None if the file is damaged.
+
+    Any other failure may be temporary. It is raised, so that the file is not deleted as damaged,
+    unless the file is in `expendable`.
+    """
     try:
         return read(path)
     except (OperatorError, OSError) as error:

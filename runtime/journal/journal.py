@@ -1,7 +1,8 @@
 """The journal: the log on disk, as a directory of segment files.
 
 Each batch is written with one system call, and then synced. No entry counts as persisted before
-that sync (I4). The main loop is in process.py.
+that sync. The main loop is in process.py. A *mark* is an empty record that the journal writes when
+it is idle, to show that the last batch was synced (records.py).
 
 Recovery depends on how the previous process exited:
 
@@ -116,7 +117,8 @@ class Journal:
     bypassed: Note | None = field(default=None, init=False)
     """The record of damage that needed no repair, since a snapshot has all that was lost."""
     doubt: LogEnd | None = field(default=None, init=False)
-    """Where a dropped batch may have ended, until the peers have decided it."""
+    """Where a dropped batch may have ended. It is None once the replica has learned from its peers
+    whether the batch was committed (raft/doubt.py)."""
     _recovered_copy: Copy = field(default=Copy(), init=False)
     """The second copy of term and vote, as recovery found it."""
     _written_copy: Copy | None = field(default=None, init=False)
@@ -290,7 +292,8 @@ class Journal:
 
     @property
     def _is_nearly_empty(self) -> bool:
-        """Whether the log is so short that enough of its first segment is filled."""
+        """Whether the log is still so short that the part of its first segment that is filled with
+        zeros is enough for now."""
         current = self.current
         is_short = current.header.segment_id == 1 and current.offset < SHORT_LOG_BYTES
         return is_short and SHORT_LOG_FILLED_BYTES <= current.filled < current.size
@@ -370,7 +373,7 @@ class Journal:
 
     def start_segment(self) -> None:
         """End the current segment, so that its entries can be released. If the disk has no room for
-        another one, it continues."""
+        another segment, the current one continues."""
         assert not self._unsynced, "the batch before was not synced"
         self.spare.check_place()
         if self.spare.file < 0:
@@ -549,7 +552,8 @@ class Journal:
         segments: list[tuple[Path, SegmentHeader]],
         covered: SnapshotHeader | None,
     ) -> None:
-        """Keep the log up to the damage, if there are peers that have the rest; else raise it."""
+        """Keep the log up to the damage, if there are peers that have the rest. Otherwise raise
+        `damage`."""
         log_index = LogIndex()
         first = segments[0][1]
         log_index.begin(first.first, first.last_term, first.last_time_ns)
@@ -557,7 +561,8 @@ class Journal:
         note = self.note if salvaged.note is None else salvaged.note.with_older(self.note)
         if note is None or self._is_alone(salvaged.configurations, covered):
             raise damage
-        if salvaged.is_torn and self.note is None:  # Under repair, it has acknowledged nothing.
+        # A replica that was already under repair has acknowledged nothing, so it is in no doubt.
+        if salvaged.is_torn and self.note is None:
             self._record_doubt(LogEnd(max(note.term, self._recovered_copy.vote.term), ANY_INDEX))
         self.note = note
         self.note.write(self.directory)
@@ -580,8 +585,11 @@ class Journal:
     def _is_alone(
         self, configurations: list[tuple[int, bytes]], covered: SnapshotHeader | None
     ) -> bool:
-        """Whether no peer can repair this log. A note proves that there are peers, even if the
-        entries by which they joined were dropped with the damage."""
+        """Return whether this replica has no peer that could repair its log.
+
+        An existing note of damage (salvage.py) proves that there are peers, even if the entries by
+        which they joined were dropped with the damage.
+        """
         return self.note is None and not self._has_peers(_newest_members(configurations, covered))
 
     def _keep_promises(self, note: Note, covered: SnapshotHeader | None) -> None:
@@ -627,13 +635,15 @@ class Journal:
         dropped_batch.write(self.directory, self.doubt)
 
     def _drop_torn_end(self, path: Path, scan: Scan, covered: SnapshotHeader | None) -> None:
-        """Record that the log ends where the scan has stopped, in case a commit depends on more."""
+        """Drop the log's torn end. If it may have been acknowledged, first record that for Raft
+        (dropped_batch.py)."""
         if not self._is_alone(self.log_index.configurations, covered):
             term = max(self.log_index.term, self._recovered_copy.vote.term)
             if end := dropped_batch.doubted_end(scan, term):
                 self._record_doubt(end)
         elif self._read_error is not None:
-            raise self._read_error  # This is no unfinished write, and there is no other copy.
+            # A read error is damage and not an unfinished write, and no peer has another copy.
+            raise self._read_error
         self.torn = f"{path} at offset {scan.bad_offset}: {scan.reason}; the rest was dropped"
 
     def _restore_vote(self) -> None:
@@ -733,7 +743,8 @@ class Journal:
     def _proof_of_loss(
         self, last: int, unmarked: list[Record], covered: SnapshotHeader | None
     ) -> str:
-        """Return what another file knows and the log does not; empty if there is nothing."""
+        """Describe the evidence in another file that the log has lost its end, or return "" if
+        there is none."""
         copy, copy_name = self._recovered_copy, f"the file {vote_copy.FILE_NAME} beside it"
         if last < copy.members_index:
             return f"{copy_name} records a later change of members"

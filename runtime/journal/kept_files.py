@@ -1,11 +1,13 @@
-"""The files of a *kept state*: the state from before a release, in `kept/<index of the release>/`.
+"""The files of a *kept state*, which is the state from before a release of the app. They are in
+`kept/<index of the release>/`.
 
 That directory is laid out like a replica's, so the tools can replay it. It holds hard links to the
 last snapshot before the release and to the closed segments after that, none of which is ever
-written again. So nothing is copied, and the journal removes its own names as usual.
+written again. So nothing is copied, and the journal removes its own links to these files as usual.
 
-A kept state is complete whenever it has its name: it is built and removed under temporary names.
-kept_states.py decides what is kept. The tools list and remove kept states too, while a replica runs.
+A directory with such a name always holds a complete kept state, because it is built and removed
+under temporary names. kept_states.py decides what is kept. The tools list and remove kept states
+too, while a replica runs.
 """
 
 import os
@@ -47,7 +49,8 @@ class KeptState:
 
 
 def read_kept(directory: Path) -> KeptState | None:
-    """The kept state in this directory; None if it is not that of one. Raises OSError."""
+    """Return the kept state in this directory, or None if the directory holds none. Raises
+    OSError."""
     try:
         return msgspec.json.decode((directory / RECORD_NAME).read_bytes(), type=KeptState)
     except FileNotFoundError, NotADirectoryError, msgspec.DecodeError:
@@ -91,7 +94,8 @@ def remove_kept(replica: Path, kept: KeptState) -> None:
 
 
 def remove_incomplete(replica: Path) -> None:
-    """Delete what a crash or a failure has left, since nothing says when that expires."""
+    """Delete the incomplete kept states that a crash or a failure has left. They have no record of
+    when they expire, so they would otherwise stay forever."""
     for path in (replica / KEPT_NAME).glob("*"):
         if path.name == HISTORY_NAME:
             continue

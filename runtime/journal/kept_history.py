@@ -1,9 +1,13 @@
-"""Decides how much of the history is kept (history_files.py), by its size and age alone.
+"""Decides how much of the history is kept, by its size and age alone.
 
-The history gets what the journal leaves of an allowance for the two. When that is used up, the
-snapshots that are close to their neighbors go first, since every restart takes one, and no entry is
-lost with them. Then the oldest log goes, up to the next snapshot each time, unless it is younger
-than the age that the operator has asked for. Whatever the size and the age, the oldest log goes:
+The *history* consists of the old segments and snapshots that recovery no longer needs, and that
+only the tools read (history_files.py).
+
+The journal and the history share one allowance of space, and the history gets what the journal
+leaves. When that is used up, the snapshots that are close to their neighbors are deleted first.
+Those are common, since every restart takes a snapshot, and no entry is lost with them. Then the
+oldest log is deleted, up to the next snapshot each time, unless it is younger than the age that the
+operator has asked for. Whatever the size and the age, the oldest log is deleted:
 
 - when it may hold data that was deleted three quarters of `--forget-after` ago, which is as far as
   the journal itself reaches then;
@@ -26,10 +30,11 @@ from .history_files import HistoryFiles, link_into_history, read_history_files
 
 FORGETTING_SHARE = 0.75
 FORGETTING_MARGIN_NS_MIN = 2 * NS_PER_S
-"""A file goes at least this much before `--forget-after` requires it: the journal looks only once a
-second, and the thread may be busy with a snapshot."""
+"""A file is deleted at least this long before `--forget-after` requires it, because the journal
+looks only once a second, and the thread may be busy with a snapshot."""
 CLOSE_SNAPSHOTS_MAX = 32
-"""How many snapshots may stay although they are close to their neighbors. A tool opens them all."""
+"""How many snapshots may stay although they are close to their neighbors. The number is limited
+because a tool opens them all."""
 UNREADABLE_MINUTES_MAX = 10
 """How long a file may stay unreadable before it counts as damaged."""
 
@@ -79,7 +84,8 @@ class KeptHistory:
         self._own_files = own_files
 
     def remove_useless(self) -> None:
-        """Delete the files that nothing can replay. One that cannot be deleted spares no other."""
+        """Delete the files that nothing can replay. If one cannot be deleted, the others still are,
+        and then the first error is raised."""
         failures: list[OSError] = []
         for path in tuple(self._files.useless):
             try:
@@ -91,8 +97,12 @@ class KeptHistory:
             raise failures[0]
 
     def fit(self, journal_bytes: int) -> None:
-        """Delete what exceeds the allowance, and is not needed for the age. That is counted from the
-        newest snapshot, so that neither an outage nor a wrong clock uses it up."""
+        """Delete what exceeds the allowance, unless it is needed to reach back by the requested
+        age.
+
+        That age is counted from the newest snapshot and not from now, so that neither an outage nor
+        a wrong clock uses it up.
+        """
         starts, limits = self._files.starts, self.limits
         while self.size_bytes > max(0, limits.allowance_bytes - journal_bytes):
             close = [] if self._is_thin else self._close_snapshots()
@@ -109,7 +119,7 @@ class KeptHistory:
                 self._remove_start(0)
 
     def forget(self, forgetting: Forgetting, period_ns: int, now_ns: int) -> None:
-        """Delete what `--forget-after` requires, which has this period."""
+        """Delete what `--forget-after` requires, given its period of `period_ns`."""
         age_ns = min(int(FORGETTING_SHARE * period_ns), period_ns - FORGETTING_MARGIN_NS_MIN)
         until_ns = now_ns - age_ns
         while self.size_bytes and self.oldest_ns(forgetting) <= until_ns:
@@ -121,15 +131,17 @@ class KeptHistory:
             missing_bytes -= self._remove_start(0)
 
     def oldest_ns(self, forgetting: Forgetting) -> int:
-        """The files hold nothing that was deleted before this log time. It is 0 if there are none,
-        or if nothing is known."""
+        """Return a log time such that the files hold nothing that was deleted before it. The result
+        is 0 if there are no files, or if nothing is known."""
         if not self.size_bytes:
             return 0
         start = self._files.starts[0]
         if not (start.index and forgetting.marks):
             return start.segment_ns
         if start.index < forgetting.marks[0].index:
-            return 0  # Before the first sweep, events and replies stayed for any time.
+            # Until the first sweep removed them, the state could hold events and replies of any
+            # age.
+            return 0
         return min(start.segment_ns, forgetting.oldest_ns_in(start.index))
 
     def _read(self, now_ns: int) -> HistoryFiles:
@@ -165,11 +177,13 @@ class KeptHistory:
         while segments and (not others or segments[0].id < others[0].segment_id):
             freed_bytes += self._unlink(segments[0].path, segments[0].size_bytes)
             del segments[0]
-        del starts[at]  # Last, since it dates any segments that could not be deleted.
+        # Remove this last. If a segment cannot be deleted, the start still tells how old it is.
+        del starts[at]
         return freed_bytes
 
     def _unlink(self, path: Path, size_bytes: int) -> int:
-        """Returns the space that this frees, which is none if a kept state has the file too."""
+        """Delete a file, and return the space that this frees. That is 0 if a kept state links to
+        the file too."""
         is_shared = False
         with suppress(FileNotFoundError):  # An operator may delete the history at any time.
             is_shared = path.stat().st_nlink > 1

@@ -1,15 +1,16 @@
 """Keeps what recovery does not need: the states from before releases, and the history.
 
-The state from before a release that has changed stored values lets an operator put them back. Logic
-names such releases, also when it replays one, and always before it begins a later snapshot. So the
-journal still has the files, even after a crash. A kept state (kept_files.py) is deleted:
+If a release of the app has changed stored values, the state from before it lets an operator put
+them back. The logic process tells the journal about each such release, even when it only replays
+one, and always before it begins a later snapshot. So the journal still has the files that it needs,
+even after a crash. A kept state (kept_files.py) is deleted:
 
 - when its period has ended, or its oldest data is about to outlive `--forget-after`;
 - when the journal will soon need its space, and deleting the history (kept_history.py) was not enough.
 
-Both consist of hard links to the same files. None of this is replicated, and no failure here stops
-the replica. The files are handled in the snapshot writer's thread, in order with its removals of
-segments and snapshots.
+Kept states and the history both consist of hard links, and may share files. None of this is
+replicated, and no failure here stops the replica. The files are handled in the snapshot writer's
+thread, in order with its removals of segments and snapshots.
 """
 
 import os
@@ -32,7 +33,7 @@ from .kept_history import FORGETTING_MARGIN_NS_MIN, UNREADABLE_MINUTES_MAX, Kept
 from .snapshot_writer import SnapshotWriter
 
 FORGETTING_MARGIN_SHARE = 20
-"""A state goes this fraction of the period before `--forget-after` requires it."""
+"""A state is deleted 1/N of the period earlier than `--forget-after` requires."""
 REPORTS_MAX = 64
 
 
@@ -76,7 +77,8 @@ class KeptStates:
         snapshots = [each for each in writer.store.regular if each.index < release.index][-1:]
         first = snapshots[0].index + 1 if snapshots else 1
         if journal.first_in_current <= release.index:
-            journal.start_segment()  # A recovery may cut the current one short.
+            # Link only closed segments, since a recovery may truncate the current one.
+            journal.start_segment()
         closed = [segment for _, segment in sorted(journal.closed.items())]
         while len(closed) > 1 and closed[1].header.first <= first:
             del closed[0]
@@ -109,7 +111,7 @@ class KeptStates:
             writer.run(partial(self._review, own_files, journal.written_bytes, missing_bytes))
 
     def add_to_history(self, files: Sequence[Path]) -> None:
-        """The journal is about to remove these segments or snapshots."""
+        """Add to the history the segments or snapshots that the journal is about to remove."""
         self._may_have_files, self._listed = True, None
         try:
             self.history.add(files)
@@ -126,7 +128,7 @@ class KeptStates:
         try:
             kept_files.remove_incomplete(self.replica)
             if kept.directory_in(self.replica).exists():
-                return  # The release was replayed.
+                return  # The state is already kept, and the release was only replayed.
             if reason := self._expiry(kept):
                 self._warn_not_kept(kept.release, reason)
                 return
@@ -139,7 +141,8 @@ class KeptStates:
         self, own_files: object, journal_bytes: int, missing_bytes: Callable[[int], int]
     ) -> None:
         try:
-            # Each part on its own: a failure of one must not make the other outlive its period.
+            # Run each part on its own, so that a failure of one does not make the files of another
+            # outlive their period.
             for part in (
                 partial(self._review_history, own_files, journal_bytes),
                 self.history.remove_useless,
@@ -235,7 +238,8 @@ class KeptStates:
         return sum(size for inode, size in sizes.items() if inode not in shared)
 
     def _publish(self) -> None:
-        """Consensus reports these to other machines, and counts them among the oldest copies."""
+        """Publish the sizes and dates of what is kept. Consensus reports them to other machines,
+        and counts them among the oldest copies of deleted data."""
         counters, history = self.counters.counters, self.history
         oldest_ns = min((kept.oldest_ns for kept in self._states), default=0)
         counters["kept_bytes"].set(self._own_bytes if self._states else 0)

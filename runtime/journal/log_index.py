@@ -181,7 +181,8 @@ class LogIndex:
     def check(self) -> None:
         """Check the index after a batch. Raises Inconsistent."""
         if self.commit > self.last:
-            raise Inconsistent(f"commit {self.commit} exceeds the last index {self.last}")  # I6
+            # Invariant I6 in ARCHITECTURE.md.
+            raise Inconsistent(f"commit {self.commit} exceeds the last index {self.last}")
 
     def _append(self, index: int, term: int, time_ns: int) -> None:
         last_term = self.last_term

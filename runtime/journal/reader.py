@@ -1,8 +1,9 @@
 """Reads entries from the segments, by index and in limited pieces.
 
 It verifies both checksums of each record, and that the entries have no gaps. A sequential read
-resumes without searching; any other scans at most the 256 KiB after a place (log_index.py). Files
-are read rather than mapped, so that a bad block raises an exception instead of SIGBUS.
+resumes without searching; any other scans at most the 256 KiB after the nearest position that the
+index records (log_index.py). Files are read rather than mapped, so that a bad block raises an
+exception instead of SIGBUS.
 """
 
 import os

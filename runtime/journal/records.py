@@ -35,7 +35,8 @@ If a record is invalid, `Scan` decides what that means:
        the journal writes a *mark* when it is idle and when it closes: a record with an empty body,
        whose `synced` is its own offset. The next batch overwrites it.
 
-A fault that leaves the file exactly as it was after an earlier batch passes for rule 3.
+If a fault leaves the file exactly as it was after an earlier batch, rule 3 applies, and the loss is
+not detected here.
 """
 
 import struct
@@ -49,7 +50,8 @@ from .._native import ffi, lib
 VERSION = 1
 SEGMENT_MAGIC = b"LFJOURNL"
 BLOCK_BYTES = 4096
-"""The header has a block of its own, so that no later write changes its sectors."""
+"""The size of a block. The segment header has a block of its own, so that no later write changes
+its sectors."""
 SECTOR_BYTES = 512
 
 _SEGMENT = struct.Struct("<8sII16sQQQQqQ16sQ40x")

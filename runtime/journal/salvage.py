@@ -63,8 +63,9 @@ class Note:
         if older is None:
             return self
         if not older.last_term:
-            # The older note does not know what the log had. Only a vote since then shows that it
-            # had nothing.
+            # The older note does not know what the log once had, as at a first start, so the
+            # combined note does not either. Only a vote cast since then shows that the log was
+            # empty.
             return self if self.voted_for else evolve(self, last=0, last_term=0)
         last_term, last = max((self.last_term, self.last), (older.last_term, older.last))
         term, voted_for = max((self.term, self.voted_for), (older.term, older.voted_for))

@@ -13,7 +13,8 @@ the spare becomes the next one, even if it is not completely filled.
 The current segment is written with O_DIRECT where the file system allows it (direct_io.py).
 
 Every system call that changes the disk goes through `Disk`, which turns an error into
-`JournalFailed` with a message for the operator. A failed call is never retried (I4).
+`JournalFailed` with a message for the operator. A failed call is never retried, because nobody
+knows what the disk holds after it.
 """
 
 import errno
@@ -76,7 +77,8 @@ class Disk:
         size = sum(map(len, parts))
         if written == size:
             return
-        rest = memoryview(parts[0] if len(parts) == 1 else b"".join(parts))  # Blocks stay aligned.
+        # A view of a single part keeps its alignment for O_DIRECT.
+        rest = memoryview(parts[0] if len(parts) == 1 else b"".join(parts))
         while written < size:  # The kernel wrote only a part: continue after it.
             position = offset + written
             remaining = rest[written:]
@@ -266,15 +268,17 @@ class Spare:
     file: int = field(default=-1, init=False)
     filled: int = field(default=0, init=False)
     refused: bool = field(default=False, init=False)
-    """Whether there was no space on disk for the spare. That is an error only when a new segment is
-    needed."""
+    """Whether there was no space on disk for the spare. That becomes an error only when a new
+    segment is needed."""
 
     def fill(self) -> bool:
         """Allocate the file or fill its next piece. False if it is ready, or the disk is full."""
         if self.refused or self.filled >= self.size:
             return False
         if self.file < 0 and self.is_displaced():
-            return False  # The supervisor or the next segment stops the replica, and says why.
+            # Do nothing here. The supervisor, or the start of the next segment, stops the replica
+            # and says why.
+            return False
         try:
             if self.file < 0:
                 self._open()
@@ -353,7 +357,8 @@ def list_segments(directory: Path) -> list[tuple[int, Path]]:
     """Return (id, path) of the segments, in order. Raises CorruptJournal if one is missing, and
     OperatorError if the directory cannot be read."""
     try:
-        paths = list(directory.iterdir())  # `glob` would find nothing without permission.
+        # `glob` would silently find nothing if the permission were missing.
+        paths = list(directory.iterdir())
     except FileNotFoundError, NotADirectoryError:
         return []
     except OSError as error:
@@ -386,7 +391,8 @@ def read_segment(path: Path, disk: Disk) -> tuple[memoryview, OSError | None]:
 
     Such blocks appear garbled, so that recovery treats them like any other damage.
     """
-    content = huge_pages(path.stat().st_size)  # Small pages would take as long as the disk.
+    # Page faults on small pages would take as long as reading the disk.
+    content = huge_pages(path.stat().st_size)
     # The zeros after the records are read into this, so that `content` needs no pages for them.
     scratch, after_zeros = memoryview(bytearray(READ_BYTES)), False
     errors: list[OSError] = []

@@ -80,7 +80,8 @@ class SnapshotReceiver:
         self.index, self._next = 0, -1
 
     def abandon_if_obsolete(self) -> None:
-        """Remove what is left of an interrupted transfer, if this replica has got further."""
+        """Remove what is left of an interrupted transfer, if this replica now has a snapshot that
+        is at least as new."""
         newest = self.store.newest
         if newest is not None and 0 < self.index <= newest.index:
             self.abandon()

@@ -57,7 +57,11 @@ class SnapshotSender:
             self._end(peer)
 
     def _open_if_kept(self, request: ReadChunk) -> None:
-        """Open the file anew, because a repair may have replaced it under the same index."""
+        """Open the requested snapshot's file, if the store still has it.
+
+        It is opened anew for each chunk, because a repair may have replaced the file under the same
+        index.
+        """
         for snapshot in self.store.kept:
             if snapshot.index == request.index:
                 self._end(request.peer)

@@ -271,7 +271,8 @@ class SnapshotStore:
     def _remove_old(self) -> None:
         """Remove all snapshots but the two newest regular ones, and at most one interim one."""
         regular = self.regular[-SNAPSHOTS_KEPT:]
-        # Not only the newest of all: consensus may turn down a snapshot that was just received.
+        # An interim snapshot stays even if it is only the second newest, because consensus may turn
+        # down a snapshot that was just received.
         interim = [snapshot for snapshot in self.kept[-SNAPSHOTS_KEPT:] if snapshot.is_interim][-1:]
         old = [snapshot for snapshot in self.kept if snapshot not in regular + interim]
         self.kept = tuple(snapshot for snapshot in self.kept if snapshot not in old)

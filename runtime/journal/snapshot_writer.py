@@ -1,9 +1,9 @@
 """Does the journal's slow work in a separate thread, so that batches never wait for it.
 
-It receives a snapshot from logic's child (runtime/logic/snapshot_child.py) in packets, and writes
-it to a temporary file. Then it reads the file back, checks it, and adds it to the store
-(snapshot_store.py). It also removes old segments. It has one packet in memory at a time; if the
-child is faster, it blocks on the socket.
+The thread receives a snapshot from a child of the logic process (runtime/logic/snapshot_child.py)
+in packets, and writes it to a temporary file. Then it reads the file back, checks it, and adds it
+to the store (snapshot_store.py). It also removes old segments. It has one packet in memory at a
+time; if the child is faster, it blocks on the socket.
 
 The main loop sends the thread requests on one queue, and gets an `Outcome` for each snapshot on
 another:
@@ -129,7 +129,8 @@ class CheckPacer:
         index, now_ns = self.last_index(), self.cpu_time_ns()
         if index != self._index:
             self._index, self._grew_ns = index, now_ns
-        # Not only if it grew during this chunk: it may have stood still because of this thread.
+        # Pause if the log has grown recently, and not only during this chunk: this thread itself
+        # may have kept it from growing.
         if now_ns - self._grew_ns < PAUSE_NS_MAX:
             self.sleep(min(PAUSE_SHARE * (now_ns - self._resumed_ns), PAUSE_NS_MAX) / NS_PER_S)
         self._resumed_ns = self.cpu_time_ns()
@@ -230,8 +231,12 @@ class SnapshotWriter:
         self._request(_Run(chore))
 
     def reserve_room(self, space: DiskSpace) -> bool:
-        """Keep interim snapshots from taking the space that the next regular one needs: without that
-        one, the log could never be shortened. Returns whether there is room for them."""
+        """Return whether there is room for an interim snapshot (snapshot_store.py).
+
+        Interim snapshots must not take the space that the next regular one needs, since the log
+        could then never be shortened. If room is short, an existing interim snapshot is made a
+        regular one, which frees the oldest.
+        """
         kept = self.store.kept
         size_bytes = max((snapshot.file_bytes for snapshot in kept), default=0)
         has_interim = any(snapshot.is_interim for snapshot in kept)
@@ -276,7 +281,7 @@ class SnapshotWriter:
 
     def step(self, *, wait: bool) -> bool:
         """Handle the requests, or else one packet. Returns False if there was nothing to do."""
-        poll = select.poll()  # `select` takes only low descriptor numbers.
+        poll = select.poll()  # Use `poll`, since `select.select` takes only low descriptor numbers.
         poll.register(self._wake, select.POLLIN)
         timeout_ms = None
         pause_ns = self._paused_until_ns - self.clock.monotonic_ns()
@@ -346,9 +351,9 @@ class SnapshotWriter:
     def _sent_by(self, index: int, *, has_begun: bool) -> bool:
         """Return whether the next packet is from the child of `index` or an earlier one.
 
-        The end of the stream counts as well. Indexes only grow. But there can be a second child
-        with the same index: if the file `has_begun`, a packet with a header is from the second
-        child.
+        The result is also True at the end of the stream. A later child normally has a higher index,
+        but it can have the same. So if the file `has_begun`, a packet with a snapshot's header must
+        be from a second child.
         """
         try:
             seen = self.packets.recv(slots.PACKET.size + len(MAGIC), socket.MSG_PEEK)

@@ -1,5 +1,8 @@
 """Starts the journal process: recovers the snapshots and the log, and tells the operator about any
-damage. It does not start without a log that has once existed."""
+damage.
+
+If the replica once had a log and that log is gone, the process refuses to start.
+"""
 
 import socket
 
@@ -84,7 +87,8 @@ def start_journal(
 
 def _kept_states(wiring: Wiring) -> KeptStates:
     config = wiring.config
-    # Under load, the journal itself reaches this size just before each snapshot.
+    # By default, allow the size that the journal itself reaches under load, just before each
+    # snapshot.
     default_bytes = SNAPSHOTS_KEPT * config.snapshot_log_bytes
     limits = HistoryLimits(
         allowance_bytes=default_bytes if config.history_bytes is None else config.history_bytes,

@@ -5,8 +5,8 @@ vote could vote twice. So a new term or vote is synced to the log, then to this 
 reported. A copy that is newer than the log therefore proves that the log has lost its end. A member
 then gets that end from its peers. A replica without peers does not start.
 
-The index of the newest change of members is kept in the same way. A founder that forgot that others
-have joined would lead a cluster of its own.
+The index of the newest change of members is kept in the same way. A replica that began alone, and
+forgot that others have joined would lead a cluster of its own.
 
     0 u64 term     8 u64 voted for     16 u64 that index     24 u32 crc32 of bytes 0..24
 
@@ -55,7 +55,8 @@ def votes_in(batch: memoryview) -> Iterator[Vote]:
 
 
 def _encode(copy: Copy) -> bytes:
-    """A whole block, so that the kernel need not read a bad one in order to overwrite it."""
+    """Encode the copy as a whole block, so that the kernel need not read a damaged block in order
+    to overwrite it."""
     fields = _FIELDS.pack(*copy.vote, copy.members_index)
     return (fields + zlib.crc32(fields).to_bytes(4, "little")).ljust(BLOCK_BYTES, b"\0")
 

@@ -39,4 +39,9 @@ forked_child.py       a fork that works on the state as it was, and yields the c
 snapshots.py          starts and collects the children for snapshots, and measures what they cost
 snapshot_child.py     the fork that writes a snapshot
 digest_child.py       the fork that digests the whole state
+
+These files call the process *logic* for short. It gets committed entries from the *consensus*
+process, which runs Raft. The *machine* (actors/machine/) applies them to the state. A *build* is
+one version of the app's code: each replica *offers* the build that it was started with, and the log
+says which build is *active*.
 """

@@ -1,4 +1,5 @@
-"""Describes the active build of the app to consensus, which never imports it."""
+"""Describes the active build of the app to the consensus process, which never imports the app
+itself."""
 
 import sys
 from typing import Any
@@ -22,7 +23,9 @@ def active_build_of(machine: Machine) -> ActiveBuild:
     if build is None:
         return ActiveBuild()
     routes = machine.app.commands.items()
-    cache = sys.modules.get("leftfold.actors.cache")  # Other apps need not pay for its import.
+    # Look the cache's module up instead of importing it, so that other apps do not pay for the
+    # import.
+    cache = sys.modules.get("leftfold.actors.cache")
     cache_id = next((id for id, route in routes if cache and route.message is cache.Execute), 0)
     commands: dict[bytes, Any] = cache.COMMANDS if cache and cache_id else {}
     frees = {id: route.message for id, route in routes if route.method.frees}

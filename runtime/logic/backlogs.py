@@ -1,5 +1,5 @@
-"""Tells operators what waits for a worker, an exporter or themselves: effects, held events and dead
-letters.
+"""Tells operators about work that waits: effects for a worker, held events for an exporter, and
+dead letters for the operators themselves.
 
 The report goes to `replica.json`, at most once a second and only if it has changed. It holds dates and
 not ages, so it stays true while the log is idle. Its cost depends on the number of effect classes,
@@ -25,7 +25,7 @@ lazy from ...actors.machine.machine import Machine
 
 REPORT_NS = SECOND_NS
 WARNING_NS = 60 * SECOND_NS
-"""Each class is named in the output at most this often."""
+"""The least time between two warnings about the same class of effects."""
 
 Fields = dict[str, Any]
 
@@ -36,7 +36,7 @@ def _nothing() -> Fields:
 
 @define(eq=False)
 class BacklogReports:
-    """Logic's side of the reports."""
+    """Collects these reports in the logic process."""
 
     report: Callable[[Fields], None]
     clock_ns: Callable[[], int]

@@ -65,8 +65,8 @@ class BuildChanges:
     counters: Counters
     report: Callable[[dict[str, Any]], None]
     first_record: Callable[[Build], BuildRecord | None] = lambda _: None
-    """Returns the code of a build that the first release has named, if this code differs from it
-    only in leftfold's own apps."""
+    """Returns the record of a build whose name was logged by leftfold's first release, if this code
+    differs from that build only in leftfold's own apps."""
     on_build: Callable[[Machine], None] = lambda _: None
     """Called when another build has become active."""
     since: int = field(default=0, init=False)
@@ -203,8 +203,9 @@ def _freeze_objects(machine: Machine) -> None:
     """Freeze all objects after a change of build, since all actors may be new objects that live
     long.
 
-    If there are graphs, collect garbage first. Their garbage has cycles, which would stay for good,
-    with all of the former state that they lead to.
+    If any actor is a *graph* (it shares objects or holds undeclared values), collect garbage first.
+    Such actors leave garbage with reference cycles. Once frozen, that would stay forever, and keep
+    alive all of the former state that it refers to.
     """
     if _native.count_owned():
         machine.collect_garbage(1)

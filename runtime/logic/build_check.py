@@ -1,10 +1,11 @@
 """Checks that this build of the app may replay entries of a build whose sources the log does not
 have.
 
-Another build may reply differently, and the replies that clients got must stay true. So such entries
-are refused before a handler sees the first of them, unless the operator has accepted that. The
-build of an entry is named by the preceding TERM_START (build_names.py); for the first ones after a
-snapshot it is the snapshot's. Logs from before builds were recorded name none, and fit any build.
+A *build* is one version of the app's code. Another build may reply differently, and the replies
+that clients got must stay true. So the replica stops before a handler sees the first such entry,
+unless the operator has passed --accept-build. The build of an entry is named by the preceding
+TERM_START (build_names.py); the first entries after a snapshot have the snapshot's build. Logs from
+before builds were recorded name none, and fit any build.
 
 Entries that run no code of the app (term starts, skips, membership changes) fit any build too.
 """

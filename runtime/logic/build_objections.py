@@ -1,10 +1,12 @@
-"""What a replica's own files say against the build that it offers.
+"""Reads the reasons that a replica's local files give against activating the build that it was
+started with (the *offered* build).
 
 A restore often undoes a bad release whose code is still installed. So the first start of a restored
 directory refuses any other code or data files. The log records that refusal, and the build then waits
 for an operator on every replica, as after a rollback.
 
-A saved schema beside the code tells screening which release each conversion came from.
+This module also reads the saved schema beside the code. The check of a new build for mistakes
+(*screening*) learns from it which release each conversion came from.
 """
 
 from pathlib import Path
@@ -33,7 +35,12 @@ class LocalFiles:
     app_directory: Path
 
     def keeps_restored_build(self, machine: Machine, offered: BuildRecord) -> bool:
-        """Whether the offered build has to be refused. Once the log has decided, this ends for good."""
+        """Return whether the offered build must be refused because this directory was just
+        restored.
+
+        Once the log has activated or withdrawn that build, this removes the restore's marker file,
+        and never returns True again.
+        """
         marker, active = self.directory / RESTORED_NAME, machine.build
         if not marker.exists():
             return False

@@ -19,7 +19,8 @@ from .digest_child import DigestChild
 from .recent_outputs import RecentOutputs
 
 NO_CULPRIT = EntryKind.QUARANTINE, QuarantineRecord().encode()
-"""The source of this difference is unknown: restart the comparison at the next entry."""
+"""The entry to propose if the source of a difference is unknown. It restarts the comparison at the
+next entry."""
 
 Entry = tuple[EntryKind, bytes]
 HINTS_MAX = 3
@@ -64,7 +65,11 @@ def _quarantine(request: AskCulprit, route: Route | None, key: bytes) -> Entry:
 
 
 def _in_table(request: AskCulprit, machine: Machine, checked: DigestChild) -> Entry:
-    """The entry for a state difference at a position in the last table."""
+    """Return the entry for a difference of states, at a position in the last table of digests.
+
+    That is a QUARANTINE if the position stands for one actor, and otherwise a CHECK of a smaller
+    group.
+    """
     table, group = checked.table, checked.group
     if table is None or group is None or checked.index != request.index:
         return NO_CULPRIT

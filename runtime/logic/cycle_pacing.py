@@ -1,4 +1,5 @@
-"""Starts a search for dropped cycles (actors/machine/dropped_cycles.py) when memory calls for one.
+"""Decides when the use of memory calls for a search for *dropped cycles*: garbage with reference
+cycles that has dropped out of the state (actors/machine/dropped_cycles.py).
 
 A few dropped objects can hold any number of bytes, so counting objects is not enough. A search starts
 
@@ -8,10 +9,11 @@ A few dropped objects can hold any number of bytes, so counting objects is not e
 - when consensus finds memory full. Commands wait for that search before the leader refuses them
   (runtime/consensus/admission/memory_room.py).
 
-Measuring the memory in use takes time in proportion to the heap, so two cheap signs say when to do it.
-One is that the resident size has grown. That alone would come too late, since new garbage first fills
-the holes that the last search has left, and each search would begin a little later than the one before.
-The other is that there are enough new objects, if they weigh as much as those that were last measured.
+Measuring the memory in use takes time in proportion to the heap, so two cheap signs say when to do
+it. One is that the resident size has grown. That sign alone would come too late, since new garbage
+first fills the *holes* (the memory that the last search has freed), and each search would begin a
+little later than the one before. The other sign is that there are enough new objects, assuming that
+they are as large as those that were last measured.
 """
 
 from collections.abc import Callable
@@ -28,9 +30,10 @@ from ..replica.running_command import LOGIC_BYTES_MAX
 GROWTH_BYTES_MIN = 64 * MIB
 """The least growth that is worth a search, while memory has room."""
 GROWTH_SHARE_MIN = 100
-"""However little room is left, a search or a measurement waits for a growth of 1/N."""
+"""However little room is left, a search or a measurement waits until memory has grown by 1/N."""
 ENOUGH_GROWTH_SHARE = 0.9
-"""A measurement that almost reaches the mark starts the search, and saves another measurement."""
+"""A search starts once a measurement shows this share of the allowed growth. That saves measuring
+again a moment later."""
 NEARLY_FULL_SHARE = 0.9
 SEARCHING_TIME_SHARE = 10
 """Searches that no growth has caused take at most 1/N of the time."""
@@ -79,7 +82,11 @@ class CyclePacer:
             self.measure_reusable_bytes(after_search)
 
     def search_if_grown(self, *, holds_copy: bool) -> None:
-        """Start a search if memory has grown enough. A release's copy of the state is no growth."""
+        """Start a search if memory has grown enough.
+
+        `holds_copy` means that a release is preparing a second copy of the state, which does not
+        count as growth.
+        """
         if self.cycles.is_searching or not _native.count_owned():
             return
         base_bytes = 2 * self._live_bytes if holds_copy else self._live_bytes

@@ -1,11 +1,11 @@
 """Computes a digest of the whole state in a child process, while logic continues (forked_child.py).
 
-The child has no open files. It writes the digest into a piece of shared memory that only it writes
-(I1), and logic reads it when the child has exited. If the fork or the child fails, or an earlier
-child is still working, this replica has no digest of that entry.
+The child has no open files. It writes the digest into a piece of shared memory that only the child
+writes, and the logic process reads the digest when the child has exited. If the fork or the child
+fails, or an earlier child is still working, this replica has no digest of that entry.
 
-Where the states of replicas differed, the child writes a table, by which they find the actor
-(actors/snapshot/comparison.py).
+If the replicas' states have differed, the child also writes a *table* with a digest for each group
+of actors, by which the replicas find the actor at fault (actors/snapshot/comparison.py).
 """
 
 import gc
@@ -45,8 +45,10 @@ class DigestChild:
         return self.process.pid
 
     def begin(self, machine: Machine, group: Group | None = None) -> None:
-        """Fork a child for the state as it is now, unless another one is still working. `group`:
-        have it write the table of this group, too."""
+        """Fork a child for the state as it is now, unless another child is still working.
+
+        If `group` is given, the child also writes the table for that group.
+        """
         if self.pid:
             return
 
@@ -62,7 +64,9 @@ class DigestChild:
             self._answer[:STATE_DIGEST_BYTES] = result[:STATE_DIGEST_BYTES]
             return EXIT_DONE
 
-        gc.freeze()  # A collection would write to the pages shared with the child, and copy them.
+        # Freeze, because a collection would write to the pages shared with the child, which would
+        # then be copied.
+        gc.freeze()
         try:
             self.process.begin(digest)
         except OSError:

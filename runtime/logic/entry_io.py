@@ -34,10 +34,11 @@ class EntryIO:
     counters: Counters
     run_bytes_max: int
     words: memoryview
-    """The words of running_command.py."""
+    """The words in shared memory that show what logic is running (replica/running_command.py)."""
     has_peers: bool
     acknowledged: memoryview
-    """The word of acknowledged.py."""
+    """The word that records the last entry whose outputs clients may have seen
+    (replica/acknowledged.py)."""
     costs: RequestCosts
     io: CData = field(init=False, repr=False)
     source: int = field(init=False)

@@ -1,16 +1,16 @@
-"""A fork of logic that works on the state as it was, while logic continues.
+"""A fork of the logic process that works on the state as it was, while logic continues.
 
-The fork is the one exception to I2. It uses no ring, opens no file, and closes all descriptors
-except the standard ones and the ones that it is given. It dies with logic. If it dies itself, only
-its work is lost, and logic never waits for that work. What the forks do is in snapshot_child.py and
-digest_child.py.
+The child inherits logic's rings, but each ring must have only one producer and one consumer. So the
+child uses no ring, opens no file, and closes all descriptors except the standard ones and the ones
+that it is given. It dies with logic. If it dies itself, only its work is lost, and logic never
+waits for that work. What the forks do is in snapshot_child.py and digest_child.py.
 
 The child leaves the cores to the processes that serve clients: it works for a millisecond, then
-sleeps for four times as long as it worked. A low priority alone is not enough. A child that
-ran without pausing, at nice 10 or as SCHED_IDLE, kept one of two cores for half a second, and
-the other processes queued for the second core: at half of the highest load, clients waited 70 to
-110 ms, and with the pauses 10 to 12 ms. The price: while clients are served, a snapshot takes
-about five times as long, and more of the shared memory is copied.
+sleeps for four times as long as it worked. A low priority alone is not enough. A child that ran
+without pausing, at nice 10 or as SCHED_IDLE, kept one of two cores for half a second, and the other
+processes queued for the second core: at half of the highest load, clients waited 70 to 110 ms, and
+with the pauses 10 to 12 ms. The price: while clients are served, a snapshot takes about five times
+as long, and more of the pages that it shares with logic are copied.
 
 If logic itself is idle, before a clean stop or in a quiet hour, the child does not pause. A timer
 interrupts its work between two bytecodes, so the code that does the work need not be aware of the
@@ -114,7 +114,7 @@ class ForkedChild:
         return _kernel_time_ns() - self._kernel_at_fork_ns
 
     def kill_if_hung(self, now_ns: int) -> str:
-        """Call this regularly. If it kills the child, it returns what the child did."""
+        """Kill the child if it hangs, and return what it did wrong, or "". Call this regularly."""
         if not self.pid or self.has_hung:
             return ""
         spent_ns, factor = cpu_time_ns(self.pid), 1 << self._hangs
@@ -212,5 +212,6 @@ class Throttle:
         is_blocked = time.process_time_ns() - self._resumed_ns < BLOCKED_NS
         time.sleep(self.due_ns() / 1e9)
         self._resumed_ns = time.process_time_ns()
-        # A timer of CPU time is coarser, but leaves a blocked child asleep, so that it looks it.
+        # A timer of CPU time is coarser, but does not wake a blocked child. That child then uses no
+        # CPU, so logic can tell that it hangs.
         signal.setitimer(signal.ITIMER_PROF if is_blocked else signal.ITIMER_REAL, WORK_S)

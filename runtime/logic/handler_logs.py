@@ -27,7 +27,8 @@ NAMES = ("position", "actor", "key", "handler", "caller")
 PREFIX = "leftfold_"
 NOT_EXTRA = frozenset({*vars(logging.makeLogRecord({})), "message", "asctime"})
 ALL_LEVELS = logging.DEBUG - 1
-"""No app sets this level, so a logger that has it got it from `show_all_levels`."""
+"""The level that `show_all_levels` sets. No app uses it, so a logger with this level must have got
+it from there."""
 
 
 @define(eq=False)
@@ -54,7 +55,8 @@ class HandlerLogs:
         return is_repeated and (self.replay.is_replaying or not self.speaks())
 
     def _is_in_logic(self) -> bool:
-        """A library's own threads log too."""
+        """Return whether the caller runs within an entry or a query. The thread is checked because
+        a library's own threads log too."""
         is_running = self.words[RUNNING] in (APPLYING, QUERYING)
         return is_running and threading.current_thread() is threading.main_thread()
 
@@ -104,8 +106,8 @@ class HandlerLogs:
 def show_all_levels() -> None:
     """Print the records below WARNING too, unless the app has configured logging.
 
-    No other process makes these records, so one that cannot be made must not fail its handler here:
-    every replay would differ.
+    Other processes leave these levels off, and never build the records. So a faulty logging call at
+    these levels must not fail its handler here, or every replay would give a different result.
     """
     if logging.root.handlers or logging.root.level != logging.WARNING:
         return

@@ -1,8 +1,10 @@
-"""Checks the App's invariants in the child of a regular snapshot, after it has sent that.
+"""Checks the App's invariants in the forked child that writes a regular snapshot, once it has sent
+the snapshot.
 
-Logic pays nothing for it, and a broken invariant changes nothing: it sets a metric and prints a
-warning. The check has a budget of CPU time, and ends when the next regular snapshot begins. The
-invariants that it has not finished by then are reported as unchecked, and keep their last verdict.
+The logic process does not wait for the check, and a broken invariant changes nothing: it sets a
+metric and prints a warning. The check has a budget of CPU time, and ends when the next regular
+snapshot begins. The invariants that it has not finished by then are reported as unchecked, and keep
+their last verdict.
 """
 
 import mmap
@@ -36,7 +38,7 @@ class Progress(msgspec.Struct):
 
     unchecked: list[str] = []
     broken: list[tuple[str, str]] = []
-    """The name of each, and what to say about it."""
+    """The broken invariants, each with its name and a description of the violation."""
     obstacle: str = "the next snapshot began first, or the check was killed"
     """Why the unchecked invariants are left, if the check gets no further."""
 
@@ -102,7 +104,8 @@ class InvariantCheck:
             report({"warning": f"{where}, {names} went unchecked: {now.obstacle}. {remedy}"})
 
     def _save(self, progress: Progress) -> None:
-        """The length goes last, so that a kill leaves no half-written result."""
+        """Write the progress to shared memory. The length is written last, so that a kill leaves no
+        half-written result."""
         body = msgspec.msgpack.encode(progress)
         self._result[:8] = bytes(8)
         self._result[8 : 8 + len(body)] = body

@@ -1,7 +1,9 @@
 """Offers consensus the next batch of the running jobs, and tells operators how far they are.
 
-A leader's logic offers again after each batch. Every replica's does when a job starts, ends, or begins
-or ceases to wait. The report goes to `replica.json` and to the metrics, at most twice a second.
+An *offer* is the batch that the consensus process should put into the log next. The leader's logic
+process sends a new offer after each batch. Every replica's logic process also sends one when a job
+starts, ends, or begins or ceases to wait. The report goes to `replica.json` and to the metrics, at
+most twice a second.
 """
 
 from collections.abc import Callable
@@ -27,7 +29,7 @@ Fields = dict[str, Any]
 
 @define(eq=False)
 class JobDriver:
-    """Logic's side of the jobs."""
+    """Plans the batches of jobs, and reports their progress."""
 
     counters: Counters
     report: Callable[[Fields], None]
@@ -36,7 +38,8 @@ class JobDriver:
     _pacer: Pacer = field(factory=Pacer, init=False)
     _offer: Offer = field(default=Offer(), init=False)
     _situation: object = field(default=None, init=False)
-    """What the offer was planned for. Planning may read all jobs, so most entries skip it."""
+    """The circumstances for which the offer was planned. Planning may read all jobs, so it is
+    skipped while these stay the same."""
     _owes_offer: bool = field(default=False, init=False)
     _reported: Fields | None = field(default=None, init=False)
     _ended: int = field(default=0, init=False)
@@ -78,7 +81,8 @@ class JobDriver:
         if situation == self._situation and not self._owes_offer:
             return b""
         freeing_batch = self._offer.freeing_batch
-        if freeing_batch or situation != self._situation:  # Otherwise there is still none.
+        # If there was no batch that frees memory, and nothing has changed, there is still none.
+        if freeing_batch or situation != self._situation:
             freeing = self._pacer.plan(machine.app, waits, percent, must_free=True)
             freeing_batch = encode_batch(freeing.batch)
         self._situation = situation

@@ -1,11 +1,13 @@
 """Holds the query of an idle worker or exporter until there is work for it, so that it need not poll.
 
-A held query is answered as if it had only then arrived. Its answer reflects a later state than it had
-to, so it is linearizable even on a replica that has lost the lead meanwhile. None of this is
-replicated, and an early answer is always correct: its client just asks again.
+A held query is answered as if it had only then arrived. Its answer reflects a state that is at
+least as new as Raft required when it arrived, so the answer is linearizable even on a replica that
+has lost the lead meanwhile. None of this is replicated, and an early answer is always correct: its
+client just asks again.
 
 Workers that wait for the same effects are woken one at a time, so that they do not race for the
-leases. Logic cannot tell whether one has died, so the others wait only for TURN_NS.
+leases. The logic process cannot tell whether a woken worker has died, so the others wait only for
+TURN_NS.
 """
 
 from collections.abc import Callable, Iterator
@@ -53,7 +55,8 @@ class _Effects(NamedTuple):
 
 
 class _Events(NamedTuple):
-    """The retained events, all of which an exporter has. Any new one changes one of these fields."""
+    """What an exporter waits for: a change in the retained events, all of which it has already
+    read. Any new event changes one of these fields."""
 
     kept: int
     floor: Position
@@ -79,7 +82,8 @@ class _Queue:
     offered: str = ""
     """The effect for which a worker was woken last."""
     turn_ends_ns: int = NEVER_NS
-    """NEVER_NS unless that effect is still waiting for its worker."""
+    """When the other workers are woken too, or NEVER_NS if no effect is waiting for a woken
+    worker."""
 
 
 @define(eq=False)
@@ -95,7 +99,8 @@ class LongPolls:
     )
 
     def hold(self, query: memoryview, state: State) -> bool:
-        """Take a QUERY slot, if it asks to wait and has to."""
+        """Hold a QUERY slot if it asks to wait and there is nothing for it yet. Return whether it
+        is held."""
         _, _, id, session, _, _, key_length, number = COMMAND.unpack_from(query)
         if id != SYSTEM or number not in _REQUESTS or len(query) > POLL_BYTES_MAX:
             return False
@@ -149,7 +154,8 @@ class LongPolls:
         return slots
 
     def _end_wait_of(self, session: bytes) -> None:
-        """A worker that asks again has withdrawn its last query, which must not use up a turn."""
+        """Make a worker's earlier query due at once. A worker that asks again has withdrawn that
+        query, which must not use up a turn."""
         for wanted, queue in self._queues.items():
             for at, poll in enumerate(queue.polls if isinstance(wanted, _Effects) else ()):
                 if poll.session == session:

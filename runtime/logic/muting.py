@@ -1,8 +1,9 @@
 """Keeps `logging` records and OpenTelemetry spans from leaving a process that only repeats what
 another has run: a replay, or a follower. trackers/outlets.py does so for all other reports.
 
-A muted call does all that it does elsewhere, up to the point of output. `logging.disable` would not do:
-a call with a wrong `extra` raises only if its record is made, so the replay would differ.
+A muted call does all that it does elsewhere, up to the point of output. `logging.disable` would not
+do. A call with a wrong `extra` raises only if its record is made, so it would fail on the leader
+and succeed in a replay.
 """
 
 import logging
@@ -39,7 +40,9 @@ def muted(is_muted: Callable[[], bool] = lambda: True) -> Generator[None]:
     finally:
         if logging.getLogRecordFactory() is make_muted:
             logging.setLogRecordFactory(make)
-        is_muted = bool  # Another factory may have wrapped this one for good.
+        # Stop muting (`bool()` is False), since another factory may have wrapped this one and keep
+        # calling it.
+        is_muted = bool
 
 
 @cache
@@ -47,9 +50,11 @@ def _parent_class() -> Any:
     unsampled = SpanContext(trace_id=1, span_id=1, is_remote=False)
 
     class Parent(NonRecordingSpan):
-        """A parent span that mutes its children on demand. The default sampler drops the children
-        of a span that was not sampled, while an invalid span's children begin a trace of their
-        own."""
+        """A parent span that mutes its children on demand.
+
+        While muted, it poses as a span that was not sampled, whose children the default sampler
+        drops. Otherwise it poses as an invalid span, whose children begin a trace of their own.
+        """
 
         def __init__(self, is_muted: Callable[[], bool]) -> None:
             super().__init__(INVALID_SPAN_CONTEXT)

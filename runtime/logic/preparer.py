@@ -1,13 +1,14 @@
 """Prepares the state for another build between entries, when consensus asks for that, and frees
 what a switch leaves behind (actors/releases/converting/preparation.py).
 
-A slice ends after a few milliseconds, and one runs after each run of entries. If commands change actors
-faster than that, the slices grow. If the backlog still does not end, the replica calls itself ready
-anyway, and does the rest at the switch.
+To *prepare* is to convert a copy of the actors for the other build, so that the switch to that
+build causes no long pause. The work is done in *slices* of a few milliseconds, one after each run
+of entries. If commands change actors faster than that, the slices grow. If the backlog of actors to
+convert still does not end, the replica calls itself ready anyway, and does the rest at the switch.
 
-A slice runs the new build's upcasters, and has no entry that an operator could skip. So the supervisor
-interrupts one that is stuck (runtime/supervisor/stalls.py). None is then run until the
-replica is restarted, and the old build goes on serving.
+A slice runs the new build's upcasters, and has no entry that an operator could skip. So the
+supervisor interrupts a slice that is stuck (runtime/supervisor/stalls.py). No further slice is then
+run until the replica is restarted, and the old build goes on serving.
 """
 
 from collections.abc import Callable, Generator
@@ -120,14 +121,18 @@ class Preparer:
         return self._objection
 
     def _completed(self, machine: Machine, mistakes: list[str]) -> str:
-        """The objection for these mistakes. Clients wait during the search for other reasons, so
-        that is left out if the state is large."""
+        """Return the objection for these mistakes, along with any other reasons to refuse the
+        build.
+
+        Clients wait during the search for other reasons, so it is skipped if the state is large.
+        """
         if is_large(machine.app, machine.state):
             return "; ".join([*mistakes, "`leftfold upgrade --check` lists any other reasons"])
         return with_other_reasons(machine, self.offered, mistakes, self._begin_slice)
 
     def answer(self, machine: Machine, rules: int, goal: Goal) -> Progress:
-        """Begin to prepare for this cluster version, or go on; with 0, stop."""
+        """Begin or continue to prepare for the cluster version `rules`, and return the progress. A
+        version of 0 stops the preparation."""
         if goal is Goal.BACK:
             build = machine.state.previous_build
         else:
@@ -175,7 +180,8 @@ class Preparer:
             return Progress(Stage.READY, 100)
         total = max(1, machine.state.actors_count, self._attempt.first_backlog)
         percent_left = 100 * preparation.backlog // total
-        # It is told once, since the operator may correct the data before the next attempt.
+        # The forecast is reported only once, since the operator may correct the data before the
+        # next attempt.
         forecast, preparation.forecast = preparation.forecast, ""
         # The backlog may count an actor twice, and 100 % is reserved for a replica that is ready.
         return Progress(Stage.PREPARING, max(0, min(99, 100 - percent_left)), forecast=forecast)

@@ -1,10 +1,10 @@
 """Tells operators which actors are quarantined: by which handler, at which entry, and why.
 
-Logic reports to the supervisor at most once a second, and names only the newest few, since a broken
-handler may quarantine thousands of actors a second (I10). The count is always exact, also in the
-metrics. While logic replays the log it reports nothing; afterwards it reports them all, so each
-start repeats the report. `replica.json` holds the last report, so one is also sent when only
-the newest have changed, as when A108 settles on A107.
+The logic process reports to the supervisor at most once a second, and names only the newest few,
+since a broken handler may quarantine thousands of actors a second. The count is always exact, also
+in the metrics. While logic replays the log it reports nothing; afterwards it reports them all, so
+each start repeats the report. `replica.json` holds the last report, so a report is also sent when
+only the newest quarantines have changed, as when one's error code changes from A108 to A107.
 """
 
 from collections.abc import Callable
@@ -26,7 +26,7 @@ REPORT_NS = 1_000_000_000
 
 @define(eq=False)
 class QuarantineReports:
-    """Logic's side of the reports."""
+    """Sends these reports from the logic process."""
 
     counter: Counter
     report: Callable[[dict[str, Any]], None]

@@ -1,9 +1,10 @@
 """Runs a query so that it cannot stop the replica.
 
-Each query is copied to where the supervisor sees it. If it exceeds its budget, the supervisor sends
-SIGUSR2, which interrupts the application's code; the query is then answered with an error. A query
-that has crashed an earlier logic process is refused. Queries are not in the log, so neither changes
-replicated state. The same holds for each guard that a subscription runs.
+Each query is copied to shared memory, where the supervisor sees it. If the query exceeds its budget
+of time, the supervisor sends SIGUSR2, which interrupts the application's code; the query is then
+answered with an error. A query that has crashed an earlier logic process is refused. Queries are
+not in the log, so neither an interrupt nor a refusal changes replicated state. Each guard that a
+subscription runs is protected in the same way.
 """
 
 import signal
@@ -51,7 +52,8 @@ ANSWERS_NS = 1_000_000
 """Queries that arrive together are answered together, up to this size and time, so that the gateway
 is woken once for many."""
 SCAN_MIN = 2000
-"""The slow log names a query's lookups that examine this many actors, since no replay can."""
+"""The slow log names a query's lookups that examine at least this many actors. Queries are not in
+the log, so no replay could find them later."""
 CRASHED = "this query has crashed the replica's logic process, and is not run again"
 LARGE = (
     *(TrackQuery, QueryAs, ListParked, ListEffects, ListEffectsOf, ListGivenUp, FindSources),
@@ -62,7 +64,8 @@ _SHIPPED = tuple(SHIPPED)
 
 
 class QueryInterrupted(KeyboardInterrupt):
-    """Raised inside a query or a slice that is overdue. `except Exception` does not catch it."""
+    """Raised inside a query, or a slice of a preparation (preparer.py), that is overdue.
+    `except Exception` does not catch it."""
 
 
 @define(eq=False)
@@ -74,7 +77,8 @@ class QueryGuard:
     crashed: Collection[str] = ()
     """The fingerprints of the queries that have crashed logic."""
     aborted: deque[bytes] = field(factory=deque[bytes], init=False)
-    """The queries of the last batch that have no answer, since the time was hidden from them."""
+    """The queries of the last batch that were aborted because they asked for the time while it was
+    too old (reads.py)."""
     _checks: int = field(default=0, init=False)
 
     def install(self) -> None:
@@ -88,9 +92,12 @@ class QueryGuard:
         part_bytes: int = PART_BYTES,
         hold: Callable[[memoryview, State], bool] = lambda _query, _state: False,
     ) -> tuple[bytes, int]:
-        """Answer a batch of the queries at the start of a run. Returns the ANSWER slots or their parts,
-        and how many bytes of the run were consumed. C answers the common case (query_loop.c).
-        `hold` may take any other query, to have it answered later."""
+        """Answer a batch of the queries at the start of a run.
+
+        Returns the ANSWER slots or their parts, and how many bytes of the run were consumed. C
+        answers the common case (query_loop.c). Every other query is first offered to `hold`, which
+        may take it in order to answer it later.
+        """
         SCANS.report_to(machine.stopwatch.note_scan, SCAN_MIN)
         try:
             return self._answer_batch(machine, run, part_bytes, hold)
@@ -119,7 +126,9 @@ class QueryGuard:
                     machine.answer_queries, run[at:], watch, room, due_ns
                 )
                 uncaught = 1 if isinstance(error, TimeHidden) else 0
-                if refusals > uncaught:  # Python finds out who has caught it.
+                # A query has caught the exception that hides the time. Run the batch again in
+                # Python, which finds out which query that was.
+                if refusals > uncaught:
                     batch, done, error = b"", 0, None
             if isinstance(error, QueryInterrupted | TimeHidden):
                 length = slots.HEADER.unpack_from(run, at + done)[0]
@@ -145,12 +154,15 @@ class QueryGuard:
             return failed_answer(query, index, CRASHED)
         running.query[: len(query)] = query
         running.words[RUNNING] = QUERYING
-        machine.stopwatch.enter(Activity.SYSTEM)  # Until it turns out to be a method's.
+        # The time counts as the system's, until the query turns out to be for one of the app's
+        # methods.
+        machine.stopwatch.enter(Activity.SYSTEM)
         try:
             answer = machine.read_time.run(machine.query, query, index)
         except (QueryInterrupted, TimeHidden) as error:
             answer = self._ended_by(error, query, index)
-        # Another exception skips this line, so that the supervisor sees the query.
+        # Any other exception skips this line, so that the supervisor sees which query has crashed
+        # logic.
         running.words[RUNNING] = IDLE
         machine.stopwatch.note_answer(len(answer))
         machine.stopwatch.enter(Activity.OVERHEAD)
@@ -165,9 +177,12 @@ class QueryGuard:
         event: int,
         sender: str | None,
     ) -> bool | None:
-        """`Machine.may_read`; also None if the guard exceeds the budget, or has crashed logic before.
-        Raises TimeHidden."""
-        self._checks += 1  # The supervisor tells queries apart by their headers.
+        """Call `Machine.may_read` under the protection that a query gets. Raises TimeHidden.
+
+        The result is also None if the guard exceeds the budget, or has crashed logic before.
+        """
+        # Each check needs a new number, since the supervisor tells queries apart by their headers.
+        self._checks += 1
         running, body = self.running, f"{actor_type} {event} {caller} {sender}".encode()
         length = COMMAND.size + len(key) + len(body)
         head = COMMAND.pack(length, slots.QUERY, SYSTEM, NO_SESSION, self._checks, 0, len(key), 0)
@@ -195,8 +210,11 @@ class QueryGuard:
         return failed_answer(query, index, reason)
 
     def _interrupt(self, number: int, frame: FrameType | None) -> None:
-        """leftfold's own code is never interrupted, since it may be rolling a write back. The
-        supervisor repeats the signal."""
+        """Raise QueryInterrupted if the overdue query is in the app's code.
+
+        leftfold's own code is never interrupted, since it may be rolling a write back. The signal
+        is then ignored, and the supervisor sends it again.
+        """
         running = self.running
         if frame is None or not 0 != running.interruptible_number() == running.words[OVERDUE]:
             return

@@ -1,15 +1,17 @@
 """Answers queries and subscriptions between entries, with a recent time and within their budget.
 
-Consensus says when the last entry's time is too old (runtime/consensus/read_times.py). A read that asks
-for it then is aborted, waits for one new entry (timed_reads.py), and runs again. If this replica does
-not lead, or stops, the read is sent back, and its client goes to the leader. If the leader cannot
-write, a query gets the old time, but a guard does not, and a subscription goes on waiting.
+A query or a subscription (a *read*) sees the time of the log's last entry. The consensus process
+says when that time is too old (runtime/consensus/read_times.py). A read that then asks for the time
+is aborted, waits for one new entry (timed_reads.py), and runs again. If this replica does not lead,
+or stops, the read is sent back, and its client goes to the leader. If the leader cannot write, a
+query gets the old time, but an access guard that asks for it fails, and a subscription goes on
+waiting.
 
 A subscription that wants past events scans all that are retained, and may have to run the guards of
 many actors. So these subscriptions are served in slices, between which entries are applied, and
-each is answered as if it had arrived last. Sessions take turns, so that one client's burst does not
-delay another's subscription. Even sorting thousands by session would hold up the entries behind
-them, so that is done in slices too.
+each is answered as if it had arrived just before its last slice. Sessions take turns, so that one
+client's burst does not delay another's subscription. Even sorting thousands of subscriptions by
+session would hold up the entries behind them, so that is done in slices too.
 """
 
 from collections import OrderedDict, deque
@@ -49,7 +51,8 @@ class _Subscription(NamedTuple):
 
 
 class _Turns:
-    """The subscriptions that need a slice. Sessions take turns, and so do a session's own."""
+    """The subscriptions that need a slice of time. Sessions take turns, and so do the subscriptions
+    within a session."""
 
     def __init__(self) -> None:
         self._by_session = OrderedDict[bytes, OrderedDict[bytes, _Subscription]]()
@@ -94,7 +97,8 @@ class _Slice:
 
 @define(eq=False)
 class Reads:
-    """The reads of one replica. What its methods return is for `egress`."""
+    """The queries and subscriptions of one replica. The methods return slots for the ring `egress`,
+    which leads to the gateway."""
 
     guard: QueryGuard
     long_polls: LongPolls

@@ -54,16 +54,20 @@ class RecentOutputs:
             self.first = oldest + 1
 
     def restart(self, index: int) -> None:
-        """The state is that of a snapshot of entry `index`."""
+        """Forget all outputs, because the state was replaced by a snapshot of entry `index`."""
         self.runs.clear()
         self.kept_bytes, self.first = 0, index + 1
 
     def digests(
         self, index: int, *, with_sources: bool = False, handlers_forbid: bool = True
     ) -> array[int] | None:
-        """Digests of an applied entry's outputs up to the end of each ordinal, chained from 0;
-        None: not kept any more. `with_sources`: the last byte of each is an `OutputOrigin`.
-        `handlers_forbid`: whether that rule holds, so that FORBIDDEN may come from an actor."""
+        """Return the digest after each command of an applied entry, or None if its outputs are no
+        longer kept.
+
+        The digests are chained, starting from 0. If `with_sources` is set, the last byte of each is
+        an `OutputOrigin`. `handlers_forbid` says whether the active cluster version lets a reply of
+        FORBIDDEN come from an actor.
+        """
         if index < self.first:
             return None
         outputs = next((run for at, run in self.runs if at == index), bytearray())
@@ -104,8 +108,8 @@ class RecentOutputs:
 
 
 def by_ordinal(index: int, run: bytes | bytearray) -> array[int]:
-    """The digest after each ordinal of an entry; an ordinal without outputs has that of the one
-    before it."""
+    """Return the digest after each ordinal (each command's position) of an entry. An ordinal
+    without outputs repeats the previous digest."""
     values = array("I")
     chain = 0
     for kind, _, slot in slots.slots_of(memoryview(run)):
@@ -116,7 +120,9 @@ def by_ordinal(index: int, run: bytes | bytearray) -> array[int]:
             fields = REPLY.unpack_from(slot)
             at, ordinal = fields[5], fields[6]
             if at != index or ordinal + 1 < len(values):
-                ordinal = len(values)  # A kept reply is sent again, with its first position.
+                # This is a cached reply that is sent again. It carries the position of its first
+                # run, so it counts as the next ordinal.
+                ordinal = len(values)
         while len(values) <= ordinal:
             values.append(chain)
         chain = values[ordinal] = crc32(slot, chain)

@@ -4,9 +4,9 @@ log.
 A message whose class is gone, or whose fields no longer fit, is reported before the replica serves
 clients. Otherwise the replay would answer it with an error that no client receives.
 
-Only entries that an operator has accepted are checked here (build_check.py). A command that no
-build could ever read looks the same. So the operator has two choices: start the old code, or skip
-the command permanently.
+Only entries that an operator has accepted are checked here (build_check.py). This check cannot tell
+such a command from one that no build could ever read. So the operator has two choices: start the
+old code, or skip the command permanently.
 """
 
 from collections.abc import Container

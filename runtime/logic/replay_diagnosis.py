@@ -59,8 +59,12 @@ def _describe(failure: Failure, machine: Machine) -> str:
 
 
 def _causes(digests: ReplayDigests, machine: Machine) -> Iterator[str]:
-    """The commands that differ come first. But any handler of their actors may have left a
-    difference in the state, and a timer's is not among the commands."""
+    """Yield the likely causes of the difference, as found in the handlers' code.
+
+    The handlers of the suspected commands come first. The other handlers of their actors follow,
+    since any of them may have left a difference in the state, and timers are not among the
+    suspects.
+    """
     app, suspects = machine.app, digests.suspects
     actors = {route.actor.id for route in suspects} or app.actor_types.keys()
     others = *app.commands.values(), *app.timers.values(), *app.results.values()

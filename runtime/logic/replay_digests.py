@@ -1,9 +1,10 @@
 """Checks that a replay produces the outputs that clients received.
 
-Each entry records the leader's digest of all outputs up to an earlier entry (`outputs_note` in
-slots.py), and the file `acknowledged` has this replica's own digest of its newest one. If the replay
-reaches another digest, its state is not the one that clients saw: a library, a file or the version
-of Python has changed, or a handler is not deterministic. Logic then emits nothing, and consensus
+*Outputs* are replies and events, and a *digest* is a running checksum of them. Each entry records
+the leader's digest up to an earlier entry (`outputs_note` in slots.py). The file `acknowledged`
+also has this replica's own digest up to the newest entry that it had applied. If the replay reaches
+another digest, its state is not the one that clients saw: a library, a file or the version of
+Python has changed, or a handler is not deterministic. Logic then emits nothing, and consensus
 repairs or stops the replica (runtime/consensus/state_repair.py).
 
 Two kinds of entries explain a difference. A SKIP entry makes the digests that were recorded before
@@ -57,7 +58,7 @@ class ReplayDigests:
             self._skips.add((index, ordinal))
 
     def restart(self, index: int) -> None:
-        """The replay continues after a snapshot of this entry."""
+        """Continue the check after a snapshot of entry `index` has replaced the state."""
         self.agreed, self.verdict = index, ReplayVerdict()
         self._skips = {position for position in self._skips if position[0] > index}
 
@@ -77,7 +78,8 @@ class ReplayDigests:
             self._differs(index)
 
     def after(self, entry: slots.EntryHeader, body: memoryview, digest: int, app: App) -> None:
-        """An entry was applied by this app, and has led to this digest."""
+        """Record the digest that applying an entry with this app has led to, and compare it with
+        `acknowledged`."""
         index = entry.index
         self._digests[index & slots.DISTANCE_MAX] = digest
         if entry.kind == EntryKind.COMMANDS:
@@ -100,7 +102,8 @@ class ReplayDigests:
     def _settle(self, index: int, record: QuarantineRecord) -> None:
         if not record.is_first:
             return
-        # This does not settle a difference that precedes the one the replicas found.
+        # A quarantine does not explain a difference that began before the entry at which the
+        # replicas found theirs.
         found_at = 0 if record.quarantine is None else record.quarantine.index
         if self.verdict.finding is Finding.DIFFERS and found_at <= self.verdict.index:
             self.verdict = ReplayVerdict()
@@ -141,7 +144,7 @@ def _commands(app: App, index: int, body: bytes) -> Iterator[tuple[Route, str]]:
             encoded = body[at + COMMAND.size : at + COMMAND.size + key_bytes]
             try:
                 key = app.decode_key(route.actor.id, encoded)
-            except ValueError:  # The command was refused for that.
+            except ValueError:  # The key is invalid, and the command was refused for that.
                 key = encoded
             yield route, f"{index}.{ordinal} {route.message.__qualname__} for {key!r}"
         at, ordinal = at + slots.padded(length), ordinal + 1

@@ -40,7 +40,7 @@ class ReplayOutput:
         return self._before is not None
 
     def switch(self, replays: bool) -> None:
-        """The following entries are replayed, or they are new."""
+        """Mark the output of the following entries if they are replayed, or stop marking it."""
         if replays and self._before is None:
             self._before = sys.stdout, sys.stderr
             sys.stdout, sys.stderr = MarkedStream(sys.stdout), MarkedStream(sys.stderr)

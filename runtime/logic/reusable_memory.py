@@ -31,7 +31,11 @@ def reusable_bytes() -> int:
 
 
 def _free_in_python() -> int:
-    """Python only prints these statistics, to the C library's stderr."""
+    """Return the free bytes in Python's allocator.
+
+    Python offers these statistics only by printing them to the C library's stderr, so that is
+    redirected for a moment.
+    """
     with open(memory_file("allocator statistics"), "rb", buffering=0) as statistics:
         stderr = os.dup(2)
         try:

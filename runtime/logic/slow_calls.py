@@ -1,4 +1,8 @@
-"""Names the slow laps of the machine's stopwatch, and reports them for the slow log."""
+"""Reports slow calls and pauses for the slow log.
+
+The machine's stopwatch times each call or activity as one *lap*, and keeps the slow ones. This
+module looks up the method, key and caller of each.
+"""
 
 import time
 from collections.abc import Callable
@@ -19,10 +23,11 @@ from ..replica.topology import LOGIC
 
 @define(eq=False)
 class SlowCalls:
-    """Reports nothing from before its first poll, so a replay leaves no lines."""
+    """Reports the slow laps. It reports nothing from before its first poll, so a replay leaves no
+    lines."""
 
     slow_ms: int = 0
-    """0: nothing is reported."""
+    """The time from which a lap counts as slow. 0 means that nothing is reported."""
     _stopwatch: object = field(default=None, init=False)
 
     def poll(self, machine: Machine, report: Callable[[dict[str, Any]], None]) -> None:

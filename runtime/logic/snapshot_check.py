@@ -2,8 +2,8 @@
 have.
 
 The new code then reads the snapshot itself, so no entry judges the release or runs its migrations.
-In their place, the code has to pass `leftfold schema check` against the snapshot's schema, and may
-bring no migration. Only this replica's start depends on that, so nothing here is replicated.
+Instead, the code has to pass `leftfold schema check` against the snapshot's schema, and may bring
+no migration. Only this replica's start depends on that, so nothing here is replicated.
 """
 
 from collections.abc import Iterable, Iterator
@@ -33,8 +33,8 @@ def peek_schema(content: Iterable[bytes]) -> tuple[bytes, Iterator[bytes]]:
 
 
 def check_release(machine: Machine, schema: bytes) -> None:
-    """Raise SnapshotRefused if other code has restored this machine from a snapshot with that schema,
-    and may lose its values."""
+    """Raise SnapshotRefused if this machine was restored from another build's snapshot, which has
+    `schema`, and may lose some of its values."""
     build, app = machine.build, machine.app
     if build is None or build.sources or not machine.active_rules.all_releases_strict:
         return

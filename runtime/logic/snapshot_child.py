@@ -54,9 +54,11 @@ class SnapshotChild:
     index: int = field(default=0, init=False)
     invariants: InvariantCheck = field(factory=InvariantCheck, init=False)
     _refused: mmap.mmap = field(factory=lambda: mmap.mmap(-1, 2 * mmap.PAGESIZE), init=False)
-    """Written by the child alone (I1): the actor that the snapshot cannot hold."""
+    """Shared memory in which the child names the actor that the snapshot cannot hold. Only the
+    child writes to it."""
     _cpu_ns: mmap.mmap = field(factory=lambda: mmap.mmap(-1, 8), init=False)
-    """Written by the child; logic clears it while there is none."""
+    """Shared memory in which the child records its CPU time. Logic clears it only while there is no
+    child."""
 
     @property
     def pid(self) -> int:

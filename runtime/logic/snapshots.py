@@ -2,7 +2,8 @@
 snapshots and entries cost (runtime/replica/recovery_costs.py).
 
 The child of a regular snapshot goes on to check the invariants, which can take minutes. Interim
-snapshots have a child of their own, so they neither wait for that check nor end it.
+snapshots, which only shorten a restart (runtime/consensus/compaction/snapshot_schedule.py), have a
+child of their own, so they neither wait for that check nor end it.
 """
 
 from collections.abc import Callable, Iterator

@@ -1,7 +1,9 @@
-"""The queries and subscriptions that wait for an entry, because they have asked for an old time.
+"""Holds the queries and subscriptions (*reads*) that have asked for the time while it was too old.
 
-Guarantees: each leaves once the state has its time, or once this replica no longer leads. A query also
-leaves if the disk is full, and after WAIT_NS_MAX. They all share one entry.
+They wait for a new entry, which brings a newer time. One entry serves them all.
+
+Guarantees: each read stops waiting once the state has the time that it needs, or once this replica
+no longer leads. A query also stops waiting if the disk is full, and after WAIT_NS_MAX.
 """
 
 from collections.abc import Callable
@@ -14,7 +16,8 @@ from ..protocol.read_time_slots import NeededTime
 
 BYTES_MAX = 8 * 1024 * 1024
 WAIT_NS_MAX = 5_000_000_000
-"""A leader without a quorum steps down sooner, so this is for a disk that hangs."""
+"""The longest wait of a query. A leader without a quorum steps down sooner, so this limit matters
+only if the disk hangs."""
 ELSEWHERE = (slots.REFUSED_NOT_LEADER, slots.REFUSED_DRAINING)
 """The obstacles that send a read to another replica."""
 
@@ -31,7 +34,9 @@ class _Waiting(NamedTuple):
         if newest.reason in ELSEWHERE:
             return newest
         if slots.HEADER.unpack_from(self.slot)[1] == slots.SUBSCRIBE:
-            return None  # A refusal would make its client pause all other requests too.
+            # A subscription goes on waiting, since a refusal would make its client pause all other
+            # requests too.
+            return None
         if newest.reason:
             return newest
         return NeededTime(reason=slots.REFUSED_NOT_READY) if now_ns >= self.due_ns else None
@@ -39,7 +44,7 @@ class _Waiting(NamedTuple):
 
 @define(eq=False)
 class TimedReads:
-    """Oldest first."""
+    """The reads that wait, oldest first."""
 
     clock_ns: Callable[[], int]
     waiting: list[_Waiting] = field(factory=list[_Waiting], init=False)

@@ -1,15 +1,19 @@
 """Chooses how many timers the next TIME entry fires, so that timers and clients share logic's time.
 
-The leader has one such entry in flight at a time. It is short, unless due timers had to wait for it:
-then it may take as long as they waited. So a backlog of timers gets about half of a busy replica's
-time, and most of an idle one's.
+The leader has one such entry in flight at a time. An entry is normally short. But if timers that
+were due had to wait for it, it may take as long as they waited. So a backlog of timers gets about
+half of a busy replica's time, and most of an idle one's.
 
-An entry cannot end early when memory runs out, so what its timers emit or allocate counts as time too.
+An entry cannot end early when memory runs out, so the bytes that its timers emit or allocate count
+as time too.
 
-It also tells the leader when the app's timers are due, and when they will be too many for the widest
-entry that may go ahead of requests (runtime/replica/timer_outlook.h).
+The choice is a *pace*: for each handler, the number of its timers that fill an entry.
 
-Nothing here is state. The leader writes the choice into the log, so it may depend on a clock.
+This module also tells the leader when the app's timers are due, and when they will be too many for
+the widest entry that may go ahead of requests (runtime/replica/timer_outlook.h).
+
+Nothing here is replicated state. The leader writes the pace into the entry, so every replica fires
+the same timers although the pace depends on a clock.
 """
 
 from array import array
@@ -29,11 +33,14 @@ from ..replica.config import NS_PER_S
 from ..replica.request_costs import RequestCosts
 
 TURN_MIN_NS = 20_000_000
-"""An entry's timers may always take this long. With much less, logic would mostly wait for commits."""
+"""An entry's timers may always take this long. With much less, the logic process would mostly wait
+for commits."""
 TURN_MAX_NS = 100_000_000
-"""An overloaded leader keeps less than this of clients' work ahead of each entry."""
+"""The longest time for an entry's timers. An overloaded leader keeps less than this of clients'
+work ahead of each entry."""
 BYTE_NS = 10
-"""What a byte counts for. An entry then takes 2 to 10 MB, which the reserve of a small replica holds."""
+"""The time that one emitted or allocated byte counts for. An entry then uses 2 to 10 MB, which fits
+into the memory reserve of a small replica."""
 GROWTH_MAX = 4
 SMALL_COUNT = 64
 """Above this count, an entry fires at most GROWTH_MAX times as many timers as the one before. An entry
@@ -50,8 +57,8 @@ CACHE, FIX = "leftfold.actors.cache", "leftfold.actors.fix"
 
 @define(eq=False)
 class _DueRate:
-    """How fast timers have fallen due of late. It goes by their due times, so an entry that catches up
-    counts like the many that it replaces."""
+    """How fast timers have fallen due recently. It is measured by their due times and not by when
+    they fire, so one entry that catches up counts like the many entries that it replaces."""
 
     _last_due_ns: int = 0
     _span_ns: float = RATE_WINDOW_NS
@@ -95,7 +102,7 @@ class TimerPacer:
         self.shared.set_outlook(table.outlook())
 
     def _follow(self, machine: Machine) -> None:
-        """Another build has taken over, or another state was restored."""
+        """Adapt to another build that has taken over, or to a state that was restored."""
         app, table = machine.app, machine.state.timers.by_id
         if app is not self._app:
             self._costs_ns.clear()
@@ -181,5 +188,6 @@ def _is_from(route: Route, *packages: str) -> bool:
 
 
 def _rounded(count: float) -> int:
-    """The nearest power of two. A pace that rarely changes lets consensus stay on its fast path."""
+    """Round a count to the nearest power of two. The pace then rarely changes, which lets consensus
+    stay on its fast path."""
     return 1 << max(0, round(log2(count)))

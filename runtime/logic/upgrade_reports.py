@@ -18,7 +18,8 @@ NAMED_MAX = 10
 def report_upgrade(
     old: App, machine: Machine, warnings: list[str], report: Callable[[dict[str, Any]], None]
 ) -> None:
-    """The machine has just switched from `old` to another App, with these `upgrade_warnings`."""
+    """Report that the machine has switched from `old` to another App. `warnings` come from
+    `upgrade_warnings`."""
     with reporting("The report of an upgrade"):
         advice.warn_of_broken_methods(old, machine.app)
         for name in machine.migrated:
@@ -45,9 +46,11 @@ def report_upgrade(
 def upgrade_warnings(
     old: App, machine: Machine, widenings: list[str] | None = None, called: Collection[int] = ()
 ) -> list[str]:
-    """What operators should know about the switch from `old` that the machine has just made. Unless
-    its `widenings` are known, this reads the sources of both builds. `called` has the ids of the
-    messages that this replica has handled."""
+    """Return what operators should know about the switch from `old` that the machine has just made.
+
+    `widenings` describes how the switch widens access. If it is None, this reads the sources of
+    both builds to find out. `called` has the ids of the messages that this replica has handled.
+    """
     new, warnings = machine.app, list[str]()
     with reporting("The report of an upgrade"):
         if machine.state.withdrawn_build:
@@ -78,7 +81,7 @@ def describe_withdrawn_build(machine: Machine) -> str:
         remedy = "Release corrected code, or correct the data and run `leftfold upgrade --now`"
     elif machine.active_rules.refusals_remembered:
         fate = "was rolled back"
-    else:  # An older snapshot does not say which.
+    else:  # Under older cluster versions, the state does not record which of the two it was.
         fate = "was rolled back or aborted"
     return (
         f"Build {state.withdrawn_build} of the app, with which this replica was started, {fate}, so "
@@ -87,7 +90,10 @@ def describe_withdrawn_build(machine: Machine) -> str:
 
 
 def _of_data_files(machine: Machine) -> Iterator[str]:
-    """Say so if a rollback has left the code as it was. The withdrawn name then extends the active one."""
+    """Yield a warning if a rollback has changed only data files, and left the code as it was.
+
+    The name of the withdrawn build then begins with the active build's name.
+    """
     state = machine.state
     if machine.build is None or not state.withdrawn_build.startswith(machine.build.name):
         return

@@ -1,7 +1,8 @@
 """Adds up what the web servers report about their pages, for the metrics.
 
-They report with each poll for changes, which is a query: none of this is replicated state, and only
-the leader hears it. A web server that has stopped reporting no longer counts.
+A web server sends its report with each poll for changes. That poll is a query, so none of this is
+replicated state, and only the leader receives the reports. A web server that has stopped reporting
+no longer counts.
 """
 
 from collections.abc import Callable

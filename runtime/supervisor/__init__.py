@@ -17,4 +17,8 @@ slow_requests.py  finds the slow requests that none of its other lines explains
 watchdog.py       finds a process that hangs
 audit_log.py      records who made each operator's request
 sd_notify.py      readiness and the watchdog, for systemd
+
+The four are the *gateway*, which owns the sockets; *consensus*, which runs Raft; the *journal*,
+which writes the log to disk; and *logic*, which runs the app's actors. They are always started
+together, and each such start is a *generation*.
 """

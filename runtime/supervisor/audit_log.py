@@ -46,8 +46,12 @@ def write_audit(directory: Path, records: list[dict[str, Any]]) -> Iterator[tupl
 
 
 def erase_keys(directory: Path, time_ns: int) -> Iterator[str]:
-    """Remove the actor's key, which may name a person, from the inspections up to this time. Who
-    inspected which type of actor stays on record. Yields warnings."""
+    """Remove the actor's key, which may name a person, from the records of inspections up to this
+    time.
+
+    Who inspected which type of actor stays on record. Yields a warning for each file that cannot be
+    rewritten.
+    """
     last = _time_text(datetime.fromtimestamp(time_ns / 1e9, UTC)).encode()
     for name in (AUDIT_NAME, REFUSED_NAME):
         for path in (directory / name, directory / f"{name}.1"):

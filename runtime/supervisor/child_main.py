@@ -88,7 +88,7 @@ class ProcessContext:
     memory: dict[str, int]
     """The descriptors of this process's shared memory."""
     position: int
-    """The descriptor of the position of the command that logic is running."""
+    """The descriptor of the shared memory that shows which command logic is running."""
     port: int
     resp_port: int | None
     snapshot_socket: int
@@ -97,10 +97,11 @@ class ProcessContext:
     crashed_queries: list[str]
     """The fingerprints of the queries that have crashed earlier logic processes."""
     started: StartedBuild | None
-    """The build that an earlier generation offered, if one got that far."""
+    """The build of the app that an earlier start of the four processes has loaded, if one got that
+    far."""
 
     def running_command(self) -> RunningCommand:
-        """Map the position."""
+        """Map the shared memory that shows which command logic is running."""
         return RunningCommand.open(Path(f"/proc/self/fd/{self.position}"))
 
     def report(self, fields: dict[str, Any]) -> None:
@@ -186,7 +187,7 @@ def _never() -> bool:
 def _stop_on_signal() -> Callable[[], bool]:
     """Return a function that says whether the supervisor has sent SIGUSR2.
 
-    It sends it at the end of a drain, when the rings are empty.
+    The supervisor sends that signal at the end of a graceful stop, when the rings are empty.
     """
     received: list[int] = []
     signal.signal(signal.SIGUSR2, lambda number, frame: received.append(number))
@@ -387,7 +388,8 @@ def _run_logic(context: ProcessContext) -> int:
     )
     process.query_guard.install()
     process.slow_calls.slow_ms = recording.slow_ms_of(config)
-    os.register_at_fork(after_in_child=lambda: process.machine.stopwatch.detach())  # (I1)
+    # A forked child must not write to the metrics, since each shared word has only one writer.
+    os.register_at_fork(after_in_child=lambda: process.machine.stopwatch.detach())
     role = Counters.attach(directory / "counters", CONSENSUS, protected=True).counters["role"]
     leader = list(Role).index(Role.LEADER)
     process.reports.failures.is_leader = lambda: role.value == leader

@@ -1,8 +1,9 @@
-"""Count how often one command has crashed logic. After the third crash, park the replica.
+"""Counts how often one command has crashed the logic process. After the third crash, the replica is
+*parked*: it refuses to start.
 
 The count is in the file `crashes.json`. After each crash the replica restarts and applies the
-command again, so without a limit it would restart forever. A parked replica does not start until
-the operator decides: skip the command, or remove a cause outside the app's code and retry. A fixed
+command again, so without a limit it would restart forever. A replica stays parked until the
+operator decides to skip the command, or remove a cause outside the app's code and retry. A fixed
 handler does not help, since each entry is applied by the build that the log names for it.
 """
 
@@ -49,7 +50,8 @@ def note_ready(directory: Path, applied: int) -> None:
 
 
 def memory_cause(status: int) -> str:
-    """How a process with this exit status has ended, if that points to memory; else empty."""
+    """Describe how a process with this exit status has ended, if that points to a lack of memory.
+    Otherwise return ""."""
     if status == -signal.SIGKILL:
         return "was killed, probably for lack of memory,"
     return "ran out of memory" if status == EXIT_OUT_OF_MEMORY else ""

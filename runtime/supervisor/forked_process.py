@@ -4,8 +4,9 @@ Starting Python and importing leftfold takes most of the startup time, so it is 
 template (template.py) imports what the four need, forks them and exits, and the kernel reparents
 them to the supervisor. They share the memory of the imported modules.
 
-A template's standard streams are one socket. It receives the specs and their descriptors there, and
-answers with a line of process ids, or with a traceback.
+All of a template's standard streams are one socket. There it receives the *specs*, which are the
+arguments of each process, along with their descriptors, and answers with a line of process ids, or
+with a traceback.
 """
 
 import json
@@ -64,7 +65,8 @@ class ForkedProcess:
         if self.poll() is None and timeout is not None:
             ended = pidfd_open(self.pid)
             try:
-                poll = select.poll()  # `select` takes only low descriptor numbers.
+                # Use `poll`, since `select.select` takes only low descriptor numbers.
+                poll = select.poll()
                 poll.register(ended, select.POLLIN)
                 if not poll.poll(1_000 * max(0, timeout)):
                     raise subprocess.TimeoutExpired(f"process {self.pid}", timeout)
@@ -99,7 +101,8 @@ class Template:
 
     @classmethod
     def with_environment(cls, environment: Mapping[str, str]) -> Template:
-        """The early template if it fits, or else a new interpreter."""
+        """Return the template that was forked early if it has this environment, or else start a new
+        one."""
         early, Template.early = Template.early, None
         if early is not None:
             if early.environment == environment and early.process.poll() is None:
@@ -120,12 +123,13 @@ class Template:
         return cls(process, link, environment)
 
     def ask(self, processes: Mapping[str, Mapping[str, Any]]) -> str:
-        """Send the specs, wait for it to exit, and return its last line. Raises TimeoutError."""
+        """Send the specs, wait for the template to exit, and return its last line. Raises
+        TimeoutError."""
         descriptors = sorted({each for spec in processes.values() for each in spec["descriptors"]})
         answer = b""
         with self.link as link:
             link.settimeout(START_S_MAX)
-            with suppress(ConnectionError):  # If it has failed, what it printed says why.
+            with suppress(ConnectionError):  # If the template has failed, what it printed says why.
                 socket.send_fds(link, [b" "], descriptors)
                 link.sendall(json.dumps(processes).encode() + b"\n")
             with suppress(ConnectionError):

@@ -1,7 +1,10 @@
-"""Loads the build that a replica offers, within one of its four processes.
+"""Loads the app's code within one of a replica's four processes.
+
+The code that the replica was started with is the build that it *offers*. If a process crashes, the
+supervisor starts all four again, as a new *generation*.
 
 The first logic process tells the supervisor which build that is, and which files it consists of
-(started_code.py). A later logic process offers the same build, or none.
+(started_code.py). The logic process of a later generation loads the same build, or fails.
 """
 
 import os
@@ -40,7 +43,8 @@ FROM_A_COPY = (
 
 
 class CodeChanged(Exception):
-    """The app's files have changed under this process, so another generation must load it."""
+    """The app's files have changed since the replica was started, so another generation must load
+    the app from a copy."""
 
 
 @frozen
@@ -99,7 +103,7 @@ def load_build(config: ReplicaConfig, started: StartedBuild | None, report: Repo
         refuse_imports_outside(loader.code)
         report({"started": _description(loader, modules)})
     elif started.copy is None:
-        if loader.offered.names != started.names:  # A file was added, say.
+        if loader.offered.names != started.names:  # For example, a file was added.
             raise CodeChanged
     elif loader.code_name == started.code:
         loader.offered = BuildRecord(started.names, NEWEST, bytes.fromhex(started.sources_hex))
@@ -112,7 +116,8 @@ def load_build(config: ReplicaConfig, started: StartedBuild | None, report: Repo
 
 
 def _checked_app(config: ReplicaConfig, started: StartedBuild | None, report: Report) -> App:
-    """Import the app, and make the checks that `leftfold run` leaves to logic at a restart."""
+    """Import the app, and make the checks that `leftfold run` leaves to the logic process when it
+    starts an existing replica."""
     with variables_read(config.app) as variables:
         try:
             app = import_app(config, started)
@@ -174,7 +179,8 @@ def _description(loader: BuildLoader, modules: dict[str, Path]) -> dict[str, Any
 
 
 def _path_texts(files: dict[str, Path]) -> dict[str, str]:
-    """The names and paths, quoted, since a report cannot hold one that is not valid UTF-8."""
+    """Return the names and paths with percent-encoding, since a report cannot hold text that is not
+    valid UTF-8."""
     return {
         quote(os.fsencode(name)): quote(os.fsencode(path.absolute()))
         for name, path in files.items()

@@ -1,9 +1,9 @@
 """The slow log: one line for each thing that has held up a process for longer than --slow-ms.
 
-Logic reports its own slow calls. Slow syncs, the other processes' collections and waits for a core
-are found here, in the metrics and in /proc, so they cost those processes nothing. The rate of lines
-is limited, and the latest are kept in `replica.json`, also across a restart. A call that does not
-end is left to stalls.py.
+The logic process reports its own slow calls. This module finds the slow syncs, the other processes'
+garbage collections, and waits for a CPU core. It reads them from the metrics and from /proc, so
+finding them costs those processes nothing. The rate of lines is limited, and the latest are kept in
+`replica.json`, also across a restart. A call that does not end is left to stalls.py.
 """
 
 import json
@@ -34,11 +34,13 @@ HISTOGRAMS = {
     **{(process, "gc_ns"): "garbage collection" for process in (GATEWAY, CONSENSUS, JOURNAL)},
 }
 STARVED_SHARE = 0.75
-"""A process that waits for less of the time is only sharing its core."""
+"""A process is *starved* if it spends this share of its time waiting for a core. With less, it is
+only sharing its core."""
 STARVED_NS_MAX = 5 * NS_PER_S
-"""A process that stays starved gets a line for each such wait."""
+"""A process that stays starved gets a line each time that its waits add up to this."""
 STARVED_CPU_SHARE = 0.1
-"""Work that computes for more of its time is itself part of the cause."""
+"""A slow event is blamed on starvation only if it computed for at most this share of its time.
+Otherwise its own work is part of the cause."""
 POLLS_KEPT = 600
 
 
@@ -53,7 +55,8 @@ class Starvation:
     _cpu_ns: int = field(default=0, init=False)
 
     def poll(self, now_ns: int, total_wait_ns: int, total_cpu_ns: int) -> tuple[int, int]:
-        """The wait and the CPU time of a period that has just ended, or else zeros."""
+        """Take the latest totals. If a period of starvation has just ended, return its wait and its
+        CPU time; otherwise return zeros."""
         wait_ns, cpu_ns = total_wait_ns - self.total_wait_ns, total_cpu_ns - self.total_cpu_ns
         if not wait_ns and not cpu_ns:
             self.polled_ns = now_ns
@@ -73,7 +76,8 @@ class Starvation:
 
 @define(eq=False)
 class RateLimit:
-    """A token bucket. An event that is twice as long as all since it was last full always passes."""
+    """A token bucket that limits the rate of lines. An event passes anyway if it took twice as long
+    as every event since the bucket was last full."""
 
     _bucket: Bucket = field(factory=lambda: Bucket(BURST_LINES, LINES_PER_S))
     _longest_ms: float = 0.0
@@ -96,7 +100,8 @@ class RateLimit:
         return msgspec.structs.replace(event, omitted=omitted)
 
     def admit_last(self, now_s: float) -> SlowEvent | None:
-        """The last omitted event, once the rate allows. So the end of a flood is counted too."""
+        """Return the last omitted event once the rate allows, so that the events at the end of a
+        flood are counted too."""
         if self._last_omitted is None:
             return None
         self._omitted -= 1
@@ -109,7 +114,7 @@ class SlowLog:
 
     directory: Path
     slow_ms: int
-    """0: nothing is logged."""
+    """The time from which an event counts as slow. 0 means that nothing is logged."""
     on_event: Callable[[dict[str, Any]], None]
     _latest: deque[SlowEvent] = field(factory=lambda: deque[SlowEvent](maxlen=KEPT_MAX), init=False)
     _limits: dict[str, RateLimit] = field(factory=dict[str, RateLimit], init=False)
@@ -147,7 +152,7 @@ class SlowLog:
             tail.take()
         self._requests = SlowRequests(path, self.slow_ms * NS_PER_MS, time.time())
         self._forget_after_s = Counters.attach(path, CONSENSUS).counters["forget_after_s"]
-        with suppress(OSError):  # One has just exited.
+        with suppress(OSError):  # A process may have just exited.
             self._starvations = {
                 (process, pid): Starvation(*_scheduling_of(pid)) for process, pid in pids.items()
             }
@@ -190,7 +195,8 @@ class SlowLog:
     def _log(self, admitted: SlowEvent) -> None:
         self._latest.append(admitted)
         if self._forget_after_s is None or self._forget_after_s.value:
-            # Nothing can erase them from the output. Before `begin`, the period is not known.
+            # With `--forget-after`, leave out the key and the caller, since nothing can erase them
+            # from the output. Do so before `begin` too, when the option is not known yet.
             admitted = msgspec.structs.replace(admitted, key=None, caller=None)
         self.on_event(msgspec.to_builtins(admitted))
 

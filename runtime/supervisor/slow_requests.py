@@ -23,7 +23,8 @@ EXPLAINED_SHARE = 0.75
 """The share of a request's time that other lines must explain, for the request to need no line of
 its own."""
 SPIKE_FACTOR = 3
-"""Times the usual latency. Between distant replicas, every request may pass the threshold."""
+"""A request is a spike only if it took this many times the usual latency. Between distant replicas,
+every request may exceed --slow-ms."""
 USUAL_PERCENTILE = 10
 """The percentile that counts as the usual latency. It is low, since a long overload would raise the
 median."""
@@ -63,7 +64,8 @@ class SlowRequests:
         self._is_in_burst = False
 
     def note_cause(self, event: SlowEvent) -> None:
-        """The requests that this has delayed need no line of their own."""
+        """Record a slow event, so that the requests which it has delayed get no line of their
+        own."""
         self._causes.append(event)
         if event.burst_calls:
             self._is_in_burst = event.is_ongoing

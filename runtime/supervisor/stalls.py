@@ -39,8 +39,8 @@ STUCK_BUDGETS = 5
 STEP_S_MAX = 0.5
 """A longer time between two polls is not counted: the whole machine may have stalled."""
 SUSPECT_S = 0.5
-"""SIGKILL comes from outside. A query is blamed for it only if it has run this long, since it may
-have used up the memory."""
+"""SIGKILL comes from outside the process. A query is blamed for it only if the query has run this
+long, and so may have used up the memory."""
 CRASHED_QUERIES_MAX = 256
 IGNORED_MS_MIN = 1_000
 STACK_S = 1.0
@@ -187,7 +187,7 @@ class Stalls:
             "replica refuses it until its next start."
         )
         self._warn(warning)
-        # Logic is gone, so `egress` still has only one producer (I2).
+        # Answer the query in logic's stead. Logic is gone, so `egress` still has only one producer.
         attachment = memory.attach(LOGIC, generation)
         reason = "the query has crashed the replica's logic process"
         egress = attachment.producers["egress"]
@@ -199,7 +199,7 @@ class Stalls:
         time.sleep(SENT_S)
 
     def reset(self) -> None:
-        """A new logic process starts."""
+        """Forget what was running, because a new logic process starts."""
         self.running.clear()
         self._seen, self.stuck, self.migration, self.migrations = (None, 0), None, None, {}
 
@@ -226,9 +226,12 @@ def message_name(details: dict[str, Any]) -> str:
 
 
 def _read_stack(path: Path, offset: int) -> str:
-    """The stack that is being written at `offset`. faulthandler writes it in many small pieces and
-    does not mark its end, so wait until it ends with a whole frame and has stopped growing. If logic
-    is preempted between two frames, only outer frames are missing."""
+    """Return the stack that is being written at `offset`.
+
+    faulthandler writes it in many small pieces and does not mark its end. So this waits until the
+    text ends with a whole frame and has stopped growing. If logic is preempted between two frames,
+    only outer frames are missing.
+    """
     deadline = time.monotonic() + STACK_S
     text = ""
     while time.monotonic() < deadline:

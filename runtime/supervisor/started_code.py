@@ -1,8 +1,12 @@
-"""Only a restart deploys: every generation of a replica runs the code that the first one ran.
+"""Makes sure that a replica's processes recover from a crash with the code that they were started
+with.
+
+Only an operator's restart deploys new code. When the supervisor itself starts the four processes
+again, as a new *generation*, they must run the code that the first generation ran.
 
 The supervisor keeps the app's files in memory. If they have changed on disk when it starts another
-generation, that one imports the app from a copy (offered_build.py). The log would not do for this,
-since it lacks a build that is not active yet, or too large.
+generation, that one imports the app from a copy (offered_build.py). The sources in the log would
+not do for this, since the log lacks any build that is not active yet or is too large.
 
 leftfold's own files are not kept. If they have changed, the replica exits.
 """
@@ -35,8 +39,11 @@ PACKAGES = (actors, raft, runtime, shm)
 
 
 def leftfold_checksum() -> int:
-    """A checksum of the code that a new process would import. It reads the files, since their times
-    change when the same release is installed again, and may not when another one is."""
+    """Return a checksum of the leftfold code that a new process would import.
+
+    It reads the files' contents, because their modification times are unreliable: they change when
+    the same release is installed again, and may not change when another one is.
+    """
     checksum = 0
     for package in PACKAGES:
         for folder, _, names in os.walk(os.path.dirname(package.__file__ or "")):
@@ -78,7 +85,7 @@ class StartedCode:
         the first generation, before the start or after it."""
         if self._leftfold is None:
             yield
-            # At this point, the checksum delays none of the four processes.
+            # Compute the checksum after the start, when it delays none of the four processes.
             self._leftfold = imported_checksum()
             return
         self._require_leftfold()
@@ -100,7 +107,8 @@ class StartedCode:
         }
         room = KEPT_BYTES_MAX
         for name in map(_unquoted, files):
-            with suppress(OSError):  # If it matters, logic will find that the copy differs.
+            # If an unreadable file matters, logic will later find that the copy differs.
+            with suppress(OSError):
                 if self._paths[name].stat().st_size <= room:
                     self._contents[name] = self._paths[name].read_bytes()
                     room -= len(self._contents[name])
@@ -137,7 +145,9 @@ class StartedCode:
 
     def _write_copy(self) -> Path:
         copy = (self.directory / COPY_NAME).absolute()
-        copy.mkdir(mode=0o700)  # The app may read a secret while it is imported.
+        # The copy is private, since it may include a secret that the app reads while it is
+        # imported.
+        copy.mkdir(mode=0o700)
         for name, original in self._paths.items():
             path = copy / name
             path.parent.mkdir(parents=True, exist_ok=True)

@@ -57,7 +57,8 @@ class StatusRecord:
 
     def write(self) -> None:
         """Write the file. A failure only causes a warning."""
-        if self.is_displaced():  # The file may be another replica's.
+        # The directory was moved or replaced, so the file at this path may be another replica's.
+        if self.is_displaced():
             return
         record = {
             "state": self.state,
@@ -80,7 +81,8 @@ class StatusRecord:
         with reporting(f"An update of {path}", self.warn):
             try:
                 _write_status(path, json.dumps(record).encode())
-            except OSError as error:  # Even on a full disk, the supervisor must end its children.
+            # Do not raise: even on a full disk, the supervisor must go on to end its children.
+            except OSError as error:
                 self.warn(f"Cannot write {path}: {error.strerror}.")
 
     def last_generation(self) -> int:

@@ -2,18 +2,20 @@
 
 If one of the four exits unexpectedly, the supervisor kills the others and waits until all are gone.
 Then it restarts all four, with new shared memory and a new generation number. They recover from
-disk; nothing in shared memory is reused (I11). That memory has no name, so no crash can leak it.
-They run the code that the replica was started with, whatever is on disk by then (started_code.py).
+disk; nothing in shared memory is reused. That memory has no name, so no crash can leak it. The new
+processes run the code that the replica was started with, whatever is on disk by then
+(started_code.py).
 
 If a process reports a fatal error (a failed fsync, a full disk, a port in use), the replica exits
-and is not restarted. If the same command crashes logic three times, the replica is parked
-(crash_counter.py). Consensus may ask for a restart, after a skip or a repair. What the four print,
-such as tracebacks, reaches the supervisor through a pipe and is passed on as events, so no outside
-reader can block them. The replica's status goes to `replica.json` (status_record.py).
+and is not restarted. If the same command crashes logic three times, the replica is *parked*, and
+does not start again until an operator decides (crash_counter.py). Consensus may ask for a restart,
+after a skip or a repair. What the four print, such as tracebacks, reaches the supervisor through a
+pipe and is passed on as events, so no outside reader can block them. The replica's status goes to
+`replica.json` (status_record.py).
 
 A graceful shutdown first stops the servers beside the replica, whose last requests need it. Then it
-drains the replica: it answers the commands that it has accepted, takes a snapshot so that the next
-start replays nothing, and has the journal mark its end. A second signal or a timeout skips the
+*drains* the replica, which answers the commands that it has accepted, takes a snapshot so that the
+next start replays nothing, and has the journal mark its end. A second signal or a timeout skips the
 remaining steps. Nothing is lost then, since the log has all commands.
 """
 
@@ -80,7 +82,8 @@ DISPLACED = (
 KILL_WAIT_S = 10.0
 RESTARTS_IN_ROW_MAX = 8
 REPAIRS_IN_ROW_MAX = 3
-"""If the replay still differs after this many snapshots from peers, the cause persists."""
+"""The most repairs from a peer's snapshot in a row. If the replay still differs after that many,
+another would not help."""
 EXIT_STOPPED, EXIT_PARKED = 0, 3
 EXIT_REPLACED = 75
 """leftfold was replaced on disk. This is EX_TEMPFAIL, after which systemd restarts the replica."""
@@ -145,7 +148,7 @@ class Supervisor:
         """
         directory = self.config.directory
         if not (directory / IDENTITY_NAME).exists():
-            require_addresses(self.config)  # Before any file is created.
+            require_addresses(self.config)  # Check this before any file is created.
         fresh = new_identity(self.config.app, limits=attrs.asdict(Limits()))
         if Template.early is not None:
             fresh = attrs.evolve(fresh, hash_seed=int(Template.early.environment["PYTHONHASHSEED"]))
@@ -213,7 +216,8 @@ class Supervisor:
             finally:
                 self.placement.end()
                 self._end_all()
-            # From now on, the replica keeps running whichever settings its code asks for.
+            # Once the replica has served, a setting that its code does not use no longer stops a
+            # new generation.
             if self.served:
                 self.config = attrs.evolve(self.config, requires_settings=False)
             # Checked first, since the disk may fail while the journal closes after a drain.
@@ -350,7 +354,8 @@ class Supervisor:
                         self.observer("died", {"process": child.name, "status": status})
                     return child.name
             if self._is_displaced():
-                # No drain: its snapshot would go into a directory whose log does not lead to it.
+                # Stop without a drain. Its snapshot would go into a directory whose log does not
+                # lead up to it.
                 self.failure = DISPLACED.format(self.config.directory)
                 return None
             if self.restart:
@@ -403,7 +408,7 @@ class Supervisor:
         """Report the progress of the last snapshot, which is all that the stop still waits for."""
         if self.status.state != "snapshotting":
             self._publish("snapshotting", index=self.reports.snapshotting)
-        # `Counters.read` would copy every histogram too.
+        # Attach to the counters, since `Counters.read` would copy every histogram too.
         with Counters.attach(self.config.directory / "counters", JOURNAL) as metrics:
             written = metrics.counters["snapshot_written_bytes"].value
         self.observer("snapshotting", {"index": self.reports.snapshotting, "bytes": written})
@@ -447,7 +452,8 @@ class Supervisor:
             case {"settled": _}:
                 self.settled = True
             case {"ready": fields}:
-                # Logic's reports on the replay were written earlier, but to another pipe.
+                # Read logic's reports on the replay first. They were written earlier, but to
+                # another pipe.
                 self._read_reports(self.children[LOGIC])
                 self.recovered = fields
                 self._serve()
@@ -472,8 +478,10 @@ class Supervisor:
                 self.reports.take(child, report)
 
     def _restart(self, message: str, failure: str | None) -> None:
-        """Start a new generation. A repair passes the `failure` to report if repairs do not
-        help.
+        """Have a new generation started.
+
+        A restart for a repair passes `failure`: the message with which the replica stops after too
+        many repairs in a row.
         """
         if self.restart:
             return

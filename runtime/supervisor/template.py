@@ -1,8 +1,9 @@
 """The template of a replica's four processes: it imports what they need, forks them, and exits.
 
-The first template is usually forked before `leftfold run` becomes the supervisor, as soon as it has
-the modules that both need. Each then imports the rest on a core of its own. Other templates are
-separate programs (forked_process.py). An app cannot tell the two kinds apart.
+The first template is usually forked from `leftfold run`, before that becomes the supervisor, as
+soon as it has imported the modules that both need. The template and the supervisor then import
+their remaining modules in parallel. Other templates are separate programs (forked_process.py). An
+app cannot tell the two kinds apart.
 
 Each of the four continues in child_main.py. Nothing is imported here until garbage collection is
 off: collections would take a fifth of the import time, and find nothing.
@@ -25,7 +26,7 @@ from typing import Any, NoReturn
 from ..start_time import cache_methods
 
 COMMON_MODULES = ("supervisor.child_main", "supervisor.forked_process")
-"""What the supervisor imports too, below `runtime`."""
+"""The modules of `runtime` that both the supervisor and the four processes import."""
 MODULES = (
     *("gateway.process", "gateway.listeners"),
     *("consensus.startup", "consensus.fast_path.switch"),
@@ -35,7 +36,7 @@ MODULES = (
 """What else the four processes import."""
 FOR_PEERS = "gateway.peers.links"
 DESCRIPTORS_MAX = 253
-"""The most that Linux passes in one message."""
+"""The most descriptors that Linux passes in one message."""
 SINGLE_DESCRIPTORS = ("printing", "reports", "eventfd", "position", "snapshot_socket")
 
 
@@ -51,14 +52,17 @@ def import_modules() -> None:
     _import_common_modules()
     for name in MODULES:
         importlib.import_module(f"leftfold.runtime.{name}")
-    importlib.import_module("leftfold.actors.determinism.portable_math")  # A handler would.
-    importlib.import_module("encodings.idna")  # `getaddrinfo` would, in each process.
+    # Otherwise a handler would import it.
+    importlib.import_module("leftfold.actors.determinism.portable_math")
+    importlib.import_module("encodings.idna")  # Otherwise `getaddrinfo` would, in each process.
 
 
 def fork_early() -> None:
     """Fork the template of the first generation. This interpreter must have been started with the
     environment of the four, and must not have changed since."""
-    with suppress(Exception):  # Otherwise a separate template runs into the error, and reports it.
+    # If an import fails, do without the early template. A separate one will run into the same
+    # error, and report it.
+    with suppress(Exception):
         _import_common_modules()
         from .forked_process import ForkedProcess, Template
 
@@ -75,7 +79,8 @@ def _detach(link: socket.socket) -> int:
     os.setsid()
     for standard, name in enumerate(("stdin", "stdout", "stderr")):
         os.dup2(link.fileno(), standard)
-        # The former stream remembers facts about its file, such as whether it can seek.
+        # Make a new stream, since the former one remembers facts about its file, such as whether it
+        # can seek.
         file = io.FileIO(standard, "w" if standard else "r", closefd=False)
         file.name = f"<{name}>"
         stream = io.TextIOWrapper(
@@ -98,7 +103,8 @@ def _detach(link: socket.socket) -> int:
 
 
 def serve() -> int:
-    """Wait for the specs, and fork their processes. Without any, the supervisor has ended."""
+    """Wait for the processes' arguments, and fork them. If none arrive, the supervisor has
+    ended."""
     import_modules()
     with socket.socket(fileno=os.dup(0)) as link, link.makefile("rb") as lines:
         copies = socket.recv_fds(link, 1, DESCRIPTORS_MAX)[1]

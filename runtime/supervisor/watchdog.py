@@ -1,6 +1,6 @@
 """Kills one of the four processes if it hangs, so that the supervisor restarts them.
 
-Each of them wakes several times a second, even when idle. A process that uses no CPU at all is
+Each process wakes several times a second, even when idle. A process that uses no CPU at all is
 therefore stopped or blocked. Three cases are left alone:
 
     logic in a handler       stalls.py reports it; a restart would only run the command again
@@ -8,8 +8,9 @@ therefore stopped or blocked. Three cases are left alone:
     a debugger's breakpoint
 
 The gateway can also hang while it runs: inside one turn of its loop, or by retrying a request that
-never fits. Its heartbeat then stands still while its CPU time grows. A slow disk, a stuck handler or
-a client that does not read only make it sleep, and its heartbeat goes on.
+never fits. Its *heartbeat*, a count of its loop's turns, then stands still while its CPU time
+grows. A slow disk, a stuck handler or a client that does not read only make it sleep, and its
+heartbeat goes on.
 """
 
 import contextlib
@@ -48,7 +49,8 @@ class Heartbeat:
     _spent_at_beat_ns: int = field(default=0, init=False)
 
     def poll(self, turns: int, spent_ns: int) -> int:
-        """Return that time. It is 0 until the first turn, since importing an app may take long."""
+        """Return the CPU time used since the count last changed. It is 0 until the first turn,
+        since importing an app may take long."""
         if turns != self._turns or not turns:
             self._turns = turns
             self._spent_at_beat_ns = spent_ns
