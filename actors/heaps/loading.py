@@ -189,7 +189,7 @@ class Loading:
     def check_copies(self, find_held: Callable[[], Container[int]]) -> None:
         """Raise Unreadable if the upcasters have left a constant whose content has changed. `find_held`
         gives the `id` of each object in the actor."""
-        if succession := self.copies and self._succession:
+        if self.copies and (succession := self._succession):
             changed = [name for name in self.copies if succession.heir_of(name) is Fate.CHANGED]
             held = find_held() if changed else ()
             if left := [name for name in changed if id(self.copies[name]) in held]:

@@ -1,9 +1,11 @@
 """Locks, queues, closures, buffers, paths, NumPy's scalars and an object's __dict__ are state too."""
 
 import queue
+import sys
 import threading
 from contextlib import suppress
 from dataclasses import field
+from importlib import util
 from pathlib import Path
 from typing import Any
 
@@ -13,6 +15,7 @@ from samples.object_worlds import Thing, restart
 
 from leftfold import Actor, ActorFailed, App, Folded, Rejected, command, query
 from leftfold.actors.codec.unfolding import unfolded
+from leftfold.testing import UpgradeRefused
 
 STEPS: list[Any] = []
 TABLE = np.arange(4)
@@ -270,3 +273,45 @@ def test_the_tools_show_them() -> None:
     fold = stored(lambda: [bytearray(b"ab"), np.eye(2), np.int8(3), Path("/a"), counter(7)])
     shown = repr(unfolded(fold.actor(Box, "k")))
     assert all(text in shown for text in ("ab", "[1.0, 0.0]", "int8", "/a", "[7]"))
+
+
+SHOP = """
+from typing import Any
+from leftfold import Actor, App, command
+
+def pricing(base, fee):
+    def price():
+        return {price}
+    return price
+
+class Shop(Actor[str]):
+    price: Any = None
+
+    @command
+    def quote(self) -> int:
+        self.price = self.price or pricing(10, 1)
+        return self.price()
+
+app = App(actors=[Shop], name="shop")
+"""
+
+
+def test_a_release_may_change_a_closure_but_not_its_variables(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def build(name: str, price: str) -> Any:
+        (path := tmp_path / f"{name}.py").write_text(SHOP.format(price=price))
+        spec: Any = util.spec_from_file_location("shop", path)
+        module = util.module_from_spec(spec)
+        monkeypatch.setitem(sys.modules, "shop", module)
+        spec.loader.exec_module(module)
+        return module
+
+    first = build("first", "base")
+    fold = Folded(first.app)
+    assert fold.at(first.Shop, "a").quote() == 10
+    second = build("second", "2 * base")
+    fold.upgrade(second.app)
+    assert fold.at(second.Shop, "a").quote() == 20
+    with pytest.raises(UpgradeRefused, match=r"price \(base\)"):
+        fold.upgrade(build("third", "base + fee").app)
