@@ -161,7 +161,7 @@ def inverse(
     """
     message = cast(Any, conversion.message if isinstance(conversion, _native.Method) else None)
     upcaster: Any = getattr(conversion, "__func__", conversion)
-    is_migration = message is not None and "__migration__" in vars(message)
+    is_migration = "__migration__" in getattr(message, "__dict__", ())
     if not is_migration and not hasattr(upcaster, "__upcasts__"):
         raise DefinitionError("@inverse(...): give the upcaster or the migration that it undoes")
     if is_migration and (types or reinterprets):
