@@ -76,8 +76,9 @@ class Client(ClusterClient):
     _closing: bool = field(default=False, init=False)
     _flushing: bool = field(default=False, init=False)
     _has_new_commands: bool = field(default=False, init=False)
-    """Whether `ask` was called since the last write. The client looks for idleness before the first
-    of these commands and before their write, which saves the others a reading of the clock."""
+    """Whether `ask` was called since the last write. The client checks whether its session has been
+    idle only before the first of these commands and before their write, so the other commands need
+    not read the clock for that."""
     _in_step: bool = field(default=False, init=False)
     _retrying: bool = field(default=False, init=False)
 
@@ -91,7 +92,7 @@ class Client(ClusterClient):
         opened = asyncio.create_task(self._opened.wait())
         try:
             done, _ = await asyncio.wait({opened}, timeout=self.connect_s)
-        except BaseException:  # The task was cancelled: nobody will close the client.
+        except BaseException:  # The task was cancelled, and nobody else will close the client.
             await self.aclose()
             raise
         finally:
@@ -122,7 +123,7 @@ class Client(ClusterClient):
             if self._may_close_session:
                 link.write(frames.close_session(self.session.id))
             link.transport.close()
-        # Before the first await, which a cancelled task never gets past.
+        # Do this before the first await, which a cancelled task never gets past.
         if self.session.dead is None:
             self.session.expire(ClientClosed("the client was closed"))
         self._deadlines.set(inf)
@@ -325,7 +326,8 @@ class Client(ClusterClient):
         return request
 
     def _watch(self, due_s: float) -> None:
-        """Requests with this deadline were submitted."""
+        """Start the timer and schedule a write, after requests with this deadline were
+        submitted."""
         if due_s < self._deadlines.due_s:
             self._deadlines.set(due_s)
         self._flush_soon()
@@ -498,7 +500,8 @@ class Client(ClusterClient):
         self._flush_soon()
 
     def _leave_unclosed(self, link: Connection) -> None:
-        """The event loop is ending, and has cancelled the connection's task."""
+        """Close the session if nobody needs it, because the event loop is ending and has cancelled
+        the connection's task."""
         if self.session.connected_now and self._may_close_session_unasked:
             link.write(frames.close_session(self.session.id))
 
@@ -578,8 +581,11 @@ class Client(ClusterClient):
 
 
 async def long_poll(client: Client, query: Command[Reply], wait_s: float) -> Reply:
-    """The answer to a system query that the replica may hold for `wait_s`. Meanwhile the client
-    watches its replica as a subscriber does, and does not take the silence for a fault."""
+    """Return the answer to a system query that the replica may hold for `wait_s`.
+
+    Meanwhile the client watches its replica as a subscriber does, and does not take the lack of an
+    answer for a fault.
+    """
     polls = client.session.long_polls
     request = client._submit(b"", query, True, None)  # pyright: ignore[reportPrivateUsage]
     polls.add(request)

@@ -1,7 +1,8 @@
 """The commands of one `ask_many` call: it keeps the window full, and returns outcomes in order.
 
-It reads no further in its input than the window has room, so its memory use is constant. However
-the call ends, each command that it took from its input has an outcome. No I/O; both clients use it.
+The *window* is the number of requests that a session may have in flight. A batch reads no more of
+its input than fits into the window, so its memory use is constant. However the call ends, each
+command that it took from its input has an outcome. No I/O; both clients use it.
 """
 
 from collections import deque
@@ -28,7 +29,8 @@ Item: TypeAlias = tuple[Key, Command[Reply]] | Command[Reply]
 """A key and a command, or the command of a function, which has no key."""
 
 CHUNK = 512
-"""Commands that are encoded before they are sent, so that the cluster works while the client does."""
+"""How many commands are encoded before they are sent. The cluster can then work on them while the
+client encodes the next ones."""
 STREAM_START, STREAM_GROWTH = 16, 8
 """A stream begins with this many commands in flight, and each reply allows this many more. Its
 commands' deadlines run from when they are read, so it must not read far ahead of slow handlers."""
@@ -46,7 +48,7 @@ class Batch:
     outcome: Callable[[Request], Any]
     withdraw: Callable[[Request], Any]
     routes: dict[type, Any]
-    """Messages of these classes need nothing but the encoder in C (codec.py)."""
+    """The message classes that C can encode by itself, each with its route (codec.py)."""
     is_traced: bool = False
     caller: str | None = None
     """The caller for whom the commands are sent, or None for the session's own caller."""
@@ -67,11 +69,13 @@ class Batch:
     _taking: tuple[Request | None, int] = field(default=(None, 0), init=False)
     """The request that `take` handled last, and where its outcome goes."""
     _gaps: int = field(default=0, init=False)
-    """The session's `gaps` when they were last looked at."""
+    """The value of `Session.gaps` when this batch last looked at it."""
     _has_gap: bool = field(default=False, init=False)
-    """A command of this call has expired with the session, and no later one may overtake it."""
+    """Whether a command of this call has failed because the session expired. No later command may
+    then overtake it."""
     _is_given_up: bool = field(default=False, init=False)
-    """A command of this list has failed with Overloaded, so the rest of its input does too."""
+    """Whether a command of this call has failed with Overloaded. The rest of the input then fails
+    in the same way."""
 
     @contextmanager
     def traced(self) -> Generator[None]:
@@ -93,7 +97,8 @@ class Batch:
 
     @property
     def room(self) -> int:
-        """How many commands to add now. If others fill the window, one waits in line with them."""
+        """How many commands to add now. If other calls fill the window, one command is still added,
+        to wait in line with theirs."""
         if self._is_too_late:
             return 0 if self.requests else CHUNK
         window = self.session.window
@@ -130,12 +135,13 @@ class Batch:
             submit(request)
         if self.requests:
             self.session.open_batches.add(self)
-        self.notice_idleness()  # The input may have taken any time.
+        self.notice_idleness()  # Check again, since reading the input may have taken any time.
         self._added += len(self.requests) - before
         return list(islice(reversed(self.requests), len(self.requests) - before))
 
     def _notice_gap(self) -> None:
-        """A gap that only other calls' commands have left does not concern this one."""
+        """Find out whether one of this call's commands has failed because the session expired.
+        Failures of other calls' commands do not matter here."""
         if self._gaps != self.session.gaps:
             self._has_gap = self._has_gap or any(map(_has_expired, self.requests))
             self._gaps = self.session.gaps
@@ -200,7 +206,11 @@ def _fail_as_overloaded(request: Request) -> None:
 
 
 def _repeats(error: Exception, function: Callable[..., Any], *arguments: Any) -> bool:
-    """Whether the call itself raised the error. If a signal handler did, it must end the batch."""
+    """Return whether calling the function again raises the same kind of error.
+
+    If it does not, the error came from a signal handler, and must end the whole batch instead of
+    becoming one command's outcome.
+    """
     try:
         function(*arguments)
     except type(error):

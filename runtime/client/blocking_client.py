@@ -54,7 +54,8 @@ NOT_YET = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
 HANDOVER_S = 0.0001
 """How long a thread leaves the client to the others after its turn."""
 SCOUT_POLL_S = 0.005
-"""How often a client that is in doubt looks for its scouts' news."""
+"""How often a client that doubts its replica checks what the other replicas have said
+(reconnecting/lookout.py)."""
 
 
 A = TypeVar("A")
@@ -133,7 +134,8 @@ class BlockingClient(ClusterClient):
         self.close()
 
     def __del__(self) -> None:
-        # No call is under way, so this needs no turn, and cannot deadlock in a collection.
+        # No call is under way, so this needs no lock, and cannot deadlock during a garbage
+        # collection.
         try:
             if self._may_close_session_unasked:
                 self._close_session()
@@ -147,7 +149,7 @@ class BlockingClient(ClusterClient):
         outcome is unknown. Calls still waiting in other threads raise ClientClosed."""
         turns = self._one_thread()
         self._closing = True  # The thread whose turn it is sees this, and closes the client.
-        # It may be stuck in the input of `ask_many`, though, so the wait has a limit.
+        # That thread may be stuck in the input of `ask_many`, though, so the wait has a limit.
         turns.run(self._close, self._deadline(self.connect_s), self._close)
         self._stop_recording()
 
@@ -165,7 +167,7 @@ class BlockingClient(ClusterClient):
             try:
                 self._socket.send(frames.close_session(self.session.id))
             except OSError:
-                pass  # it expires by itself
+                pass  # The session will expire by itself.
 
     # Asking
 
@@ -438,10 +440,11 @@ class BlockingClient(ClusterClient):
             while subscription.number in self.session.subscriptions.starting:
                 if not self._pump(deadline):
                     self._since_draw = None
-                    break  # The subscription begins as soon as there is a connection.
+                    break  # The subscription will begin as soon as there is a connection.
             return events
 
-        # A short silence is no reason to fail while another thread has its turn.
+        # Wait for the turn beyond `silence_s`: a short one is no reason to fail while another
+        # thread uses the client.
         events = turns.run(subscribe, max(deadline, self._deadline(None)), _nothing)
         if events is None:
             raise TimedOut("other threads kept the client busy until the deadline")
@@ -452,7 +455,9 @@ class BlockingClient(ClusterClient):
     ) -> Generator[Event[Any]]:
         subscriptions = self.session.subscriptions
         try:
-            yield cast(Any, None)  # Consumed by `events`, so that an unread stream is cleaned up.
+            # `events` consumes this value. That enters the `try`, so even a stream that is never
+            # read is cleaned up.
+            yield cast(Any, None)
             deadline = None
             while True:
                 deadline = deadline or time.monotonic() + (inf if silence_s is None else silence_s)
@@ -478,7 +483,8 @@ class BlockingClient(ClusterClient):
             now_s = time.monotonic()
             if now_s >= deadline:
                 return None
-            # A backoff or a handshake may take longer than a turn, and would then never finish.
+            # Limit the wait to one turn only while connected. A backoff or a handshake may take
+            # longer than a turn, and would then never finish.
             is_settled = self._socket is not None and self.session.refusal is None
             self._pump(min(deadline, now_s + HOLD_S) if is_settled else deadline)
             received = subscriptions.next_events(subscription)
@@ -492,7 +498,7 @@ class BlockingClient(ClusterClient):
         return time.monotonic() + (self.deadline_s if limit_s is None else limit_s)
 
     def _one_thread(self) -> Turns:
-        """Threads that share the client take turns."""
+        """Return the lock by which the threads that share this client take turns."""
         self._check_process()
         return self._turns
 
@@ -559,7 +565,8 @@ class BlockingClient(ClusterClient):
             self._drop()
             departure, current = failover.on_exception(error), self._addresses.current
             if departure.timed_out and time.monotonic() >= deadline and current:
-                # An attempt that the deadline cut short says less than the previous one.
+                # Keep the previous reason, which says more than an attempt that the deadline has
+                # cut short.
                 reason = self._addresses.reasons.get(current, departure.reason)
                 departure = failover.TryNext(reason, timed_out=True)
             self._depart(departure, time.monotonic())
@@ -591,7 +598,11 @@ class BlockingClient(ClusterClient):
         return True
 
     def _exchange(self, left_s: float) -> None:
-        """A signal handler that closes or uses the client drops the connection, at any point."""
+        """Send what is pending, and receive what arrives within `left_s`.
+
+        A signal handler that closes or uses the client may drop the connection at any point, so the
+        socket is checked again before each use.
+        """
         connected, wait_for_socket, link = self._socket, self._wait_for_socket, self._link
         if connected is None or wait_for_socket is None:
             return

@@ -25,7 +25,8 @@ class _OwnCaller:
 
 
 OWN_CALLER: Any = _OwnCaller()
-"""The default of `caller=`. None cannot be that, since it is often a lookup that found nobody."""
+"""The default of `caller=`. The default cannot be None, since None is often the result of a lookup
+that found nobody."""
 
 
 def other_caller(named: str | None, own: str) -> str | None:

@@ -131,8 +131,9 @@ class ClusterClient:
         factory=lambda: Idleness(time.time(), time.monotonic()), init=False, repr=False
     )
     _since_draw: Idleness | None = field(default=None, init=False, repr=False)
-    """The clocks when the id for the first OPEN was drawn. A call that fails resets it, since a
-    memory image may be taken next."""
+    """The clocks' readings when the session's id was drawn for the first OPEN. A call that fails
+    resets this, since the process's memory image may be saved next, and each copy then needs a new
+    id."""
     _ownership: Ownership = field(factory=Ownership, init=False, repr=False)
     _has_moved: bool = field(default=False, init=False, repr=False)
     """Whether the client has moved to a restored cluster, and has yet to call `on_restore`."""
@@ -240,7 +241,8 @@ class ClusterClient:
         if self._is_resumable:
             return
         if not session.opened:
-            # Without a pause, the id stays: an unanswered OPEN may have created its session.
+            # Keep the id unless the process was paused, since an unanswered OPEN may already have
+            # created its session.
             clocks = time.time(), time.monotonic()
             if (since_draw := self._since_draw) is None or since_draw.shows_pause(*clocks):
                 session.draw_id()
@@ -248,7 +250,8 @@ class ClusterClient:
         elif session.is_settled and not self.keep:
             self._notice_idleness()
             if session.is_unconfirmed:
-                # An Unknown names the session, so another process may yet resolve it there.
+                # If an Unknown names the session, leave it open: another process may yet resolve
+                # the command there.
                 is_named = any(id == session.id for id, _ in list(self._unresolved))
                 session.start_over(close=not is_named)
 
@@ -265,8 +268,11 @@ class ClusterClient:
 
     @property
     def _may_close_session_unasked(self) -> bool:
-        """Whether to close the session of a client that is never closed, which would otherwise take
-        up room for an hour. Its process may be crashing, so a session that can be resumed stays."""
+        """Whether to close the session although the program has not closed the client.
+
+        The session would otherwise take up room in the cluster for an hour. But the process may be
+        crashing, so a session that can be resumed stays open.
+        """
         return self._may_close_session and not self._is_resumable
 
     def _check(self, now_s: float) -> tuple[Departure | None, bool, float]:
@@ -285,7 +291,8 @@ class ClusterClient:
         return link.greeting.begin()
 
     def _take(self, link: Link, count: int, now_s: float) -> Departure | None:
-        """Handle `count` bytes that were read into the link's buffer. Returns any departure."""
+        """Handle `count` bytes that were read into the link's buffer. Return the reason to leave
+        this replica, if there is one."""
         session, replies = self.session, self.session.replies
         self._liveness.heard(now_s)
         try:
@@ -334,8 +341,11 @@ class ClusterClient:
         return None
 
     def _meet_other_cluster(self, welcome: frames.Welcome, now_s: float) -> Departure:
-        """Move to the cluster that has greeted this client if it was restored from a backup.
-        Otherwise try another address, since a restore may yet follow."""
+        """Handle a greeting from another cluster.
+
+        Move to that cluster if it was restored from a backup. Otherwise try another address, since
+        a restore may yet follow.
+        """
         own = restore_point(self.cluster_id)
         is_origin = own is not None and welcome.cluster_id.startswith(own.origin)
         if is_origin or restore_point(welcome.cluster_id) is None:
@@ -363,7 +373,8 @@ class ClusterClient:
             return None
 
     def _rejected(self, link: Link, refusal: frames.Refused) -> Departure | None:
-        """The departure that this rejection calls for, or None to retry after a pause."""
+        """Return the reason to leave the replica after this refusal, or None to retry there after a
+        pause."""
         decision = on_rejection(
             refusal,
             has_alternatives=self._addresses.several,
@@ -380,7 +391,8 @@ class ClusterClient:
             self._outage.note(now_s, self.deadline_s, reason)
 
     def _depart(self, departure: Departure, now_s: float) -> None:
-        """The connection has ended. If no address is left to try, so has the session."""
+        """Record that the connection has ended. If no address is left to try, end the session
+        too."""
         self._lookout.depart(departure, now_s)
         self._note_outage(now_s, self._addresses.report)
         if self._addresses.none_left and self.session.dead is None:
@@ -474,7 +486,8 @@ class ClusterClient:
         self._since_draw = None
         if request.recording is not None:
             request.recording.ended(error)
-        # Another thread may have settled it just after it was found overdue.
+        # Another thread may have settled the request just after it was found overdue. The caller
+        # has got Unknown, so the request is kept all the same.
         is_resolvable = isinstance(error, Unknown) and error.session_id == self.session.id
         if request.settled and not is_resolvable:
             return
@@ -494,7 +507,7 @@ class ClusterClient:
         self.session.admit()
 
     def _withdraw(self, request: Request) -> Any:
-        """The call ends without returning this command's outcome: what is known of it."""
+        """Return what is known of a command whose call ends without returning its outcome."""
         if request.settled:
             try:
                 return self._outcome(request)
@@ -506,7 +519,7 @@ class ClusterClient:
         return outcome
 
     def _interrupted(self, request: Request, error: BaseException) -> None:
-        """A cancellation or a signal ends a single call."""
+        """Give up on a single call that a cancellation or a signal has ended."""
         if request.is_query:
             self._abandon(request, error)
         else:
@@ -543,7 +556,8 @@ class ClusterClient:
             if found is None and request.session_id not in (self.session.id, self.session.first_id):
                 raise SessionExpired(f"request {number} belongs to a session that has ended")
             if found is None and request.session_id != self.session.first_id:
-                raise _not_unresolved(number)  # A resumed session had other requests.
+                # The request was made after a renewal, so it cannot be one of a resumed session's.
+                raise _not_unresolved(number)
             return number, found
         keys = [key for key in list(self._unresolved) if key[1] == number]
         if len(keys) > 1:
@@ -584,8 +598,11 @@ def _not_unresolved(number: int) -> ValueError:
 def inherit_addresses(
     client: ClusterClient, earlier: ClusterClient | None, *, as_copy: bool = False
 ) -> None:
-    """Let a client that is not open yet use what a closed one has learned of the same cluster,
-    unless it found another cluster everywhere. One that runs in another thread gives a copy."""
+    """Let a client that is not open yet use the addresses that an earlier client has learned.
+
+    Nothing is passed on if the earlier client has found another cluster at every address. Pass
+    `as_copy` if it runs in another thread.
+    """
     if earlier is not None and not earlier._addresses.none_left:  # pyright: ignore[reportPrivateUsage]
         addresses = earlier._addresses  # pyright: ignore[reportPrivateUsage]
         client._lookout.addresses = addresses.copy() if as_copy else addresses  # pyright: ignore[reportPrivateUsage]

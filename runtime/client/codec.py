@@ -80,8 +80,9 @@ ATTEMPT_S = 1.0
 
 ROUTES_MAX = 4096
 EVENTS_CHUNK = 64
-"""Events that are decoded at a time: few enough to be freed before the garbage collector runs,
-although a chunk lives until the next one is complete, and a message may hold several objects."""
+"""How many events are decoded at a time. They are few enough to be freed before the garbage
+collector runs, although a chunk lives until the next one is complete, and a message may hold
+several objects."""
 
 
 class Reader(NamedTuple):
@@ -135,7 +136,7 @@ class Call:
     version: int = 0
     key_type: str = ""
     """The key's type, if only the replica can check it (key_checks.py). For a message whose id only
-    the replica knows, it is NAMED followed by the name."""
+    the replica knows, this is instead NAMED followed by the message's name."""
     rejection: ClassVar = Rejected
     """The class that request.c calls with the reason of a rejection that has no details."""
 
@@ -234,7 +235,9 @@ def add_route(routes: dict[type, Route], key: Any, encoded: Call, name: str = ""
         name,
         default_entries(cls),
     )
-    if may_carry_fields(cls):  # Only now: another thread may have dropped the routes meanwhile.
+    # Check this after adding the route. A check before could miss a record for which another thread
+    # has just dropped the routes.
+    if may_carry_fields(cls):
         routes[cls] = route._replace(codec=None, encode=encode_with_carried_fields)
 
 

@@ -1,6 +1,11 @@
-"""A client marks the arguments that its caller has omitted, so that a build which lacks one can ignore
-it. Any other unknown argument is refused (actors/schema/known_fields.py), even if it equals the default.
-The web server and the importer mark them too, since they fill in the defaults of the build that they know.
+"""Marks the arguments that a caller has omitted, so that a build of the app which lacks one can
+ignore it.
+
+Suppose that a client's class has a new argument with a default, and the cluster still runs a build
+without it. A call that omits the argument sends the default with a mark, and the cluster ignores
+it. Any other unknown argument is refused (actors/schema/known_fields.py), even if it equals the
+default. The web server and the importer mark omitted arguments too, since they fill in the defaults
+of the build that they know.
 
 The client cannot leave such arguments out, since the build may have other defaults. Nor can it send a
 refused command again without them, since later commands of its session may have run by then.
@@ -31,7 +36,11 @@ _decode_entries = msgspec.msgpack.Decoder(dict[str, msgspec.Raw]).decode
 def with_omissions_marked(
     message: object, body: bytes, given: Container[str] | None = None
 ) -> bytes:
-    """The body of a request, as it is sent. `given`: the names that a decoded message had."""
+    """Return the body of a request with its omitted arguments marked.
+
+    For a message that was decoded and not constructed, `given` holds the names of the arguments
+    that it had.
+    """
     cls = type(message)
     defaults = default_entries(cls)
     if not defaults:
@@ -73,13 +82,15 @@ def _default_entry(cls: type, field: attrs.Attribute[Any]) -> bytes:
     try:
         entries = _decode_entries(encode(sample))
     except TypeError, ValueError, msgspec.MsgspecError:
-        return b""  # No message holds this default, but calls that pass a value work.
+        # The default cannot be encoded, so it gets no mark. Calls that pass a value still work.
+        return b""
     name = field.name
     return encode(name) + bytes(entries[name]) if name in entries else b""
 
 
 def _constant_default(field: attrs.Attribute[Any]) -> object:
-    """NOTHING for an app's own factory, which may have side effects, or a new value each time."""
+    """Return the field's default value. Return NOTHING if that comes from the app's own factory,
+    which may have side effects, or make a new value each time."""
     default: Any = field.default
     if not isinstance(default, cast(type, attrs.Factory)):
         return default

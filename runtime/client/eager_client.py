@@ -41,8 +41,11 @@ class EagerClient(Client):
     async def listen(
         self, wanted: EventFilter, after: Position, handle: Callable[[Iterator[Event[Any]]], None]
     ) -> None:
-        """Call `handle` with the events of each read, private ones included, before any task gets a
-        reply of that read. It ends only by raising what `subscribe` would, or what `handle` does."""
+        """Call `handle` with the events of each socket read, including private ones.
+
+        It gets them before any task gets a reply from the same read. This method never returns. It
+        ends by raising what `subscribe` would raise, or what `handle` raises.
+        """
         assert self._deliver is None
         loop, subscriptions = self._running_loop(), self.session.subscriptions
         failure: asyncio.Future[None] = loop.create_future()
@@ -81,4 +84,5 @@ class EagerClient(Client):
         super()._pass_on()
 
     def _check_process(self) -> None:
-        """Skip the system call, which a command would otherwise make three times."""
+        """Skip the check for a fork, whose system call a command would otherwise make three
+        times."""

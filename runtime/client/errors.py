@@ -308,7 +308,8 @@ def failure(status: int, body: bytes, index: int, ordinal: int) -> Exception:
     if status == Status.FORBIDDEN and is_undecided_guard(reason):
         error.may_retry = True
     if status not in FAILURES:
-        error.applied = None  # Only a later version of leftfold knows.
+        # This status is from a later version of leftfold, so the outcome is unknown.
+        error.applied = None
     return error
 
 
@@ -339,7 +340,8 @@ def unknown_message(reply: Reply | Answer, message: type) -> Exception:
 
 
 def _ordinal_of(reply: Reply | Answer) -> int:
-    """A query follows all commands of its entry."""
+    """Return the reply's ordinal. A query has none, and counts as following all commands of its
+    entry."""
     return reply.ordinal if isinstance(reply, Reply) else END_OF_INDEX
 
 

@@ -1,10 +1,11 @@
 """Asks the replica whether a key has the right type, for a client that lacks the actor's class.
 
-A command holds only the bytes of its key, and those of 5 are also a valid string. So before the
-first request with a message and a type of key, a query asks about the two, and this request and all
-later ones wait. A replica that does not know the query gets the request unchecked. No I/O.
+A command holds only the bytes of its key, and the bytes of the integer 5 are also a valid string.
+So the first time that a message is sent with a certain type of key, a query asks whether the two
+fit. That request and all later ones wait for the answer. A replica that does not know the query
+gets the request unchecked. No I/O.
 
-In the same way it asks for the id of a message without a fixed id, once per session.
+In the same way, the client asks for the id of a message without a fixed id, once per session.
 """
 
 import msgspec
@@ -33,7 +34,8 @@ def ids_query(session: bytes, number: int, names: list[str]) -> bytes:
 
 
 def ids_in(answer: frames.Answer) -> Ids:
-    """A cluster that does not know the query has assigned none."""
+    """Decode the answer to `ids_query`. A cluster that does not know the query has assigned no
+    ids."""
     if answer.status:
         return Ids({}, {})
     try:

@@ -1,4 +1,5 @@
-"""An App with the ids of one cluster's log, for a worker or an exporter (protocol/assigned_ids.py).
+"""Numbers an App with the message ids of one cluster's log, for a worker or an exporter
+(protocol/assigned_ids.py).
 
 The process may have newer code than the cluster. The ids of names that the log does not know yet are
 guesses, which may belong to other classes there, so they must not be used. An assigned id never changes:
@@ -28,7 +29,7 @@ class LogIds:
     cluster_id: bytes = field(default=ANY_CLUSTER, init=False)
     _table: dict[str, int] | None = field(default=None, init=False)
     _guesses: set[tuple[bool, int]] = field(factory=set[tuple[bool, int]], init=False)
-    """Pairs of (is an actor type, id)."""
+    """The ids that are only guesses, as pairs of (whether it is an actor type's, id)."""
 
     def has_message(self, id: int) -> bool:
         """Whether this id means the same message class in `app` and in the log."""

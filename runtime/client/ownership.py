@@ -26,7 +26,8 @@ class Ownership:
 
     @property
     def lock(self) -> Turns:
-        """Held while the client gives up an id of its own accord. Nothing waits under it."""
+        """The lock that is held while the client replaces its session's id of its own accord.
+        Nothing may wait while holding it."""
         return self._locks.setdefault(os.getpid(), Turns())
 
     @property
@@ -47,6 +48,7 @@ class Ownership:
             if self.is_inherited:
                 leave_parent()
                 self.is_id_known = False
-                self._process = os.getpid()  # Last, so that an interrupted change is repeated.
+                # This comes last, so that an interrupted change is repeated.
+                self._process = os.getpid()
 
         self.lock.run(once)

@@ -38,7 +38,8 @@ class ClusterPosition(tuple[int, int, int]):
         return position_in(bytes.fromhex(match[1]), (index, ordinal, number))
 
     def __hash__(self) -> int:
-        # A tuple caches its hash, and in one that C allocates the cache is 0.
+        # A tuple caches its hash, and C leaves that cache at 0 in the positions that it allocates.
+        # So hash a fresh tuple.
         return hash((*self,))
 
     def __reduce__(self) -> tuple[object, ...]:

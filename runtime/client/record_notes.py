@@ -1,9 +1,11 @@
-"""Attaches a note to a record of the app, without changing the record or its class.
+"""Attaches a *note*, which is any value, to a record of the app, without changing the record or its
+class.
 
 Guarantees: no attribute, comparison, `repr` or encoding shows a note. A copy of the same class gets
 the note too, if `dataclasses.replace`, `attrs.evolve`, the module `copy` or the class's own
-`__copy__` has made it. These functions construct a new object from the fields alone, so
-`sys.monitoring` reports when they return. Nothing is watched until the first note exists.
+`__copy__` has made it. These functions construct a new object from the fields alone. So this module
+uses `sys.monitoring` to learn when they return, and then attaches the note to the copy. Nothing is
+watched until the first note exists.
 """
 
 import copy
@@ -44,7 +46,7 @@ class RecordNotes[Note]:
         return self._notes.get(id(record))
 
     def attach(self, record: object, note: Note) -> None:
-        """The note lasts for as long as the record is in use."""
+        """Attach a note to a record, for as long as the record is in use."""
         cls, key = type(record), id(record)
         with self._lock:
             if cls not in self.classes:
@@ -83,7 +85,8 @@ class RecordNotes[Note]:
         self._on_new_class()
 
     def _pass_on(self, code: CodeType, _offset: int, result: object) -> None:
-        """A copying function is about to return. Its first argument is the original."""
+        """Give a copy its original's note. This is called when a copying function is about to
+        return, and that function's first argument is the original."""
         if type(result) not in self.classes:
             return
         first = sys._getframe(1).f_locals[code.co_varnames[0]]  # pyright: ignore[reportPrivateUsage]

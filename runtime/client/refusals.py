@@ -18,10 +18,12 @@ REFUSAL_REASONS = {
 NO_LEADER = (
     "the last replica tried is not the leader, which is busy or absent: see `leftfold status`"
 )
-"""Why a command has no answer after NOT_LEADER. A client also leaves a leader that is silent."""
+"""Why a command has no answer after NOT_LEADER. The leader may be "busy", since a client also
+leaves a leader that is silent."""
 
 
 def why(refusal: frames.Refused) -> str:
-    """A refusal as a message; the hint of NOT_LEADER is an address."""
+    """Describe a refusal. Its hint is the description, except for NOT_LEADER, whose hint is an
+    address."""
     reason = REFUSAL_REASONS.get(refusal.reason, f"the replica refused (reason {refusal.reason})")
     return refusal.hint if refusal.hint and refusal.reason != NOT_LEADER else reason

@@ -1,7 +1,8 @@
 """Ends a session whose cluster has been replaced by a restored one, for a client with `on_restore`.
 
-Nothing is carried over: the restored log may or may not have a command that was in flight, may assign
-other ids to the messages, and uses the lost positions again. No I/O.
+Nothing is carried over to the new session. The restored log may or may not have a command that was
+in flight. It may assign other ids to the messages, and it reuses the positions of the entries that
+were lost. No I/O.
 """
 
 from ..protocol.client_frames import END_OF_INDEX

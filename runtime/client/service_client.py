@@ -64,8 +64,11 @@ def _raise_if_cancelled() -> None:
 
 @define
 class Poll:
-    """Spaces the polls that find no work: closely after work, less so when idle. The time for which
-    a server holds a poll counts, so only one that answers at once causes a pause."""
+    """Paces the polls for work: they follow each other closely after work, and less so when idle.
+
+    The time for which a server holds a poll counts toward the pause. So only a server that answers
+    at once causes a sleep.
+    """
 
     _pause_s: float = POLL_FIRST_S
     _began_s: float = field(factory=lambda: time.monotonic())
@@ -92,7 +95,8 @@ class Outage:
     _since_s: float = 0.0
 
     async def wait(self, error: BaseException) -> None:
-        """The server has failed: pause before retrying. Raises OperatorError after too long."""
+        """Report a failure of the server, and pause before the retry. Raises OperatorError after
+        too long."""
         _raise_if_cancelled()
         reason = redact(" ".join(str(error).split())).rstrip(".") or type(error).__name__
         if not self._reason:
@@ -105,7 +109,7 @@ class Outage:
         await asyncio.sleep(RETRY_S)
 
     def end(self) -> None:
-        """The server has answered."""
+        """Record that the server has answered."""
         if self._reason:
             self.report("info", f"Connected to {self.what}.")
         self._reason = ""
@@ -227,7 +231,8 @@ class ServiceClient:
                 ) from None
             except Overloaded, QueryOverloaded:
                 await asyncio.sleep(RETRY_S)  # The cluster is there, so this is no outage.
-            except DiskFull as error:  # A new connection would be accepted, and fare no better.
+            # Keep the connection. A new one would be accepted, and fare no better.
+            except DiskFull as error:
                 if not is_query:
                     self._awaits_space = True
                 await self._outage.wait(error)

@@ -4,9 +4,11 @@ Both clients use it. They pass in requests and frames, and get back the bytes to
 and the outcome of each request (`settle`). They own the sockets, the clock, the backoff and the
 choice of a replica.
 
-OPEN is repeated on each connection until it is answered, and commands go out only after that. If
-the cluster has forgotten the session, a new one takes its place, but a command that may have run is
-never sent in it (I9).
+A *session* is the identity under which the cluster numbers a client's commands, so that each runs
+only once. The OPEN request creates it. OPEN is repeated on each connection until it is answered,
+and commands go out only after that. If the cluster has forgotten the session, a new one takes its
+place, but a command that may have run is never sent in the new session, where it could run a second
+time.
 
 session_states.py has the states and their transitions, and pipeline.py the requests in flight.
 session_renewal.py and session_resume.py explain the steps that this file performs.
@@ -63,7 +65,8 @@ class Session(ThrottledPipeline):
         self.confirmations = 0
         """How often a probe or a later OPEN has shown that the session exists."""
         self.gaps = 0
-        """How often a renewal has failed commands for which somebody still waited."""
+        """How often the replacement of an expired session has failed commands for which somebody
+        still waited."""
         self._retired_id = self.id
         self._carried: list[Request] | None = None
         """The commands for the new session, while they are being numbered."""
@@ -100,7 +103,7 @@ class Session(ThrottledPipeline):
         return self.state in (State.PROBING, State.OPENING) or (self.is_unconfirmed and self.held)
 
     def expire(self, error: Exception) -> None:
-        """The session is over: it accepts no further requests."""
+        """End the session. It fails all pending requests, and accepts no further ones."""
         self.dead = error
         self._advance(Trigger.ENDED)
         self._fail_all(error)
@@ -108,13 +111,15 @@ class Session(ThrottledPipeline):
     # The connection
 
     def connected(self, welcome: frames.Welcome) -> None:
-        """The replica has answered HELLO: open or continue the session. Raises WrongCluster."""
+        """Open or continue the session, now that the replica has answered HELLO. Raises
+        WrongCluster."""
         super().connected(welcome)
         self._ask()
-        self._continue_resuming()  # An interrupt may have come between two of its steps.
+        self._continue_resuming()  # An interrupt may have come between two steps of the resumption.
 
     def disconnected(self) -> None:
-        """The connection is lost, or an interrupt has left any other method half done."""
+        """Prepare for a new connection, after the old one was lost or an interrupt has left another
+        method half done."""
         self._advance(Trigger.UNANSWERED)
         if self._carried is not None:
             self._begin_with(self._carried)
@@ -197,18 +202,20 @@ class Session(ThrottledPipeline):
         if self.opened:
             self._fail_unconfirmed(error)
         elif reply.status == Status.TOO_MANY_SESSIONS and self._expects(Trigger.NO_ROOM):
-            # A service that connects on first use must outlast this.
+            # Do not end the session: a service that connects on first use must outlast a full table
+            # of sessions.
             self.open_failure = error
             self._fail_unconfirmed(error)
         else:
             self.expire(error)
 
     def _take_refused_open(self, frame: frames.Refused) -> None:
-        """OPEN or a probe was refused. As a rule, it is sent again after a pause."""
+        """Handle the refusal of OPEN or of a probe. Usually it is sent again after a pause."""
         if self.state not in (AWAITS_PROBE if frame.request == PROBE else AWAITS_OPEN):
             return
         if frame.reason == DISK_FULL and self._expects(Trigger.NO_ROOM):
-            # Repeating it would hold up the queries, which a full disk still serves.
+            # Do not repeat it. That would hold up the queries, which a replica with a full disk
+            # still serves.
             self.replies += 1
             self._fail_unconfirmed(DiskFull(why(frame)))
             if self._unsent:
@@ -219,13 +226,16 @@ class Session(ThrottledPipeline):
             self.refusal = frame
 
     def _fail_unconfirmed(self, error: Exception) -> None:
-        """The cluster has no room for OPEN or the probe: fail the commands that cannot have run.
-        The next command tries again, and queries and subscriptions need no session."""
+        """Fail the commands that cannot have run, because the cluster has no room for OPEN or the
+        probe.
+
+        The next command tries again. Queries and subscriptions need no session, and go on.
+        """
         numbered = [] if self.state is State.PROBING else [*self._commands.values()]
         for request in [*numbered, *self._backlog]:
             request.settle(None, copy(error))
-        # A caller may know a command by its number. Otherwise the id stays, since each takes a route
-        # in the gateway, and a full disk refuses the CLOSE that would free it.
+        # Take a new id only if a caller may know a failed command by its number. Each id takes up a
+        # route in the gateway, and a full disk refuses the CLOSE that would free it.
         if numbered:
             self._replace_session([])
         if self.opened:
@@ -269,7 +279,8 @@ class Session(ThrottledPipeline):
             raise LogReplaced
         commands = [self._commands[number] for number in sorted(self._commands)]
         carried, failed = split_at_doubt(commands, reply.request)
-        # A caller who has been told that the outcome is unknown, and asks again, accepts the gap.
+        # Count a gap unless all callers have already been told that their outcomes are unknown. A
+        # caller that sends further commands after that accepts the gap.
         if any(not self._replaced.get(each.number, each).pinned for each in failed):
             self.gaps += 1
             failed += self._backlog
@@ -281,8 +292,8 @@ class Session(ThrottledPipeline):
         self._replace_session(carried)
 
     def _replace_session(self, carried: list[Request]) -> None:
-        # The gateway keeps a route for each id until it is closed. That is done one renewal late,
-        # since queries may still be waiting for their answers under the latest.
+        # The gateway keeps a route for each id until that is closed. An old id is closed only at
+        # the following renewal, since queries may still be waiting for their answers under it.
         if self._retired_id != self.first_id:
             self._out.append(frames.close_session(self._retired_id))
         self._retired_id = self.id

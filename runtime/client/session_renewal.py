@@ -1,7 +1,7 @@
 """How a client goes on after the cluster has forgotten its session. No I/O.
 
-The cluster forgets a session that sends no command for an hour. Only commands need one, so queries
-and subscriptions are not affected by anything here.
+The cluster forgets a session that sends no command for an hour. Only commands need a session, so
+queries and subscriptions are not affected by anything here.
 
 1. Probe: after a quiet period or a suspension of the machine, commands wait until a probe
    (session_resume.py) has shown whether the session still exists. A command that was written to a dead
@@ -14,9 +14,10 @@ and subscriptions are not affected by anything here.
 4. Open: OPEN is sent as soon as a command waits.
 
 A process may also be one of many that were started from one memory image. If they shared a session,
-each would take the others' replies for its own. Such a process has been paused, and has lost its
-connection. So a client that reconnects in step 1 leaves its session without a probe, provided that
-every command has an outcome and nobody can resume the session.
+each would take the others' replies for its own. A process that was started from an image appears to
+have been paused, and has lost its connection. So a client that reconnects in step 1 leaves its
+session without a probe, provided that every command has an outcome and nobody can resume the
+session.
 
 session.py performs the steps.
 """
@@ -32,7 +33,7 @@ QUIET_S = 300.0
 """A session that has been quiet for longer is probed. The cluster keeps it for much longer, which
 leaves room for clocks that disagree."""
 RESOLUTION_S = 1.0
-"""How precisely the quiet period is measured, so that a busy client rarely has to."""
+"""How precisely the quiet period is measured. A busy client checks it only this often."""
 
 IN_DOUBT = (
     "the cluster has forgotten the session while this command, or one before it, had no answer, so "
@@ -41,7 +42,7 @@ IN_DOUBT = (
 
 
 class LogReplaced(Exception):
-    """The cluster has its old id, but a log that ends before the session's last reply."""
+    """The cluster still has its old id, but its log ends before the session's last reply."""
 
 
 @define(eq=False)
@@ -69,7 +70,7 @@ class Idleness:
         return abs(elapsed_s) > QUIET_S or abs(suspended_s) > RESOLUTION_S
 
     def note_check(self, now_s: float, monotonic_s: float) -> None:
-        """The client has acted on what `needs_probe` said at this time."""
+        """Record that the client has acted on what `needs_probe` said at this time."""
         self.checked_s, self._checked_monotonic_s = now_s, monotonic_s
 
 
@@ -79,9 +80,10 @@ def split_at_doubt(
     """Split the unanswered commands into those that may go into a new session and those that must
     fail.
 
-    `commands` are in order, and `expired` is the request that found the session gone. A session has
-    no gaps, so if the first command has not run, none has. A pinned command fails all the same,
-    because its caller knows it by a number of the old session.
+    `commands` are in order, and `expired` is the request that found the session gone. A session's
+    commands run without gaps, so if the first command has not run, none has. A *pinned* command,
+    whose caller was told its number in an Unknown, fails all the same, because that number belongs
+    to the old session.
     """
     own = [request for request in commands if not request.filler]
     if own and (own[0].exposed or (own[0].in_flight and own[0].number < expired)):

@@ -5,11 +5,13 @@ Each subscription knows the position up to which it has all of its events: the l
 position, or a later position that the gateway has reported while it was quiet. After a reconnect,
 to the same replica or to another, it asks for the events after it, and ignores duplicates. If the
 cluster no longer keeps them, the reader gets EventsLost. If the reader is slower than the events,
-the subscription is stopped, and started again when its queue is empty (I10).
+the subscription is stopped, and started again when its queue is empty.
 
-A restored cluster uses positions again (protocol/restore_point.py). So the reader also gets EventsLost
-if it starts at another cluster's position that the two logs do not share, or at a plain tuple that is
-beyond the leader's log. A plain tuple after the restore point may be from either log, and is refused.
+A cluster that was restored from a backup reuses the positions of the entries that it has lost
+(protocol/restore_point.py). A `ClusterPosition` names its cluster, while a plain tuple does not. So
+the reader also gets EventsLost if it starts at another cluster's position that the two logs do not
+share, or at a plain tuple that is beyond the leader's log. A plain tuple after the restore point
+may be from either log, and is refused.
 
 A subscription from now on has no position until the cluster has answered. Until then the session
 sends no request (`starting`): a request could overtake the subscription, and its events would be
@@ -60,13 +62,13 @@ class Subscription:
     number: int = 0
     live: bool = False
     behind: bool = False
-    """There are more events, to be asked for when the queue is empty."""
+    """Whether there are more events, which are requested once the queue is empty."""
     events: deque[frames.EventFrame] = field(factory=deque["frames.EventFrame"])
     error: Exception | None = None
     caller: bytes = b""
     all_private: bool = False
     named: Named | None = None
-    """Set until the cluster has reported all of its ids."""
+    """The filter whose ids must be looked up, until the cluster has reported all of them."""
     floor: Position = BEFORE_ALL
     """What OLDEST_RETAINED stands for, according to the cluster."""
     began_index: int = 0
@@ -201,14 +203,15 @@ class Subscriptions:
     # The connection
 
     def start(self) -> None:
-        """The session is open on a connection: resume each subscription after its last event."""
+        """Resume each subscription after its last event, now that the session is open on a
+        connection."""
         self.flowing = True
         for subscription in list(self._by_number.values()):
             if not subscription.behind:
                 self._send(subscription)
 
     def stop(self) -> None:
-        """The connection is gone."""
+        """Stop all subscriptions, because the connection is gone."""
         self.flowing = False
         self._lookups.clear()
         self._retaining, self._retained_left = None, 0
@@ -216,30 +219,34 @@ class Subscriptions:
             subscription.live = False
 
     def end(self, error: Exception) -> None:
-        """The session is over."""
+        """End all subscriptions with this error, because the session is over."""
         self.ended = error
         for subscription in self._by_number.values():
             subscription.wake()
 
     def end_at_restore(self, shared: ClusterPosition) -> None:
-        """The session is over, and a restored cluster continues its log from this position."""
+        """Record that the session has ended because the cluster was restored. `shared` is the last
+        position that the old and the new log share."""
         self._restored = shared
 
     def forbid(self, reason: str) -> None:
-        """The token's role does not permit private events: end the subscriptions that want them."""
+        """End the subscriptions that want private events, because the token's role does not permit
+        them."""
         for subscription in list(self._by_number.values()):
             if subscription.all_private or subscription.caller:
                 self._fail(subscription, Forbidden(reason))
 
     def ask_again(self, number: int) -> bool:
-        """A SUBSCRIBE was refused for now; whether it is still wanted."""
+        """Repeat a SUBSCRIBE that was refused for now. Return whether its subscription is still
+        wanted."""
         subscription = self._by_number.get(number)
         if subscription is not None:
             self._send(subscription)
         return subscription is not None
 
     def look_up_again(self, request: int) -> bool:
-        """A query for ids was refused for now; whether it is still wanted."""
+        """Repeat a query for ids that was refused for now. Return whether any subscription still
+        needs it."""
         waiting = self._waiting_for(request)
         for subscription in waiting:
             self._send(subscription)
@@ -248,7 +255,7 @@ class Subscriptions:
     # Receiving
 
     def take_ids(self, answer: frames.Answer) -> None:
-        """The answer to a query for ids."""
+        """Take the answer to a query for ids."""
         if waiting := self._waiting_for(answer.request):
             ids = ids_in(answer)
             for subscription in waiting:
@@ -261,7 +268,12 @@ class Subscriptions:
         return [self._by_number[number] for number in numbers if number in self._by_number]
 
     def _give_ids(self, subscription: Subscription, ids: Ids, index: int) -> None:
-        """An event class that the cluster does not know yet is expected with its next build."""
+        """Continue a subscription with the result of its lookup, which the leader answered at entry
+        `index`.
+
+        An event class that the cluster does not know yet is no error, since it is expected with the
+        next build.
+        """
         if (position := subscription.unconfirmed) and position[0] > index:
             # The leader has answered, so its log ends before that position.
             point = restore_point(self.cluster_id)
@@ -279,14 +291,15 @@ class Subscriptions:
         self._subscribe(subscription)
 
     def take_subscribed(self, frame: frames.Subscribed) -> None:
-        """The answer to SUBSCRIBE; its retained events follow."""
+        """Take the answer to SUBSCRIBE. The subscription's retained events follow it."""
         subscription = self._by_number.get(frame.request)
         self._retaining, self._retained_left = subscription, frame.count
         if subscription is None:
             return
         subscription.live = not frame.partial
         if (position := subscription.unconfirmed) and position[0] > frame.index:
-            # This replica may only be behind. Any query tells how far the log really goes.
+            # This replica may merely be behind. A query goes to the leader, so its answer tells how
+            # far the log really goes.
             self._look_up(subscription, [])
         else:
             subscription.unconfirmed = None
@@ -295,14 +308,16 @@ class Subscriptions:
             subscription.position = (frame.index, END_OF_INDEX, END_OF_INDEX)
             self.starting.discard(subscription.number)
         elif subscription.position is OLDEST_RETAINED:
-            # Events that are dropped from now on are a loss.
+            # Fix the position now, so that events which the cluster drops from here on count as
+            # lost.
             subscription.position, subscription.began_index = subscription.floor, frame.index
         self._retaining_part = frame.partial
         if frame.partial and not frame.count:
             self._fall_behind(subscription)
 
     def take_events(self, events: list[frames.EventFrame]) -> None:
-        """Retained events are for one subscription, live ones for all."""
+        """Queue events. The retained events that follow an answer to SUBSCRIBE are for that
+        subscription only, and live events are for all that want them."""
         if count := min(self._retained_left, len(events)):
             self._retained_left -= count
             if self._retaining is not None:
@@ -322,7 +337,8 @@ class Subscriptions:
         if not events:
             return {}
         followed = self._by_key
-        if len(followed) == 1:  # `select` is quicker than sorting them.
+        # With only one key followed, `select` is quicker than sorting the events by key.
+        if len(followed) == 1:
             return dict.fromkeys(followed, events)
         by_key = {b"": events}
         for event in events:
@@ -331,13 +347,17 @@ class Subscriptions:
         return by_key
 
     def take_progress(self, position: Position) -> None:
-        """A live subscription has queued all that it was sent: one without room is stopped."""
+        """Advance the live subscriptions to a position up to which the gateway has sent all events.
+
+        That is safe because a live subscription has queued everything that it was sent. One without
+        room would have been stopped.
+        """
         for subscription in list(self._by_number.values()):
             if subscription.live:
                 subscription.position = max(subscription.position or BEFORE_ALL, position)
 
     def take_lost(self, frame: frames.Lost) -> None:
-        """The requested events are no longer retained."""
+        """Take the news that the requested events are no longer retained."""
         subscription = self._by_number.get(frame.request)
         if subscription is None:
             return
@@ -347,8 +367,8 @@ class Subscriptions:
             self._fail(subscription, EventsLost(position_in(self.cluster_id, frame.floor)))
 
     def _fail_beyond(self, subscription: Subscription, index: int) -> None:
-        """The reader's position is after this entry, which is the last that it has in common with
-        this cluster's log."""
+        """Fail a subscription whose position is after `index`, the last entry that its log has in
+        common with this cluster's."""
         floor = position_in(self.cluster_id, (index, END_OF_INDEX, END_OF_INDEX))
         reason = (
             f"the position {subscription.unconfirmed} is not in this cluster's log, which may have been "
@@ -415,8 +435,11 @@ class Subscriptions:
         )
 
     def _look_up(self, subscription: Subscription, names: list[str]) -> None:
-        """A burst of subscriptions shares one query. None joins a query that has been sent, whose
-        answer could be older than the subscription."""
+        """Ask the cluster for the ids of these names.
+
+        A burst of subscriptions shares one query. But no subscription joins a query that has
+        already been sent, since its answer could be older than the subscription.
+        """
         lookup = self._lookups.get(self._last_lookup)
         if lookup is None or lookup.names != names or self.out[-1:] != [lookup.frame]:
             self._last_lookup += 1
@@ -445,8 +468,11 @@ class Subscriptions:
         subscription.wake()
 
     def _queue_retained(self, subscription: Subscription, events: list[frames.EventFrame]) -> None:
-        """A replica answers on the session's newest connection, so after a reconnect it may answer
-        both the old SUBSCRIBE and the new one."""
+        """Queue retained events, without any that were queued before.
+
+        Duplicates are possible because a replica answers on the session's newest connection. After
+        a reconnect, it may answer both the old SUBSCRIBE and the new one.
+        """
         last = subscription.position or BEFORE_ALL
         if events[0].position <= last:
             events = [event for event in events if event.position > last]

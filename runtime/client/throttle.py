@@ -2,9 +2,10 @@
 
 A leader tells a client when its requests wait for admission (runtime/consensus/admission/). The
 client then keeps in flight only as many as were answered in the last fraction of a second. That is
-enough to use its share. The rest waits in the client, where it can fail without any doubt.
+enough to use its share of the leader's time. The other requests wait in the client. If one fails
+there, it has certainly not run.
 
-Without such a notice, nothing is limited. A pause of the leader's logic lowers no limit either.
+Without such a notice, nothing is limited. Nor is the limit lowered if the leader has only paused.
 """
 
 from collections import deque
@@ -18,7 +19,8 @@ UNLIMITED = 1 << 30
 PACE_S = 0.02
 """How often a throttled client looks at its limit and its deadlines."""
 QUEUE_S = 0.25
-"""How long requests should wait at the leader. It tells of a wait at least twice in this time."""
+"""How long requests should wait at the leader. The leader sends at least two notices during a wait
+of this length."""
 WAIT_S_MAX = 0.6
 """The longest wait at the leader that is allowed for. A longer wait stems from a pause, or from a
 first burst."""
@@ -65,7 +67,8 @@ class Throttle:
         period_s, elapsed_s = self._service_s + QUEUE_S, now_s - self._period_began_s
         if elapsed_s < period_s:
             return
-        # After another session's expensive request, this one has a turn of the same length to fill.
+        # Scale to a whole round. After another session's expensive request, this session gets a
+        # turn of the same length, and must have enough in flight to fill it.
         answered = round((replies - self._replies_before) * self.round_s / elapsed_s)
         self._rates.append(max(answered, 1) / self.round_s)
         if now_s - self._noticed_s < QUEUE_S:
@@ -91,7 +94,8 @@ class Throttle:
 
     @property
     def recall_s(self) -> float:
-        """A request that is not admitted this long before its deadline may be answered too late."""
+        """How long before its deadline a request is recalled (withdrawn from the leader's queue).
+        If it were admitted later, its answer might come too late."""
         return SAFETY_FACTOR * (self._service_s - self._others_s) + SLACK_S
 
     @property

@@ -27,11 +27,13 @@ from .request import Request
 from .throttle import PACE_S, UNLIMITED, Throttle
 
 EXCESS_FACTOR = 4
-"""Requests beyond this many times the limit are recalled. The leader keeps a session's order, so a
-burst of commands would otherwise hold up its queries, and the reverse."""
+"""Requests in flight beyond this many times the limit are *recalled*: withdrawn from the leader's
+queue. The leader keeps a session's order, so a burst of commands would otherwise hold up the
+session's queries, and the reverse."""
 FRESH_SHARE = 0.75
-"""A request that may be late makes way only for much fresher ones: it must have less than this share
-of the newest request's time. So calls with one deadline go on until the last moment."""
+"""A request that may be late is given up only in favor of much fresher ones: it must have less than
+this share of the time that the newest request has left. So calls that share one deadline go on
+until the last moment."""
 SHED_EVERY_S = 0.04
 SHED_FOR_S = 1.0
 """Calls fail early until none has failed for this long."""
@@ -47,28 +49,32 @@ class ThrottledPipeline(Pipeline):
         """The latest deadline of a command that was given up. No other command that is due by then
         is sent, so the commands of one `ask_many` never overtake a failed one."""
         self.open_batches = WeakSet[object]()
-        """The calls of `ask_many` that await outcomes. Beside one, no command fails early, since a
-        later command of its list might still run."""
+        """The calls of `ask_many` that await outcomes. While there is one, no command fails early,
+        since a later command of the same call might still run."""
         self._may_recall = False
         self._next_pace_s = self._next_shed_s = 0.0
         self._failed_s = -inf
         self._filler_replies = 0
 
     def take_queued(self, notice: frames.Queued, now_s: float) -> None:
-        """The leader says that requests are waiting. From now on, call `pace` before `outgoing`,
-        and at least every PACE_S, while the throttle is active."""
+        """Take the leader's notice that requests are waiting.
+
+        While the throttle is active, the client must call `pace` before `outgoing`, and at least
+        once per PACE_S.
+        """
         self._may_recall = True
         self.throttle.take(notice, now_s, self.replies - self._filler_replies)
 
     def disconnected(self) -> None:
-        """The connection is lost. The next replica has reported no queue yet."""
+        """Prepare for a new connection, whose replica has reported no queue yet."""
         self._may_recall = False
         if not self.throttle.is_active:  # An interrupt may have cut the last `pace` short.
             self.limit = UNLIMITED
         super().disconnected()
 
     def forget_query(self, number: int) -> None:
-        """The caller no longer waits for this query, so the leader need not run it."""
+        """Drop a query for which the caller no longer waits, and recall it so that the leader need
+        not run it."""
         if self._may_recall and self.throttle.is_active and number in self._queries:
             self._out.append(frames.recall(SlotType.QUERY, self.id, number, number))
         super().forget_query(number)
@@ -100,7 +106,7 @@ class ThrottledPipeline(Pipeline):
     def _cutoff_s(
         self, now_s: float, numbered: dict[int, Request], backlog: list[Request]
     ) -> float:
-        """Unsent requests that are due by this time are given up."""
+        """Return the cutoff: unsent requests whose deadline is no later than this are given up."""
         newest = backlog[-1:] or islice(reversed(numbered.values()), 1)
         fresh_s = max((FRESH_SHARE * (each.deadline_s - now_s) for each in newest), default=0)
         return now_s + max(self.throttle.recall_s, min(self.throttle.send_s, fresh_s))
@@ -127,10 +133,10 @@ class ThrottledPipeline(Pipeline):
         self.missed_deadline_s, self._failed_s = missed_s, now_s
         # The missed deadline now also holds back commands that were about to be sent.
         for request in self._late_numbered(missed_s):
-            # First, so that no interrupt lets a failed command be sent.
+            # Replace the command first, so that no interrupt lets a failed command be sent.
             self._commands[request.number] = filler(request.number)
             request.settle(None, overloaded(is_query=False))
-        # The whole backlog, since any part of it may find room before the next `pace`.
+        # Go through the whole backlog, since any part of it may find room before the next `pace`.
         for request in self._backlog.copy():
             if request.deadline_s <= missed_s and not (request.number or request.settled):
                 request.settle(None, overloaded(is_query=False))
@@ -168,9 +174,10 @@ class ThrottledPipeline(Pipeline):
             self._failed_s = now_s
 
     def _shed(self, backlog: list[Request], now_s: float) -> None:
-        """Fail the requests whose turn would come too late. The next round's always stay."""
+        """Fail the requests whose turn would come too late. The first `limit` requests, which are
+        sent next, always stay."""
         if not any(request.loop for request in backlog[-1:]):
-            return  # A blocking client's threads change the backlog at any time.
+            return  # Skip a blocking client, whose threads may change the backlog at any time.
         throttle = self.throttle
         horizon_s = now_s + throttle.horizon_s(now_s)
         answered_s = now_s + throttle.round_s + throttle.send_s
@@ -203,13 +210,15 @@ class ThrottledPipeline(Pipeline):
             self._out.append(frames.recall(SlotType.QUERY, self.id, first, last))
 
     def _take_refused(self, frame: frames.Refused) -> None:
-        """Unlike other refusals, that of a recalled request is no reason to pause."""
+        """Take a refusal. Unlike the others, the refusal of a recalled request is no reason to
+        pause."""
         is_command = frame.refused_type == SlotType.COMMAND
         request = (self._commands if is_command else self._queries).get(frame.request)
         if frame.reason != OVERLOADED or request is None:
             super()._take_refused(frame)
             return
-        self._next_pace_s = 0.0  # If it is late, it must fail before it is sent again.
+        # Run `pace` at once: if the request is late, it must fail before it is sent again.
+        self._next_pace_s = 0.0
         if not is_command:
             request.reason = why(frame)
             insort(self._unsent_queries, request.number)
@@ -225,5 +234,6 @@ class ThrottledPipeline(Pipeline):
 
 
 def _may_fail(command: Request) -> bool:
-    """Whether no earlier copy may be in a log, and its caller still waits."""
+    """Return whether a command may fail as never run: no earlier copy of it can be in a log, and
+    its caller still waits."""
     return not (command.exposed or command.pinned or command.raw)

@@ -125,15 +125,19 @@ class TracedCall:
             self.recording.ended(error)
 
     def _end(self, error: BaseException | None) -> None:
-        request, self.request = self.request, None  # The two refer to each other.
+        # Break the reference cycle between this object and the request.
+        request, self.request = self.request, None
         if request is not None:
             note_position(self.span, request.reply if request.settled else None)
             end(self.span, error)
 
 
 def trace_call(request: Request, message: object, server: tuple[str, int] | None) -> None:
-    """Give a single command or query its span. The polls of workers and exporters get none, and
-    their commands only within another span."""
+    """Give a single command or query its span.
+
+    The polls of workers and exporters get no span, and their commands get one only within another
+    span.
+    """
     is_system = getattr(message, "__message_id__", None) == SYSTEM
     if not is_system or (not request.is_query and get_current_span().is_recording()):
         attributes = rpc_attributes(type(message))

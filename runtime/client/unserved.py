@@ -25,7 +25,7 @@ def unopened(session: Session, addresses: Addresses) -> ClientError:
 
 
 def why_unserved(session: Session, addresses: Addresses) -> str:
-    """Empty if the client has both a session and a connection."""
+    """Say why the client lacks a session or a connection, or return "" if it has both."""
     if not session.opened:
         return str(unopened(session, addresses))
     if not session.connected_now:

@@ -1,6 +1,10 @@
-"""The web server, which connects browsers to a cluster. It is a separate process on any machine, and
-a regular client of the replicas. ARCHITECTURE.md follows one request through it. Each entry below
-imports only later ones.
+"""The web server, which connects browsers to a cluster. It is a separate process on any machine,
+and a regular client of the replicas. ARCHITECTURE.md follows one request through it.
+
+A *page* is a browser's WebSocket connection, and a *stream* is a connection for server-sent events.
+A *guest* is a visitor without a user's name. A *build* is one version of the app's code.
+
+Each entry below imports only later ones.
 
 process.py       the process, which builds the parts
 http/            the sockets, the routes, the HTTP API and the app's files

@@ -1,4 +1,4 @@
-"""The web server's options, and all its limits (I10)."""
+"""The web server's options, and all its limits."""
 
 from collections.abc import Callable
 from pathlib import Path
@@ -18,7 +18,7 @@ BODIES_BYTES_MAX = 128 * MIB
 """The limit for all large bodies together, while they arrive and until their requests are
 answered."""
 SMALL_BODY_BYTES = 64 * KIB
-"""Up to this size, a body needs none of that room."""
+"""A body up to this size does not count toward BODIES_BYTES_MAX."""
 
 
 @frozen(kw_only=True)
@@ -32,16 +32,18 @@ class WebLimits:
     429."""
     requests_burst_max: int = 400
     message_bytes_max: int = 1 * MIB
-    """A WebSocket message, which may hold many requests."""
+    """The size limit of one WebSocket message, which may hold many requests."""
     subscriptions_max: int = 256
-    """Subscriptions and live queries of one browser. Each page of a list counts."""
+    """The most subscriptions and live queries of one browser. Each page of a paginated list counts
+    as one."""
     live_queries_max: int = 200_000
-    """Distinct queries, across all browsers."""
+    """The most distinct live queries, across all browsers."""
     caller_connections_max: int = 64
-    """WebSockets and event streams."""
+    """The most WebSockets and event streams of one caller."""
     caller_live_queries_max: int = 512
     caller_sessions_per_hour_max: int = 1_000
-    """The cluster keeps a session for an hour."""
+    """The most sessions that one caller may open in an hour, which is how long the cluster keeps a
+    session."""
     caller_actors_per_hour_max: int = 1_000
     caller_keys_max: int = 10_000
     """The most idempotency keys that one caller may use within an hour, as counted by the
@@ -56,7 +58,7 @@ class WebLimits:
     login_s_max: float = 10.0
     """How long the caller function may take."""
     remembered_users_max: int = 100_000
-    """Tokens, with `remember_login`. The oldest is forgotten first."""
+    """The most users' tokens that `remember_login` remembers. The oldest is forgotten first."""
     remembered_guests_max: int = 10_000
     output_bytes_max: int = 256 * KIB
     """The most output that is queued for one browser. Above this, it gets no more events and is not
@@ -86,7 +88,8 @@ class WebConfig:
     host: str = "127.0.0.1"
     port: int = DEFAULT_WEB_PORT
     listening_fds: tuple[int, ...] = ()
-    """Sockets on that port, which the parent process keeps open across restarts."""
+    """The descriptors of listening sockets on that port, which the parent process keeps open across
+    restarts."""
     http_port: int | None = None
     """A second port that serves only the HTTP API."""
     http_fds: tuple[int, ...] = ()

@@ -54,7 +54,8 @@ from .short_pauses import collect_in_steps
 
 SESSION = slice(8, 24)
 POLL_MIN_S, POLL_STALE_S, POLL_IDLE_S = 0.004, 0.01, 0.25
-"""The poll interval: its minimum, and its maximum with a stale live query and with no live query."""
+"""The shortest interval between polls, the longest while a live query is stale, and the longest
+while there is no live query."""
 POLL_DELAY_S = 0.002
 """The delay from a reply or an event to the next poll. The poll wakes the replica's processes,
 which on a small machine would take the CPU from the proxy or browser that is about to read that
@@ -62,7 +63,7 @@ reply. uvloop may run a timer up to a millisecond early."""
 PROGRESS_READERS, PROGRESS_PAUSE_S = 100, 0.05
 """How many readers of events hear of progress at a time, and the pause after them."""
 PROGRESS_MIN_S = 0.5
-"""The shortest pause before they hear of it again."""
+"""The shortest pause between two rounds of telling the readers of progress."""
 FOR_THE_FEED = SlotType.EVENT, SlotType.PROGRESS
 CHANGES = SlotType.EVENT, SlotType.REPLY
 NOTICES = SlotType.QUEUED, SlotType.BUILD
@@ -156,9 +157,12 @@ class WebServer:
             self.replies.checked_index = self.live.results.index = 0
             self.gate.cluster_replaced()
             self.api.abandon_requests()
-            self._build = self.pages.build = None  # Even the same build may have other ids there.
+            # Even the same build may have other message ids in the other cluster.
+            self._build = self.pages.build = None
             self._start_over("The web server is now connected to another cluster.")
-        elif self.welcome is not None:  # While a replica replays its log, it announces too little.
+        # Keep the earlier limit, since a replica that is replaying its log announces too small a
+        # one.
+        elif self.welcome is not None:
             welcome.frame_bytes_max = max(welcome.frame_bytes_max, self.calls.frame_bytes_max)
         self.welcome, self.calls.frame_bytes_max = welcome, welcome.frame_bytes_max
         self.live.frame_bytes_max = batch_bytes(welcome.frame_bytes_max)
@@ -210,7 +214,8 @@ class WebServer:
             self._delayed_poll = later(POLL_DELAY_S, self._end_poll_delay)
 
     def _dispatch(self, received: list[tuple[int, bytes]]) -> tuple[bool, bool]:
-        """Returns whether there was an event or a reply, and whether a live query was answered."""
+        """Pass the frames on. Return whether there was an event or a reply, and whether a live
+        query was answered."""
         has_changed = has_live_answers = False
         for kind, frame in received:
             session = frame[SESSION]
@@ -298,11 +303,12 @@ class WebServer:
                     await self._poll.wait()
 
     def _checked(self, index: int) -> None:
-        """The build that was active at this index is loaded, or cannot be."""
+        """Record that the build which was active at this index is loaded, or cannot be loaded."""
         self.replies.checked(index)
         if self.replies.has_withheld and self.gate.is_open:
             self.replies.has_withheld = False
-            self.pages.welcome_all()  # Pages resend their unanswered requests.
+            # A new welcome makes the pages resend their unanswered requests.
+            self.pages.welcome_all()
             self.live.offer_again()
 
     async def _follow_build(self, build: int) -> None:
@@ -384,7 +390,8 @@ class WebServer:
                 tasks += (asyncio.create_task(function()) for function in work)
                 self._metrics.listening()
                 ready(config.host, port, self.routes.api_port or 0)
-                # A cancelled `gather` would end the link, which the last requests still need.
+                # Use `wait`, since a cancelled `gather` would end the link, which the last requests
+                # still need.
                 done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_EXCEPTION)
                 for task in done:
                     task.result()

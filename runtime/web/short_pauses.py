@@ -12,13 +12,13 @@ import sys
 
 INTERVAL_S = 0.05
 INTERVALS_PER_CHECK = 100
-"""How often the memory is measured."""
+"""Memory is measured once in this many intervals."""
 GROWTH_FACTOR = 2
 
 
 async def collect_in_steps() -> None:
-    """Replaces the automatic collections, until it is cancelled."""
-    gc.freeze()  # What has been imported stays.
+    """Collect garbage in place of Python's automatic collections, until cancelled."""
+    gc.freeze()  # Exempt everything that has been imported, which stays anyway.
     gc.disable()
     blocks_max = GROWTH_FACTOR * sys.getallocatedblocks()
     try:

@@ -1,5 +1,9 @@
-"""Makes and watches the connections that a Lookout chooses, and runs its scouts, under asyncio. For
-`Client` and the web server."""
+"""Makes and watches the connections that a `Lookout` (lookout.py) chooses, under asyncio. `Client`
+and the web server use it.
+
+It also runs the lookout's *scouts*, which are extra connections that only ask other replicas who
+leads.
+"""
 
 import asyncio
 import ssl
@@ -28,8 +32,11 @@ _turnstiles = WeakValueDictionary[asyncio.AbstractEventLoop, asyncio.Semaphore](
 
 
 async def _wait_for_turn_to_shake_hands() -> None:
-    """Let only a few TLS handshakes begin in each turn of the event loop. If thousands of its
-    clients began together, all would time out before any had finished, again and again."""
+    """Let only a few TLS handshakes begin in each iteration of the event loop.
+
+    If thousands of clients on one loop began together, all would time out before any had finished,
+    again and again.
+    """
     new = asyncio.Semaphore(HANDSHAKES_PER_TURN_MAX)
     async with _turnstiles.setdefault(asyncio.get_running_loop(), new):
         await asyncio.sleep(0)
@@ -63,9 +70,12 @@ class Watcher:
         on_connected: Callable[[], None] = lambda: None,
         on_cancelled: Callable[[], None] = lambda: None,
     ) -> None:
-        """Connect to the next address, and watch the connection until it ends. It then has a
-        departure. `connect_s` applies, up to SILENCE_S, if there is no other address to try.
-        `on_cancelled` may still write to the connection."""
+        """Connect to the next address, and watch the connection until it ends.
+
+        The connection has then been told why it ended, through `leave`. If there is no other
+        address to try, connecting may take `connect_s`, but at most SILENCE_S. `on_cancelled` may
+        still write to the connection.
+        """
         address, pause_s = lookout.next(asyncio.get_running_loop().time())
         if pause_s:
             await asyncio.sleep(pause_s)
@@ -120,7 +130,8 @@ class Watcher:
             if ping:
                 connection.ping()
             self._alarm = loop.create_future()
-            timer = loop.call_later(max(check_s, 0.001), self.wake)  # uvloop rounds less to 0.
+            # uvloop would round a shorter delay to 0.
+            timer = loop.call_later(max(check_s, 0.001), self.wake)
             try:
                 await self._alarm
             finally:

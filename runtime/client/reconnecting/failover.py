@@ -74,7 +74,8 @@ class TryNext:
 
 @frozen
 class TokenRefused(TryNext):
-    """The replica does not know the token. Another may, or this one once it has reloaded its file."""
+    """The replica does not know the token. Another replica may know it, and so may this one once it
+    has reloaded its token file."""
 
 
 @frozen

@@ -5,8 +5,8 @@ failed. If it answers PING but no requests, the replica behind it makes no progr
 lost its quorum, and not know the leader. Or it is only busy, which looks the same from here.
 
 After half an election timeout of either, the client is *in doubt*, and lookout.py asks the other
-replicas. Time alone ends a connection only when they cannot tell, or when the fault is in the
-connection itself:
+replicas. A timeout alone ends a connection only when the other replicas cannot tell, or when the
+fault is in the connection itself:
 
 - If there is another address, a client leaves after `patience_s` of silence, or after twice that time
   without answers to requests. This second limit doubles each time that it ends a connection and the
@@ -18,7 +18,8 @@ connection itself:
   pause. A NAT may have dropped that connection, and a call may not last long enough to find out.
 
 A PONG that is overdue by `patience_s` makes the connection *suspect*, and lookout.py tries a second
-one. A PING can also be stuck behind requests, so that happens only once until one of them is answered.
+one. A PING can also be stuck behind requests, so a suspect connection is replaced only once, until
+a request is answered.
 """
 
 from math import inf
@@ -55,17 +56,17 @@ class Liveness:
     _stalled_s: float = field(default=0.0, init=False)
 
     def began(self, now_s: float) -> None:
-        """A new connection."""
+        """Record that a new connection has begun."""
         self._heard_s = now_s
         self._pinged_s = self._waiting_s = None
 
     def heard(self, now_s: float) -> None:
-        """Data has arrived."""
+        """Record that data has arrived."""
         self._heard_s = self._arrived_s = now_s
         self._pinged_s = None
 
     def answered(self) -> None:
-        """A request was answered."""
+        """Record that a request was answered."""
         self._waiting_s = None
         self._stalled_s = 0.0
         self.was_replaced = False
@@ -85,9 +86,10 @@ class Liveness:
     def check(
         self, now_s: float, *, waiting: bool, listening: bool = False
     ) -> tuple[str, bool, float]:
-        """The reason to disconnect, if any; whether to ping; and the time until the next check.
+        """Return the reason to disconnect, or ""; whether to ping; and the time until the next
+        check.
 
-        `waiting`: a request is unanswered. `listening`: events may arrive.
+        `waiting` means that a request is unanswered, and `listening` that events may arrive.
         """
         if not waiting:
             self._waiting_s = None
@@ -107,7 +109,8 @@ class Liveness:
         check_s = min(patience_s / 3 if self.several else patience_s, self.doubt_s)
         if self._pinged_s is not None:
             return "", False, check_s
-        # A subscriber is then in doubt 1.25 election timeouts after the last sign of life.
+        # With this interval, a subscriber is in doubt 1.25 election timeouts after the last sign of
+        # life.
         ping_s = min(patience_s / 3 if self.several else patience_s, 1.5 * self.doubt_s)
         left_s = self._heard_s + (ping_s if is_urgent else PING_S) - now_s
         if left_s > 0:

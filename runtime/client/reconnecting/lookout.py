@@ -2,9 +2,10 @@
 clients and the web server use it.
 
 A replica sends each client its roster, and again whenever that changes: the term, the leader, and
-the members' addresses. A client that is in doubt (liveness.py) sends *scouts* to the other replicas:
-connections that only receive rosters, and cost the cluster nothing while no leader changes. It moves
-as soon as one names a leader that its own replica does not know of, and stays while they name its own.
+the members' addresses. A client whose replica is slow to answer (*in doubt*, in liveness.py) sends
+*scouts* to the other replicas: connections that only receive rosters, and cost the cluster nothing
+while no leader changes. The client moves as soon as a scout's roster names a leader that the
+client's replica does not know of. It stays as long as the rosters name its replica as the leader.
 
 A proxy or a NAT can drop a connection without a trace. So a client whose connection is suspect sends a
 scout to the same address, and reconnects if that one is greeted.
@@ -50,7 +51,8 @@ class Scout:
     roster: frames.Roster | None = field(default=None, init=False)
     failure: str = field(default="", init=False)
     is_over: bool = field(default=False, init=False)
-    """Set by either side; the socket is then closed."""
+    """Whether the scout has ended. Either the lookout or the socket's owner may set this, and the
+    socket is then closed."""
     is_noted: bool = field(default=False, init=False)
     """Whether `Addresses` has been told that the scout was greeted, or why it was not."""
     _greeting: Greeting = field(factory=Greeting, init=False)
@@ -81,7 +83,7 @@ class Scout:
         return answer
 
     def end(self, failure: str = "") -> None:
-        """The connection has ended, or should."""
+        """End the scout, or record that its connection has ended."""
         self.failure, self.is_over = self.failure or failure, True
 
 
@@ -135,8 +137,11 @@ class Lookout:
         return address, pause_s
 
     def greeting(self, cluster_id: bytes, token: str, *, has_tls: bool) -> Greeting:
-        """How to begin at the current address. A given one must lead to `cluster_id`, which may be
-        ANY_CLUSTER, and a learned one to the cluster that it was learned from."""
+        """Return the greeting for the current address.
+
+        An address that the user gave must lead to `cluster_id`, which may be ANY_CLUSTER. An
+        address that was learned from a roster must lead to the cluster that sent the roster.
+        """
         addresses = self.addresses
         self._has_token = bool(token)
         self._may_need_tls = not has_tls and addresses.cluster_id == frames.ANY_CLUSTER
@@ -157,7 +162,7 @@ class Lookout:
         self.liveness.began(now_s)
 
     def take(self, roster: frames.Roster, now_s: float) -> None:
-        """The current replica has sent its roster."""
+        """Take the roster that the current replica has sent."""
         last, self.roster = self.roster, roster
         if roster.members.keys() - {self._replica_id}:
             self.liveness.doubt_s = min(roster.election_ms / 1e3, self.liveness.patience_s) / 2
@@ -193,7 +198,7 @@ class Lookout:
         return TryNext(reason, timed_out=True) if reason else None, ping, check_s
 
     def depart(self, departure: Departure, now_s: float) -> None:
-        """The connection has ended, or could not be made."""
+        """Record that the connection has ended, or could not be made."""
         roster, self.roster, self.is_scouting = self.roster, None, False
         self._end_second()
         advised = with_remedy(departure, has_token=self._has_token, may_need_tls=self._may_need_tls)

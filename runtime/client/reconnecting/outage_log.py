@@ -24,7 +24,8 @@ class OutageLog:
     _warned_s: float | None = field(default=None, init=False)
 
     def note(self, now_s: float, patience_s: float, reason: Callable[[], str]) -> None:
-        """An attempt has failed. Warns after `patience_s` of failures, and then every REPEAT_S."""
+        """Record a failed attempt. Warn after `patience_s` of failures, and then once per
+        REPEAT_S."""
         if self._since_s is None:
             self._since_s = now_s
         is_due = self._warned_s is None or now_s - self._warned_s >= REPEAT_S
@@ -34,7 +35,7 @@ class OutageLog:
             _logger.warning(message, self.waiting, now_s - self._since_s, reason())
 
     def end(self) -> None:
-        """A replica has answered."""
+        """Record that a replica has answered."""
         if self._warned_s is not None:
             _logger.warning("%s are served again.", self.waiting.capitalize())
         self._since_s = self._warned_s = None

@@ -10,12 +10,13 @@ timed out is avoided for a while, even if a replica names it. An address that be
 cluster, or speaks another version, is never tried again.
 
 When the leader's connection closes, the others campaign in the order of their ids. So the client
-goes to the first of them, its expected *successor*, and waits there. It then connects, and makes its
-TLS handshake, once and during the election.
+goes to the first of them, its expected *successor*, and waits there. That way it connects and makes
+its TLS handshake only once, while the election is still going on.
 
-The addresses in a replica's roster may be unreachable from here, as behind NAT. So they are only
-*spare*, and join the known ones once a scout has been greeted there (lookout.py). The address of a
-member that has left becomes spare if the client was given it, and is otherwise forgotten.
+Each replica sends its clients a *roster* with the members' addresses. Those may be unreachable from
+here, as behind NAT. So they are only *spare*, and join the known addresses once a trial connection
+(a *scout*, in lookout.py) has been greeted there. The address of a member that has left becomes
+spare if the client was given it, and is otherwise forgotten.
 
 A member whose address has failed may have moved, so the address that it advertises becomes spare
 too.
@@ -43,13 +44,15 @@ PAUSE_S = (0.004, 0.2)
 
 PAUSE_GROWTH = 1.5
 COLD_S = (1.0, 8.0)
-"""How long an address that timed out is avoided: the first time or while all fail, and at most."""
+"""The shortest and the longest time for which an address that timed out is avoided. The shortest
+applies after its first timeout, and while all addresses fail."""
 
 ADDRESSES_MAX = 64
 
 
 def parse(addresses: str | Iterable[str | Address]) -> tuple[Address, ...]:
-    """`"127.0.0.1:7700,127.0.0.2:7700"`, or a list of such addresses or of (host, port)."""
+    """Parse `"127.0.0.1:7700,127.0.0.2:7700"`, or a list of such addresses or of (host, port)
+    pairs."""
     listed = addresses.split(",") if isinstance(addresses, str) else list(addresses)
     parsed = tuple(dict.fromkeys(parse_address(address) for address in listed))
     if not parsed or len(parsed) > ADDRESSES_MAX:
@@ -123,7 +126,8 @@ class Addresses:
         return self._successor is not None and self.current == self._successor
 
     def expect_successor(self, id: int) -> None:
-        """The leader's connection has closed: try this member next, if it can be reached."""
+        """Try this member next, if it can be reached, because the leader's connection has
+        closed."""
         if (address := self.address_of(id)) in self.known:
             self._hinted = self._successor = address
 
@@ -155,7 +159,8 @@ class Addresses:
         return pause_s * self.rng.uniform(0.5, 1.0)
 
     def served(self) -> None:
-        """The current address has accepted or answered a request: forget earlier failures."""
+        """Forget earlier failures, because the current address has accepted or answered a
+        request."""
         address = self.current
         assert address is not None
         self._attempts, self._pause_s, self._is_last_round = 0, PAUSE_S[0], False
@@ -165,7 +170,7 @@ class Addresses:
             self._at = self.known.index(address)
 
     def confirm(self, address: Address) -> None:
-        """A replica of this cluster answers at this address."""
+        """Record that a replica of this cluster answers at this address."""
         self._cold.pop(address, None)
         self.reasons.pop(address, None)
         if address not in self.known:
@@ -180,8 +185,12 @@ class Addresses:
         self.known = [each for each in self.known if each not in former]
 
     def greeted(self, address: Address, welcome: Welcome) -> None:
-        """Note which replica is at this address. Only the web server accepts another cluster, and
-        only at a given address; what was learned from the earlier one is then void."""
+        """Record which replica is at this address.
+
+        If it belongs to another cluster, everything that was learned from the earlier cluster is
+        forgotten. Only the web server accepts another cluster, and only at an address that the user
+        gave.
+        """
         if self.cluster_id not in (ANY_CLUSTER, welcome.cluster_id):
             self.known = [*self.given]
             for table in (self._advertised, self._reached, self._banned):
@@ -191,7 +200,8 @@ class Addresses:
         self._trim()
 
     def learn(self, roster: Roster, *, is_from_leader: bool) -> None:
-        """Take the members' addresses. Only a leader's word removes any: others may lag."""
+        """Take the members' addresses from a roster. Only the leader's roster removes any, since
+        another replica's may be out of date."""
         for id, text in roster.members.items():
             with suppress(OperatorError):
                 address = self._advertised[id] = parse_address(text)
@@ -213,7 +223,7 @@ class Addresses:
         return next(iter(working or answered), self._advertised.get(id))
 
     def failed(self, reason: str, now_s: float, *, timed_out: bool = False) -> None:
-        """The current address cannot be reached, or hung up, or fell silent."""
+        """Record that the current address cannot be reached, has hung up, or has fallen silent."""
         address = self.current
         assert address is not None
         if address in self.known or self._attempts:
@@ -238,7 +248,8 @@ class Addresses:
         self._cold[address] = _Cold(now_s + wait_s, min(2 * wait_s, COLD_S[1]))
 
     def redirected(self, hint: str) -> None:
-        """The current address is not the leader; the hint may say who is."""
+        """Record that the current address is not the leader's. `hint` is the leader's address, if
+        known."""
         address = self.current
         assert address is not None
         self.reasons[address] = f"not the leader{'; it names ' + hint if hint else ''}"
@@ -253,7 +264,8 @@ class Addresses:
             self._hinted = hinted
 
     def _way_to(self, hinted: Address) -> Address | None:
-        """Behind NAT, the hinted member may be reachable only at one of the known addresses."""
+        """Return the address at which to try the hinted member. Behind NAT, it may be reachable
+        only at one of the known addresses."""
         id = next((id for id, address in self._advertised.items() if address == hinted), None)
         if id is None:
             return hinted
@@ -263,7 +275,8 @@ class Addresses:
         return next((address for address in self.known if address not in tried), hinted)
 
     def ban(self, reason: str) -> None:
-        """The current address can never serve: another cluster, another version."""
+        """Never try the current address again, because it has another cluster or another
+        version."""
         address = self.current
         assert address is not None
         self.reasons[address] = reason
@@ -278,7 +291,8 @@ class Addresses:
 
     def report(self) -> str:
         """Describe each address's last failure, as part of an error message."""
-        reasons = dict.fromkeys(self.known, "") | self.reasons  # Another thread may change them.
+        # Iterate over a copy, since another thread may change the reasons.
+        reasons = dict.fromkeys(self.known, "") | self.reasons
         return "; ".join(
             address_text(address) + (f": {reason}" if reason else "")
             for address, reason in reasons.items()
@@ -304,7 +318,7 @@ class Addresses:
         return cold is not None and now_s < cold.until_s
 
     def _trim(self) -> None:
-        """Bound the tables about addresses (I10), since hints may name any number of addresses."""
+        """Limit the size of the tables about addresses, since hints may name any number of them."""
         self._failed.intersection_update(self.known)
         tables: list[dict[Any, Any]] = [self.reasons, self._cold, self._advertised, self._reached]
         for table in tables:

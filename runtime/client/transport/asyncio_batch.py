@@ -145,7 +145,8 @@ async def _from_iterable(
             await _oldest(batch)
         if added:
             await asyncio.sleep(0)  # Let the new commands be sent now, and other tasks run.
-        # Once one has timed out, the rest of the input is not made to wait one by one.
+        # Once one command has timed out, read the rest of the input in large chunks instead of one
+        # by one.
         is_late = batch.requests[0].overdue
         yield batch.take()
         count = CHUNK if is_late and not batch.requests else batch.room

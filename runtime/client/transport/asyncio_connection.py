@@ -21,7 +21,7 @@ class Connection(asyncio.BufferedProtocol):
         self.link = Link()
         self.transport: asyncio.Transport | None = None
         self.encryption: Encryption | None = None
-        """Set this before connecting."""
+        """The connection's TLS, if any. Set it before connecting."""
         self._is_paused = False
         self.loop = asyncio.get_running_loop()
         self.lost: asyncio.Future[None] = self.loop.create_future()
@@ -41,7 +41,7 @@ class Connection(asyncio.BufferedProtocol):
         return self.transport is not None and not self.transport.is_closing()
 
     def write(self, data: bytes) -> None:
-        """Drop the data if the connection is closing: uvloop would raise."""
+        """Send data, or drop it if the connection is closing, where uvloop would raise."""
         if self.transport is not None and self._is_open:
             self.transport.write(data if self.encryption is None else self.encryption.encrypt(data))
 

@@ -30,7 +30,9 @@ def stream_events(
 
     async def read() -> AsyncGenerator[Event[Any]]:
         try:
-            yield cast(Any, None)  # Consumed below: only a started generator runs its `finally`.
+            # This value is consumed below, since only a generator that has started runs its
+            # `finally`.
+            yield cast(Any, None)
             while True:
                 received = subscriptions.next_events(subscription)
                 if subscriptions.out:  # The subscription has asked for more events.

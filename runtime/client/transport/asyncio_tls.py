@@ -47,7 +47,7 @@ class Encryption:
         return self._outgoing.read()
 
     def receive(self, count: int) -> None:
-        """Take so many bytes from `buffer`."""
+        """Take the first `count` bytes of `buffer`, which were read from the socket."""
         self._incoming.write(self.buffer[:count])
 
     @property

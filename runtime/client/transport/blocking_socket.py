@@ -24,7 +24,8 @@ from .turns import HOLD_S
 SCOUT_READ_BYTES = 4096
 
 Wait = Callable[[bool, float], bool]
-"""(also for room to write, timeout in seconds): whether there is something to receive."""
+"""A function that waits for a socket, and returns whether there is something to receive. Its
+arguments are whether to wake also when there is room to write, and the timeout in seconds."""
 
 
 def open_socket(
@@ -57,8 +58,8 @@ def open_socket(
 
 
 def waiter(connected: socket.socket) -> Wait:
-    """The function that waits for this socket. `select` takes only low descriptor numbers, so it
-    is the second choice."""
+    """Return the function that waits for this socket. It uses `poll` if possible, since `select`
+    takes only low descriptor numbers."""
 
     def by_select(to_write: bool, timeout_s: float) -> bool:
         readable, _, failed = select.select(
@@ -95,7 +96,7 @@ class ScoutThreads:
             scout.end(str(error))
 
     def wake(self) -> None:
-        """The blocking client checks after each read anyway."""
+        """Do nothing, since the blocking client checks after each read anyway."""
 
     def _run(self, scout: Scout) -> None:
         deadline = time.monotonic() + SCOUT_S

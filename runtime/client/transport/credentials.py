@@ -57,7 +57,8 @@ class Credentials:
 
 @define(eq=False)
 class ClientTls:
-    """The TLS context of a client that may outlive its CA. Raises OperatorError at first."""
+    """The TLS context of a client, which is reloaded when the CA's file changes. The constructor
+    raises OperatorError if the file cannot be used."""
 
     credentials: Credentials
     context: ssl.SSLContext | None = field(init=False)

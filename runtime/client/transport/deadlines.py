@@ -24,7 +24,7 @@ EARLY_S = max(0.002, time.get_clock_info("monotonic").resolution)
 
 @define(eq=False)
 class Deadlines:
-    """`waiting` returns the requests without an outcome."""
+    """The timer for all deadlines. `waiting` returns the requests without an outcome."""
 
     waiting: Callable[[], list[Request]]
     due_s: float = field(default=inf, init=False)
@@ -35,7 +35,7 @@ class Deadlines:
     def set(self, due_s: float) -> None:
         """Set the timer to this time on the running loop's clock; `inf` stops it."""
         loop, replaced = asyncio.get_running_loop(), self._timers
-        # The spare fires only if a signal handler's exception aborts the scan.
+        # The second timer fires only if a signal handler's exception aborts the first one's scan.
         times_s = (due_s, due_s + SPARE_S) if due_s < inf else ()
         self._timers = [loop.call_at(time_s, self._scan) for time_s in times_s]
         self.due_s = due_s

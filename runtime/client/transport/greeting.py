@@ -93,6 +93,7 @@ class Greeting:
         if isinstance(frame, Secret):
             self._offered = frame
             trust.secret = trust.secret or frame
-        # A new member that has reached no leader may not have given anyone its key yet.
+        # Replace the secret only once this replica names a leader. A new member that has reached no
+        # leader may not have given anyone its key yet.
         elif isinstance(frame, frames.Roster) and frame.leader and self._offered is not None:
             trust.secret = self._offered

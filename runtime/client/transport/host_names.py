@@ -55,7 +55,7 @@ def look_up(address: Address) -> Lookup:
     key = os.getpid(), address
     if (lookup := _unclaimed.get(key)) is None:
         lookup = Lookup(address)
-        # A running future cannot be cancelled by a waiter.
+        # Mark the future as running, so that a waiter cannot cancel it.
         lookup.done.set_running_or_notify_cancel()
         threading.Thread(target=lookup.run, name="leftfold name lookup", daemon=True).start()
         _unclaimed[key] = lookup

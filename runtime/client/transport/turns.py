@@ -39,7 +39,9 @@ class Turns:
         the turn is no longer needed, call `otherwise` without the lock. `before_waiting` is called
         once if it is another thread's turn."""
         lock = self._lock
-        try:  # The lock is taken inside, since a signal handler may raise as soon as it is held.
+        # The lock is taken inside the `try`, since a signal handler may raise as soon as it is
+        # held.
+        try:
             is_held = lock.acquire(False)
             if not is_held:
                 before_waiting()

@@ -3,8 +3,8 @@
 The actor that a command addresses, its *target*, is looked up and charged before the command is
 sent. The cluster reports what that check cannot see (actors/machine/recording/creation_log.py): the
 actors that handlers create, and new targets that were not found missing. These actors are charged
-afterwards, so a burst can overdraw the quota. Until that debt is paid, the caller may send none of
-the commands that have created unchecked actors for it. The same reports name the deleted actors,
+afterwards, so a burst can overdraw the quota. Until the quota has refilled, the caller may not send
+any kind of command that has created such actors for it. The same reports name the deleted actors,
 which count as new again.
 
 Guarantee: a caller whom a command's guard refuses cannot tell from the quota whether its target exists.
@@ -46,7 +46,8 @@ class ActorQuota:
     _known: OrderedDict[int, Address] = field(factory=OrderedDict[int, Address], init=False)
     """The actors that exist, or that a caller has been charged for, by hash."""
     _charged: tuple[Position, Position] | None = field(default=None, init=False)
-    """What handlers have created, and the new targets, have been charged up to these positions."""
+    """The log positions up to which callers have been charged: one for the actors that handlers
+    have created, and one for new targets."""
     _has_news: asyncio.Event = field(factory=asyncio.Event, init=False)
 
     def reset(self) -> None:
@@ -78,8 +79,11 @@ class ActorQuota:
         return not self._knows(route.actor.id, key) and (route.message_id, key) not in findings
 
     async def look_up(self, client: Client, commands: list[Command], has_leader: bool) -> Findings:
-        """Ask the leader about these targets. A limited number of a page's commands pass unchecked if
-        it does not answer soon: a waiting page is not read, so its pings go unanswered and it reconnects."""
+        """Ask the leader whether these commands' targets exist.
+
+        If the leader does not answer soon, a limited number of a page's commands pass unchecked. A
+        page that waits here is not read, so its pings would go unanswered and it would reconnect.
+        """
         caller, unchecked = client.principal.caller, client.quota.unchecked_actors
         commands = [*dict.fromkeys(commands)]
         if not client.is_page:
@@ -132,7 +136,8 @@ class ActorQuota:
     # Afterwards
 
     def note_poll(self, index: int, created_index: int) -> None:
-        """The cluster is at `index`, and last created or deleted an actor at `created_index`."""
+        """Take a poll's result: the cluster is at `index`, and last created or deleted an actor at
+        `created_index`."""
         if self._charged is None:
             self._charged = (index, END_OF_ENTRY), (index, END_OF_ENTRY)
         if (created_index, END_OF_ENTRY) > min(self._charged):
@@ -164,9 +169,11 @@ class ActorQuota:
                 _overdraw(quota, message_id, count)
 
     def _charge_for_targets(self, report: Creations) -> None:
-        """Charge callers for the actors that their commands have created by addressing them. A
-        report also has the commands of other web servers and of back ends. So no more targets count
-        than this web server has let pass for free."""
+        """Charge callers for the actors that their commands have created by addressing them.
+
+        A report also covers the commands of other web servers and of back ends. So a caller is
+        charged for at most as many targets as this web server has let pass for free.
+        """
         for caller, message_id, count in report.targets:
             if (quota := self.quotas.find(caller)) is None:
                 continue

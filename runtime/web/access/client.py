@@ -1,6 +1,7 @@
 """A page, a stream or an HTTP request that has logged in. Only the gate (gate.py) creates one.
 
-Its quota and its standing with the reserve are chosen once, at the login.
+Its quota, and whether it may use the reserve for users (user_reserve.py), are decided once, at the
+login.
 """
 
 from attrs import define, field

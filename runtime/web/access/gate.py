@@ -1,9 +1,10 @@
 """Where every request of the web is judged, whether it comes by HTTP, from a page or for a stream.
 
-`admit` does all the waiting first, and starts over if the policy has changed meanwhile. A request is
-then judged and sent within one step of the event loop: at once, or when it leaves a page's queue.
-Guarantee: no verdict is older than the request's last wait here. Only the login is checked earlier: once
-for an HTTP call, and at intervals for a page or a stream, which ends with it.
+The *policy* is the rules of access under the app's active build (policy.py). `admit` does all of a
+request's waiting first, and starts over if the policy has changed meanwhile. A request is then
+judged and sent within one step of the event loop: at once, or when it leaves a page's queue.
+Guarantee: no verdict is older than the request's last wait here. Only the login is checked earlier:
+once for an HTTP call, and at intervals for a page or a stream, which is closed when its login ends.
 
 Whatever depends on the actors' state is left to the replicas, which run the guards. CONTRIBUTING.md says
 where a new check goes.
@@ -52,7 +53,8 @@ CREATING = Purpose.COMMAND, Purpose.WILL
 
 
 class Gate:
-    """Owns the policy, the quotas, the reserve and the stamps."""
+    """The judge of all requests. It owns the policy, the callers' quotas, and the reserve for
+    users."""
 
     def __init__(
         self,
@@ -66,8 +68,9 @@ class Gate:
         self.policy = policy
         self.logins = Logins(config, warn, calls.wait_for_timers)
         self.is_open = False
-        """Whether the policy comes from the cluster, and the events that it has retained are here.
-        To a reader that subscribes from now on, they would look new."""
+        """Whether the policy comes from the cluster, and the events that the cluster retains have
+        arrived. If readers could subscribe from "now" before that, those old events would look new
+        to them."""
         self._is_confirmed = False
         """Whether the policy has been compared with the active build on this connection."""
         self._became_ready = asyncio.Event()
@@ -126,8 +129,11 @@ class Gate:
             await self._became_ready.wait()
 
     async def _prepare(self, request: GateRequest[T], policy: Policy) -> list[int]:
-        """Await everything else that the verdict needs. Return the sizes of the commands that need
-        a place in the guests' window."""
+        """Await everything else that the verdict needs.
+
+        Returns the sizes of the commands that must be counted in the window for guests
+        (guest_window.py).
+        """
         await request.read(policy)
         client, actor_quota = request.client, self._actor_quota
         unknown: list[Command] = []
@@ -138,24 +144,30 @@ class Gate:
         if unknown:
             request.findings |= await actor_quota.look_up(client, unknown, self._link.connected)
         await request.look_up()
-        if not (client.is_restricted and client.is_page):  # HTTP has one request at a time.
+        # An HTTP client needs no window, since it has one request at a time.
+        if not (client.is_restricted and client.is_page):
             return []
         sizes = [call.size_bytes for call in request.calls if call.purpose is not Purpose.QUERY]
-        if sizes:  # This wait comes last, so that the place is still free.
+        # This wait comes last, so that the room in the window is still free when it is taken.
+        if sizes:
             await self._guest_window.wait_for_place()
         return sizes
 
     # Verdicts on commands and queries
 
     def screen(self, client: Client, call: Call) -> Refusal | None:
-        """The checks that charge nothing. `judge` repeats them, so a protocol may ask early, to
-        refuse a call before it is decoded or queued."""
+        """Make the checks that charge the caller nothing.
+
+        `judge` repeats them. A protocol may also call this early, to refuse a call before it is
+        decoded or queued.
+        """
         is_command = call.purpose is not Purpose.QUERY
         refusal = self.policy.check_call(client.principal, call.message_id, is_command=is_command)
         if refusal or not client.is_restricted or call.purpose not in CREATING:
             return refusal
         is_marked = call.message_id in self.policy.leaving
-        # A will runs later, whatever is scarce then. Only `leaves=True` says that it needs no room.
+        # A will (a command that runs when the caller has left) runs later, whatever is scarce by
+        # then. Only `leaves=True` says that it needs no room.
         if call.purpose is Purpose.WILL and not is_marked:
             return UNMARKED_WILL
         # A guest who is present must be able to leave.
@@ -180,7 +192,10 @@ class Gate:
         return Permit(route, self.policy.stamps[call.message_id])
 
     def stamp_of(self, message_id: int) -> int:
-        """The stamp for another run of a live query. A page does not outlast its policy."""
+        """Return the stamp (see `Policy.stamps`) for another run of a live query.
+
+        The query need not be judged again, since its page is closed when the policy changes.
+        """
         return self.policy.stamps.get(message_id, 0)
 
     # Verdicts on subscriptions
@@ -216,7 +231,7 @@ class Gate:
                 return Verdict.REFUSED
             return self.policy.may_receive(client.principal, actor_type, event)
         refusal = self.screen(client, Call(Purpose.COMMAND, message_id))
-        # A limit is temporary, and is no matter of access.
+        # A limit is temporary, and says nothing about access.
         if refusal and refusal.status != OVER_LIMIT:
             return Verdict.REFUSED
         return self.policy.may_call(client.principal, message_id)
@@ -267,7 +282,8 @@ class Gate:
 
     @property
     def refuses_guests(self) -> bool:
-        """Whether only the reserve is left of a limit that their commands might use."""
+        """Whether guests' commands are refused, because only the reserve is left of a limit that
+        they might use."""
         return self._reserve.refuses_commands
 
     def has_room_for(self, client: Client, used: int, limit: int) -> bool:
@@ -277,11 +293,13 @@ class Gate:
     # News from the cluster
 
     def reconnected(self) -> None:
-        """A release may have happened while there was no connection."""
+        """Require the policy to be confirmed again, since a release may have happened while there
+        was no connection."""
         self._is_confirmed = False
 
     def confirm_policy(self) -> None:
-        """The build that is active on this connection is loaded, or cannot be."""
+        """Confirm the policy, now that the build which is active on this connection is loaded, or
+        cannot be."""
         if not self._is_confirmed:
             self._is_confirmed = True
             self._wake_waiting()
@@ -292,7 +310,7 @@ class Gate:
         self._wake_waiting()
 
     def close(self) -> None:
-        """The events are fetched again, for another policy or cluster."""
+        """Close the gate while the events are fetched again, for another policy or cluster."""
         self.is_open = False
 
     def _wake_waiting(self) -> None:
@@ -304,7 +322,7 @@ class Gate:
         self._actor_quota.reset()
 
     def command_answered(self, client: Client) -> None:
-        """The cluster has replied to a page's command."""
+        """Record that the cluster has replied to a page's command."""
         if client.is_restricted:
             self._guest_window.answered(client)
             self._poll_soon()

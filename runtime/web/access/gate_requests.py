@@ -40,7 +40,8 @@ class Call(Struct):
 
 
 class Permit(Struct):
-    """A call may be sent now, with this stamp (actors/machine/withdrawn_methods.py)."""
+    """The permission to send a call now. `stamp` lets a replica refuse the call if a release has
+    withdrawn its method meanwhile (actors/machine/withdrawn_methods.py)."""
 
     route: Route
     stamp: int

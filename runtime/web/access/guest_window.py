@@ -1,7 +1,8 @@
-"""Bounds the commands of guests' pages that the last report of usage may not include.
+"""Limits how many commands of guests may be under way between two reports of the cluster's usage.
 
-Otherwise a burst from many pages would be admitted as a whole, and use up the reserve
-(user_reserve.py).
+The web server refuses guests once the cluster reports that a shared limit is nearly reached, which
+keeps a reserve for users (user_reserve.py). But each report lags behind the commands. Without this
+limit, a burst from many pages would be admitted as a whole, and use up the reserve.
 """
 
 import asyncio
@@ -53,12 +54,13 @@ class GuestWindow:
         self._taken += sum(command.places for command in commands)
 
     def answered(self, page: Client) -> None:
-        """The page's oldest command has a reply."""
+        """Record that the page's oldest command has a reply."""
         if commands := self._by_page.get(page):
             commands.popleft()
 
     def reported(self, now_s: float) -> None:
-        """A report has arrived, which includes every command that was answered before it."""
+        """Free the places of the answered commands, now that a report has arrived which includes
+        them."""
         self._taken = 0
         for page, commands in [*self._by_page.items()]:
             while commands and commands[0].sent_s < now_s - LOST_AFTER_S:

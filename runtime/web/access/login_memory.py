@@ -68,7 +68,7 @@ class LoginMemory:
         verified = self._users.get(key) or self._guests.get(key)
         if verified is None or self._clock() >= verified.until_s:
             return None
-        # After the expiry, the function may extend the login.
+        # Once the login has expired, ask the function again, since it may extend the login.
         return verified.principal if time.time() < verified.principal.expires_s else None
 
     async def verify(
@@ -94,7 +94,11 @@ class LoginMemory:
     async def _outcome_of(
         self, key: bytes, ask: Callable[[], Awaitable[Principal | None]]
     ) -> Principal | BaseException | None:
-        """Returns the function's error, since asyncio would log its text, or end on SystemExit."""
+        """Call the function, and return its error instead of raising it.
+
+        If the task raised, asyncio would log the error's text, which may hold a credential, or end
+        on SystemExit.
+        """
         try:
             # Later requests keep the check alive, so it needs a time limit of its own.
             async with asyncio.timeout(self.limits.login_s_max):
@@ -109,7 +113,9 @@ class LoginMemory:
     async def _ask_and_keep(
         self, key: bytes, ask: Callable[[], Awaitable[Principal | None]]
     ) -> Principal | None:
-        until_s = self._clock() + self.for_s  # A slow function's verdict is already old.
+        # Count from before the call, since a slow function's verdict is already old when it
+        # returns.
+        until_s = self._clock() + self.for_s
         try:
             principal = await ask()
         finally:  # Whatever the outcome, it supersedes the earlier one.

@@ -171,7 +171,8 @@ class Logins:
             if task is not None and task.cancelling():
                 raise asyncio.CancelledError from None
             self.warn(f"--caller failed on a token: {_describe(error)}")
-        # This is outside the handler, so that no error tracker finds the function's exception.
+        # Raise outside the `except` block, so that no error tracker finds the function's exception
+        # as the context.
         raise LoginFailed("The login could not be checked: try again.")
 
     async def _run(self, call: Callable[[], Any]) -> Principal | None:
@@ -190,7 +191,8 @@ class Logins:
         loaded = polled = None
         while True:
             before, polled = polled, file_stamp(path)
-            # A file that is still being written might end in the middle of a secret.
+            # Reload only once the file has stayed the same for two polls. One that is still being
+            # written might end in the middle of a secret.
             if before == polled != loaded:
                 loaded = polled
                 self._reload(path)
@@ -283,7 +285,8 @@ class LoginWatch:
         self._timers.append(later(self.logins.config.recheck_s, lambda: self.renew(self.token)))
         left_s = self.principal.expires_s - time.time()
         if left_s < math.inf:
-            if self._renewal[0] != self.principal.expires_s:  # A recheck must not postpone it.
+            # A recheck of the same login must not postpone the request for a new token.
+            if self._renewal[0] != self.principal.expires_s:
                 self._renewal = self.principal.expires_s, min(RENEW_BEFORE_S, left_s / 2)
             self._timers.append(later(left_s - self._renewal[1], self.expiring))
             self._timers.append(later(left_s, self._expire))
@@ -295,7 +298,8 @@ class LoginWatch:
         self.token = token
 
     def _expire(self) -> None:
-        # After a stall, a recheck is due too. It would report the old token as a refused login.
+        # Stop first. After a stall, a recheck is due too, and would report the old token as a
+        # refused login.
         self.stop()
         self.end(EXPIRED)
 

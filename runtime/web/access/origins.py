@@ -38,8 +38,11 @@ def normal_origin(text: str) -> str:
 
 
 def may_connect(origin: str | None, host: str | None, allowed: Collection[str]) -> bool:
-    """Whether a request with these two headers comes from a page that may connect. Programs that
-    are not browsers send no origin, and could send any."""
+    """Return whether a request with these two headers comes from a page that may connect.
+
+    A request without an origin is accepted. It comes from a program that is not a browser, and such
+    a program could send any origin anyway.
+    """
     if origin is None or origin in allowed:
         return True
     scheme, _, authority = origin.partition("://")
@@ -52,8 +55,11 @@ def is_own_host(host: str, allowed: Collection[str]) -> bool:
 
 
 def is_embedded_by_other_site(headers: Mapping[str, str]) -> bool:
-    """Whether another origin's page loads a URL, as with <object> or <img>. The browser then sends
-    cookies but no origin, and tells the page whether it has succeeded. Following a link is harmless."""
+    """Return whether another origin's page is loading this URL, as with <object> or <img>.
+
+    The browser then sends cookies but no origin, and tells that page whether the load has
+    succeeded. Following a link is harmless, and does not count.
+    """
     is_foreign = headers.get("Sec-Fetch-Site") in ("same-site", "cross-site")
     return is_foreign and headers.get("Sec-Fetch-Dest") != "document"
 

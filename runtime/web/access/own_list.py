@@ -1,8 +1,9 @@
 """The rules of a web server whose App differs from the replicas', and lists messages in
 `App(web=[...])`.
 
-Such a list cannot follow a release. A release that loosens a guard may also have taken the message off
-the list, and the web server cannot tell.
+Such a list is in the web server's own code, so a release of the cluster's app does not update it. A
+release that loosens a guard may also have taken the message off the list, and the web server cannot
+tell.
 
 Guarantee: a message that only the list exposes is never opened to all users, to guests, or to
 subscriptions without a key, unless the web server's own code does so too.

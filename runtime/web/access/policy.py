@@ -1,10 +1,11 @@
-"""What a principal may call and receive under one build. The gate (gate.py) asks here.
+"""Decides what a *principal* (an accepted login) may call and receive under one build of the app.
+The gate (gate.py) asks here.
 
 Guarantees: the rules come from the cluster's active build, even if this web server cannot import
 that build. Equal policies give equal verdicts, so whatever was admitted under one policy must be
 given up exactly when it is replaced by an unequal one. A verdict that depends on the state is left
-to a replica. A build of 0.10.0 or earlier may expose a message without a guard. No page may use
-such a message.
+to a replica. A build that was made with leftfold 0.10.0 or earlier may expose a message without a
+guard. No page may use such a message.
 """
 
 from enum import Enum, auto
@@ -69,8 +70,8 @@ class Policy:
     leaving: frozenset[int] = field(eq=False)
     """The commands with `leaves=True`, which guests may send despite the users' reserve."""
     stamps: dict[int, int] = field(eq=False)
-    """The stamp of each message, by id. A request carries its stamp, so that a replica can refuse
-    what a release has withdrawn meanwhile."""
+    """The *stamp* of each message, by id. A request carries its stamp, so that a replica can refuse
+    a message that a release has withdrawn meanwhile."""
 
     @classmethod
     def of(
@@ -80,8 +81,11 @@ class Policy:
         *,
         has_own_list: bool = False,
     ) -> Policy:
-        """`active` has the cluster's rules, if they are known. They also narrow what is exposed,
-        except for what the web server lists in an App of its own."""
+        """Build the policy for the messages in `exposure`.
+
+        `active` has the cluster's rules, if they are known. They also narrow what is exposed,
+        except for what the web server lists in an App of its own.
+        """
         own = access_rules(exposure.app)
         active = active or own
         # This web server's code may have messages and classes that the active build lacks.
@@ -211,9 +215,12 @@ class Policy:
     # Events
 
     def audience_of(self, event: EventFrame) -> bytes | None:
-        """The stored audience, narrowed by this build's rule. It keeps its mark only if a replica has
-        to check the readers. None: the event was public, and nobody can tell whom the class's function
-        would have named then."""
+        """Return an event's stored audience, narrowed by this build's rule.
+
+        The result stays marked as coming from the actor's class only if a replica has to check the
+        readers. It is None if the event was public when it was emitted, but the class now names its
+        readers, since nobody can tell whom it would have named then.
+        """
         stored, rule = event.audience, self._readers_of(event.actor_type, event.message_id)
         if stored and not is_from_class(stored):
             return stored

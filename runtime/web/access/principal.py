@@ -32,12 +32,17 @@ class Principal:
 
     def account(self, own: str) -> str:
         """Return the account whose limits this principal uses, or "" if it has no lasting limits.
-        `own` identifies a guest."""
+
+        `own` identifies a guest who belongs to no group.
+        """
         return self.caller if self.guest is None else f"\0{self.guest.group or own}"
 
     def address_of(self, session: bytes) -> bytes:
-        """The id that a page's session has in the cluster. Every release must compute the same one,
-        or a page that moves to another web server could run a command twice."""
+        """Return the id that a page's session has in the cluster.
+
+        Every release of leftfold must compute the same id, or a page that moves to another web
+        server could run a command twice.
+        """
         if not self.caller:
             return alias_of(session)
         address = digest(session + self.caller.encode())

@@ -22,7 +22,7 @@ class RefusalLog:
     _unprinted: int = field(default=0, init=False)
 
     def note(self, address: str, reason: str) -> None:
-        """A client at this address has been refused."""
+        """Report that a client at this address has been refused."""
         if not self._lines.take(asyncio.get_running_loop().time()):
             self._unprinted += 1
             return

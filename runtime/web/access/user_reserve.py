@@ -1,11 +1,12 @@
 """Keeps the last part of each shared limit for users and back ends, by refusing guests first.
 
 Guests can take any number of identities, so no quota per caller bounds them all. Nor does the state
-say whose timer or byte it holds. So only the total counts, which the leader reports at each poll.
+record which caller a timer or a byte of memory belongs to. So only the total usage counts, which
+the leader reports each time that the web server polls it.
 
 Guarantees: a refused command never reaches the log, so no replicated verdict depends on this. A
-command that has run still gets its reply. What is sent before the next report runs, and comes out
-of the reserve; guest_window.py bounds that.
+command that has run still gets its reply. Commands that are sent before the next report still run,
+and may use some of the reserve; guest_window.py limits them.
 """
 
 from collections.abc import Callable
@@ -16,7 +17,8 @@ from ....actors.system_messages.web_requests import SharedUsage
 from .principal import Principal
 
 UNANSWERED_MAX = 4
-"""A guest's window while memory is short. A session keeps each unconfirmed reply, even a refusal."""
+"""How many commands a guest may have without a confirmed reply while memory is short. A session
+keeps each such reply in memory, even a refusal."""
 NAMES = {"timers": "timers and effects", "wills": "commands for leaving"}
 
 

@@ -1,7 +1,8 @@
 """Follows the cluster to its active build of the app, from the sources that the log keeps.
 
-A web server that was started with another `module:attribute` than the replicas keeps its own: that
-App may list other messages for browsers. The rules of access still come from the cluster (policy.py).
+A web server that was started with another `module:attribute` than the replicas keeps its own App,
+since that may list other messages for browsers. The rules of access still come from the cluster
+(policy.py).
 """
 
 from pathlib import Path
@@ -81,7 +82,8 @@ class ActiveBuild:
         try:
             return self._loader.load(record)
         finally:
-            # The caller function imports from the files, and not from the log.
+            # Switch back to the web server's own modules, since the caller function must import
+            # from the files and not from the log.
             self._loader.load(self._loader.offered)
 
     async def _read(self) -> BuildRecord | None:

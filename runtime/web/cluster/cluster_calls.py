@@ -1,12 +1,13 @@
 """The web server's own requests to the cluster, and the requests of HTTP clients.
 
 Each is sent again on every new connection, and after a refusal, until it is answered or its task is
-cancelled; only an HTTP client's request fails if the cluster has no room or no time for it. A command
-has a session to itself, so it is applied once; an HTTP client's is never resent once that session may
-have expired. Nothing is ever sent that would make a replica close the shared connection.
+cancelled; only an HTTP client's request fails if the cluster has no room or no time for it. A
+command has a session to itself, so it is applied only once. An HTTP client's command is never
+resent after that session may have expired. Nothing is ever sent that would make a replica close the
+shared connection.
 
-An overloaded leader divides its time into equal shares. All requests of one HTTP user are in one share,
-and all users together have at most SHARES of them.
+An overloaded leader divides its time into equal shares. All requests of one HTTP user are in one
+share, and all users together have at most SHARES shares.
 """
 
 import asyncio
@@ -39,8 +40,8 @@ RETRY_S = 0.25
 ANSWER_S_MAX = 30.0
 """How long an HTTP request waits for the cluster."""
 RESEND_S_MAX = 1_800.0
-"""Half of a session's life. A request gets this old only if the machine was suspended, which stops
-its timers."""
+"""The age up to which a command is resent, which is half of a session's life. A request gets this
+old only if the machine was suspended, which stops its timers."""
 UNKNOWN_VERSION = 0xFFFF
 SHARES = 8
 SHARE_MARK, SHARE_BYTES = b"shr/", 8
@@ -138,8 +139,10 @@ class ClusterCalls:
         user: str = "",
         stamp: int = 0,
     ) -> Response:
-        """The answer to a query, in this user's share. Raises TooLarge; and for one of the app's,
-        TurnedAway."""
+        """Return the answer to a query, which counts toward this user's share of the leader's time.
+
+        Raises TooLarge. A query of the app may also raise TurnedAway.
+        """
         self._check_size(key, len(body) + len(caller))
         self._last_number += 1
         number = self._last_number
@@ -155,7 +158,10 @@ class ClusterCalls:
         return await self._call((session, number), call)
 
     async def wait_for_timers(self) -> None:
-        """Return once the app's requests get through. It asks a query that no handler can take."""
+        """Return once the app's requests no longer wait for a backlog of timers.
+
+        To find out, this sends a query that no handler can take.
+        """
         while True:
             with suppress(TurnedAway):
                 await self.query(ID_MAX, UNKNOWN_VERSION, NO_KEY, b"", b"")
@@ -167,12 +173,14 @@ class ClusterCalls:
     async def command(
         self, id: int, version: int, key: bytes, body: bytes, caller: bytes, session: bytes = b""
     ) -> Response:
-        """The reply to a command that waits for as long as it takes. An explicit `session` stays open,
-        and keeps that reply. Raises TooLarge."""
+        """Send a command, and wait for its reply for as long as it takes. Raises TooLarge.
+
+        If `session` is given, that session stays open, so the cluster keeps the reply.
+        """
         self._check_size(key, len(body))
         used = Session(session or secrets.token_bytes(SESSION_BYTES), caller)
         while (earlier := self._calls.get((used.id, 0))) is not None:
-            # The earlier command has the same idempotency key.
+            # Wait for the earlier command in this session, which has the same idempotency key.
             await asyncio.wait([earlier.answer])
             await asyncio.sleep(0)
         frame = frames.command(id, used.id, 1, 1, key, body, version)
@@ -262,8 +270,11 @@ class ClusterCalls:
                 call.retry.cancel()
 
     def recall_older(self, age_s: float) -> None:
-        """Have HTTP clients' requests of this age end with TurnedAway, if they still wait at the
-        leader. One that was resent is left alone, since its earlier copy may have run."""
+        """Withdraw the HTTP clients' requests of this age from the leader's queue, so that they end
+        with TurnedAway.
+
+        A request that was resent is left alone, since its earlier copy may have run.
+        """
         before_s = time.time() - age_s
         for name, call in self._calls.items():
             if call.sent_at_s <= before_s and not call.was_resent:
@@ -331,7 +342,8 @@ class ClusterCalls:
             if not call.was_resent:
                 call.answer.set_exception(NoRoom(refusal))
                 return
-            # An earlier leader may have executed it. If so, the stand-in gets its reply.
+            # An earlier leader may have executed the command. So send an empty command with its
+            # number, which gets the original's reply if there is one.
             if refusal.reason == MEMORY_FULL:
                 call.frames = frames.command(SYSTEM, refusal.session, call.number, 1, NO_KEY, b"")
                 call.no_room = NoRoom(refusal)

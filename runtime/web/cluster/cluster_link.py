@@ -43,11 +43,11 @@ class ClusterListener(Protocol):
         ...
 
     def cluster_lost(self, reason: str) -> None:
-        """The connection was lost."""
+        """Learn that the connection was lost."""
         ...
 
     def cluster_sent(self, received: list[tuple[int, bytes]]) -> None:
-        """The frames that arrived, each with its type."""
+        """Take the frames that have arrived, each with its type."""
         ...
 
     def cluster_writable(self, writable: bool) -> None:
@@ -95,7 +95,8 @@ class _Connection(asyncio.Protocol):
         self.write(frames.ping(0))
 
     def write(self, data: bytes) -> None:
-        """Join the data of one loop iteration, which then costs the leader one entry and one sync."""
+        """Queue data. What is queued in one iteration of the loop is sent together, and so costs
+        the leader only one entry and one sync."""
         if not self._batch:
             self._loop.call_soon(self._flush)
         self._batch.append(data)
@@ -103,7 +104,8 @@ class _Connection(asyncio.Protocol):
             self._flush()
 
     def _flush(self) -> None:
-        """Drop the data if the connection is closing: uvloop would raise."""
+        """Send the queued data, or drop it if the connection is closing, where uvloop would
+        raise."""
         data = b"".join(self._batch)
         self._batch.clear()
         if data and self.transport is not None and not self.transport.is_closing():

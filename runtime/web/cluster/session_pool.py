@@ -18,7 +18,8 @@ from ...protocol import client_frames as frames
 
 SESSION_BYTES = 16
 IDLE_MAX = 1_024
-"""A web server that crashes leaves these open in the cluster until they expire."""
+"""The most idle sessions. A web server that crashes leaves them open in the cluster until they
+expire."""
 CLOSE_IDLE_S = 2.0
 """The interval at which the sessions that have no command are closed."""
 STALE_S = 60.0

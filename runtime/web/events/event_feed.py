@@ -1,9 +1,10 @@
 """The web server's subscriptions to the cluster: one for each actor type whose events pages may see.
 
-The feed starts paused. It pauses again at an event that its build cannot read, since a page must not
-pass that event before the web server has had the chance to load the build that wrote it. It also
-pauses at each activation of a build, and on each new connection, which may have missed one. Otherwise
-an event could pass the old build's exposure and the new build's audience, although each build refuses it.
+The feed starts paused. It pauses again at an event that the web server's build of the app cannot
+read. No page may move past that event before the web server has had the chance to load the build
+that wrote it. It also pauses at each activation of a build, and on each new connection, which may
+have missed one. Otherwise a page could get an event that neither build would give it: the old build
+might expose the event to the web, and the new build put the page's caller in its audience.
 """
 
 import asyncio
@@ -80,7 +81,7 @@ class EventFeed:
         self.pause()
 
     def note_contact(self) -> None:
-        """The cluster has just answered a query."""
+        """Record that the cluster has just answered a query."""
         for stream in self.streams.values():
             stream.note_contact()
 
@@ -150,7 +151,8 @@ class EventFeed:
             if not self.may_skip(event.position[0], error):
                 self.pause()
                 return
-            event.message_id = 0  # No stream lists it.
+            # No stream lists this id, so the event only advances the position.
+            event.message_id = 0
         stream.take(event, frame)
 
     def _end_retained(self) -> None:

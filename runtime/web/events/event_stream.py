@@ -4,10 +4,13 @@ The web server subscribes once, however many browsers there are. It retains what
 retains, so a browser that reconnects gets what it has missed from here. Every browser reads at its own
 position and pace, and nothing is queued for it. A private event goes only to the callers that it names.
 
-Some events also need a replica to check that the reader is in the audience now (reader_checks.py).
-If the actor's class named the event's callers, the check applies unless the reader was subscribed
-when the event was emitted. If the event stores no callers, the check always applies, and the event
-must come from the actor that has its key now, not from a deleted one.
+An event's *audience* is the callers who may read it. Two kinds of events also need a replica to
+check that the reader is in the audience now (reader_checks.py).
+
+The first kind stores the callers that the actor's class named when it was emitted. It is checked
+unless the reader was already subscribed at that time. The second kind (`audience="current"`) stores
+no callers, and is always checked. It must also come from the actor that has its key now, and not
+from a deleted one.
 
 If the check gives no verdict, a reader whom the event names is told of a gap. Other readers are
 told nothing, since they might be outsiders.
@@ -44,7 +47,8 @@ SCANNED_MAX = 5_000
 """How many events one call of `read` scans, so that a lagging browser delays no other."""
 
 SCANS_KEPT_MAX = 64
-"""Readers that have caught up are all at the same position, so one scan serves a whole topic."""
+"""The most scans that are cached. Readers that have caught up are all at the same position, so one
+scan serves a whole topic."""
 
 
 @lru_cache(SCANS_KEPT_MAX)  # The events of one actor mostly have the same audience.
@@ -131,8 +135,13 @@ class Scan:
 
 @define(eq=False)
 class CatchUp:
-    """Shared by the readers who subscribe between two contacts with the cluster. If an outage has
-    begun by then, the events that are fetched after it may be older than their subscriptions."""
+    """The events that were fetched after an outage, for the readers who may have subscribed during
+    it.
+
+    All readers who subscribe between two contacts with the cluster share one of these. If an outage
+    had begun by then, the events that arrive after it may be older than their subscriptions, and
+    are checked like past events.
+    """
 
     end: int = 0
     """The serial number after the last of those events."""
@@ -171,7 +180,8 @@ class EventStream:
     _events: list[tuple[Position, int, Origin, bytes, bytes]] = field(
         factory=list[tuple[Position, int, Origin, bytes, bytes]], init=False
     )
-    """Position, message id, origin, frame without its audience, audience without its sender."""
+    """Each event's position, message id, origin (key and sender), frame without its audience, and
+    audience without its sender."""
     _bytes: int = field(default=0, init=False)
     _touched: set[Topic] = field(factory=set[Topic], init=False)
     _unannounced: int = field(default=0, init=False)
@@ -218,12 +228,14 @@ class EventStream:
         return self.actor_type, message_id if message_id in self.with_own_guard else 0
 
     def note_contact(self) -> None:
-        """The cluster has just answered, so the present readers have subscribed before any outage."""
+        """Record that the cluster has just answered, which shows that the present readers
+        subscribed before any outage."""
         if self.live:
             self.catch_up = CatchUp()
 
     def lost(self, floor: Position) -> None:
-        """The cluster retains nothing up to `floor`, so events may have been missed."""
+        """Record that the cluster retains nothing up to `floor`, so that events may have been
+        missed."""
         if floor > self.position:
             self._start_after(floor)
             # The gap takes a serial number, so that a reader who was up to date notices it.
@@ -309,7 +321,8 @@ class EventStream:
             if message_id == topic[0] and topic[1] in (None, origin[0]):
                 matching.append((self.first + at, position, origin, frame, audience))
                 size += len(frame)
-                if audience not in audiences:  # Each has to be decoded, so it counts too.
+                # Each new audience has to be decoded, so its size counts too.
+                if audience not in audiences:
                     audiences.add(audience)
                     size += len(audience)
             at += 1
@@ -341,13 +354,15 @@ class Cursor:
     _history_end: int = field(init=False)
     """The end of the stream when the reader subscribed."""
     _first_owed: int = field(init=False)
-    """The serial number from which the reader expects every event. The last few are asked for loosely."""
+    """The serial number from which the reader expects every event, and is told of a gap if one is
+    withheld. A reader who asked for "the last few" events is owed only new ones."""
     _catch_up: CatchUp = field(init=False)
     _is_checking: bool = field(default=False, init=False)
     _checked: tuple[bytes, int, int] | None = field(default=None, init=False)
     """The result of a check, until it is read."""
     _has_doubtful: bool = field(default=False, init=False)
-    """Whether that result lacks an event for want of a verdict, until that is reported."""
+    """Whether that result lacks an event because the check gave no verdict. It is reset once the
+    gap is reported."""
     _reported: Position = field(default=BEFORE_ALL, init=False)
     _wake: Callable[[], Any] | None = field(default=None, init=False)
     _is_idle: bool = field(default=False, init=False)
@@ -381,8 +396,11 @@ class Cursor:
         return self.stream.position_before(self.serial)
 
     def skip_gap(self) -> bool:
-        """Whether the reader misses events here, which are no longer retained, or have no verdict.
-        Call it before `read`."""
+        """Return whether the reader misses events here, and move past them. Call this before
+        `read`.
+
+        Events are missed if they are no longer retained, or if their check gave no verdict.
+        """
         stream, after = self.stream, self._after
         # The events under check come before any that have expired.
         if self._is_checking or self._checked:

@@ -1,9 +1,12 @@
 """Asks the cluster whether the readers of events are in their actors' audiences now.
 
+An actor's *audience* is the callers who may read its events.
+
 Guarantees: each answer comes from a query that was sent after its question, and is used only once.
-It comes from the build whose policy is in force, since another may name more readers and expose less.
-One query is in flight at a time, for many readers, and each reader has at most one question waiting.
-While the leader cannot tell an audience the time, its readers wait, and the others overtake them.
+It comes from the build whose policy is in force, since another may name more readers and expose
+less. One query is in flight at a time, for many readers, and each reader has at most one question
+waiting. If an audience's function reads the time, and the leader cannot write the entry that would
+bring the time up to date, that audience's readers wait, and other readers overtake them.
 """
 
 import asyncio
@@ -117,7 +120,8 @@ class ReaderChecks:
                 continue
             del self._waiting[reader]
             answer(verdicts[guard, caller])
-        if self._undecided and questions.keys() <= self._waiting.keys():  # None was answered.
+        # No question was answered, so pause before asking again.
+        if self._undecided and questions.keys() <= self._waiting.keys():
             await asyncio.sleep(RETRY_S)
 
     async def _verdicts(self, readers: Readers) -> VerdictsByReader:

@@ -16,7 +16,7 @@ def file_response(request: Request, page: Page) -> Response:
         return Response(page.status, page.body, page.kind, None, REVALIDATE)
     etag = f'"{page.etag}"'
     headers = {"ETag": etag, "Accept-Ranges": "bytes"}
-    if page.gzipped:  # The tag stands for both encodings.
+    if page.gzipped:  # The tag is weak, since it stands for both encodings.
         headers |= {"ETag": f"W/{etag}", "Vary": "Accept-Encoding"}
     cached = request.header_list("If-None-Match")
     if cached == "*" or etag in cached:

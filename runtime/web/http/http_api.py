@@ -103,7 +103,10 @@ class HttpApi:
         return Response(HTTPStatus.OK, self._document[1], JSON)
 
     def sender(self, request: Request) -> Hashable:
-        """Stands for a user whose login is not checked yet. Many may have one address."""
+        """Return a value that stands for the user before the login is checked.
+
+        It includes the credentials, since many users may share one address.
+        """
         if self._parts.config.caller_of is None:
             return request.remote
         return request.remote, request.headers.get("Authorization") or request.header_list("Cookie")
@@ -145,8 +148,11 @@ class HttpApi:
             raise unknown_outcome("The cluster has not answered in time.") from None
 
     async def _wait_for_cluster(self) -> None:
-        """Wait until the cluster can be reached. This takes no turn and none of the request's own
-        time, and so cannot end in a 504."""
+        """Wait until the cluster can be reached.
+
+        The request has not been sent yet, so a timeout here is reported as an unreachable cluster,
+        and never as an unknown outcome (504).
+        """
         try:
             with self._time_limit:
                 await self._gate.wait_until_ready(needs_leader=False)

@@ -34,7 +34,8 @@ from .request_reader import SLICE_BYTES, RequestReader
 from .traffic import Traffic, traffic_of
 
 IDLE_S_MAX = 3_630.0
-"""Longer than proxies keep a connection, or they could send a request while it is being closed."""
+"""How long an idle connection stays open. It must be longer than proxies keep one, or they could
+send a request while it is being closed."""
 LINGER_S = 10.0
 """How long the rest of a refused request is discarded. Closing at once would reset the connection,
 and a client that is still sending would not see the response."""
@@ -196,7 +197,8 @@ class HttpConnection(asyncio.Protocol):
         if self._successor is not None:
             self._successor.resume_writing()
         elif self._task is None:
-            self._server.loop.call_soon(self._advance)  # The transport may be within a write.
+            # Do this later, since the transport may be in the middle of a write.
+            self._server.loop.call_soon(self._advance)
 
     # Requests
 
@@ -273,7 +275,8 @@ class HttpConnection(asyncio.Protocol):
             response = await self._server.handler.answer(request)
         except BaseException:
             if not (self._is_abandoned and request.method == "POST"):
-                self.transport.abort()  # Proxies and browsers repeat any other request.
+                # Proxies and browsers repeat any request other than a POST, so it needs no answer.
+                self.transport.abort()
                 raise
             response = unknown_outcome("The web server has stopped.").response()
         if response is None or self._is_chunked:
@@ -418,7 +421,8 @@ class HttpConnection(asyncio.Protocol):
         self._timer = server.loop.call_later(server.limits.slow_s_max, self._check_progress)
 
     def _check_progress(self) -> None:
-        """Drop a client that has stalled since the last check. So requests need no timers."""
+        """Drop a client that has stalled since the last check. Thanks to this periodic check,
+        single requests need no timers."""
         self._check_later()
         # Running requests and a stopping server have their own time limits.
         if self._task is not None or self._server.is_stopping:

@@ -5,8 +5,8 @@ first looked up, many in one query. A key that the cluster knows is passed on, s
 stored reply, whichever web server ran the command. Of the unknown keys, one per second is passed on,
 to learn whether the caller has room again; the others are refused here.
 
-A cluster without room refuses a retry like any other command, although the first attempt may have run.
-So that key is looked up too, and its stored reply is fetched.
+A cluster without room refuses a retry like any other command, although the first attempt may have
+run. So after such a refusal the key is looked up too, and its stored reply is fetched.
 """
 
 import asyncio

@@ -34,12 +34,12 @@ class OpenSockets:
     _count: int = field(default=0, init=False)
 
     def add(self, holder: object, close: Close) -> None:
-        """A socket starts out idle."""
+        """Count a new socket, which starts out idle."""
         self._count += 1
         self.idle[holder] = close
 
     def remove(self, holder: object) -> None:
-        """The socket is closed, or has another holder."""
+        """Stop counting a socket that is closed, or has another holder."""
         self._count -= 1
         self.idle.pop(holder, None)
 

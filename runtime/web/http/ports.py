@@ -30,7 +30,8 @@ ACCEPTS_MIN, ACCEPTS_MAX = 2, 128
 """The range of how many connections are accepted in one iteration of the event loop. The number
 doubles, and starts over after a slow iteration."""
 SLOW_ITERATION_S = 0.15
-"""A request takes about ten iterations. If more connections slowed them further, none would be in time."""
+"""An iteration of the event loop counts as slow after this time. A request takes about ten
+iterations, so if more connections slowed them further, no request would be answered in time."""
 PAUSE_S = 0.1
 """The pause after a failure to accept, such as for lack of file descriptors."""
 LAST_ARRIVALS_S = 0.02
@@ -133,7 +134,8 @@ class Listener:
         refuse_connections(self.bound)
 
     def close(self) -> None:
-        """Accept the backlog first, which would be reset. All connections stay open."""
+        """Stop listening. The connections in the backlog are accepted first, since closing would
+        reset them. All connections stay open."""
         with suppress(OSError):
             self._accept_up_to(BACKLOG + 1)
         self._loop.remove_reader(self.bound.fileno())

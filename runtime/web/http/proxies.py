@@ -11,7 +11,8 @@ from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_add
 from ...errors import OperatorError
 
 CACHED_ADDRESSES_MAX = 4_096
-"""Parsing an address takes longer than parsing a request."""
+"""The most addresses whose parsed form is cached. Parsing an address takes longer than parsing a
+request."""
 ENTRY_LENGTH_MAX = 64
 
 

@@ -59,7 +59,7 @@ class RequestReader:
         return self._complete.pop(0) if self._complete else None
 
     def refuse(self, problem: Problem) -> None:
-        """End with the request that is arriving."""
+        """Refuse the request that is arriving, and read nothing after it."""
         if self.has_ended:
             return
         request = self._request or Request(self._connection, "GET", "", "", self._headers, "")
@@ -95,7 +95,8 @@ class RequestReader:
             self.refuse(bad_request(f"This is not valid HTTP: {error}."))
 
     def _take_upgrade(self) -> None:
-        """The parser has stopped after the head of a request that asks for another protocol."""
+        """Handle a request that asks for another protocol, after whose head the parser has
+        stopped."""
         request = self._complete[-1]
         is_websocket = request.headers.get("Upgrade", "").lower() == "websocket"
         if (is_websocket and request.method == "GET") or request.method == "CONNECT":
@@ -175,7 +176,7 @@ class RequestReader:
 
 
 def _path_of_url(url: str) -> str:
-    """A client that takes this server for a proxy sends a whole URL."""
+    """Return the path of a whole URL, which a client sends if it takes this server for a proxy."""
     try:
         return "/" + urlsplit(url).path.removeprefix("/")
     except ValueError:

@@ -181,8 +181,12 @@ class Routes:
         return port == self.api_port
 
     def _check_origin(self, request: Request) -> None:
-        """A foreign page either sends its origin, or points its own host name here, in which case
-        it has neither a token nor a cookie."""
+        """Raise Problem if the request comes from a foreign page.
+
+        Such a page either sends its origin, or has pointed its own host name at this server. In the
+        second case it has neither a token nor a cookie, so the host is checked only if no login is
+        required.
+        """
         config = self._config
         origin, host = request.headers.get("Origin"), request.headers.get("Host")
         if origin is not None:

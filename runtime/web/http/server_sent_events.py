@@ -80,7 +80,8 @@ class StreamRequest(GateRequest[Permitted]):
         self._has_waited = not gate.is_ready(self.needs_leader)
 
     async def read(self, policy: Policy) -> None:
-        """The login may have ended during a wait, and the stream would begin with the history."""
+        """Check the login again if the request has waited. It may have ended meanwhile, and the
+        stream would begin by sending past events."""
         if self._has_waited:
             self.client = await log_in(self._gate, self._request, is_charged=False)
         self._has_waited = True  # Only a wait leads to another pass.
@@ -218,8 +219,11 @@ class ServerSentEvents:
 
 
 def refusal_of_stream(request: Request, problem: Problem) -> Response:
-    """An EventSource gives up after any status but 200. So if the problem may pass, it gets a stream
-    that ends at once, and reconnects."""
+    """Return the response that refuses a stream.
+
+    An EventSource gives up after any status but 200. So if the problem may be temporary, it gets a
+    stream that ends at once, and reconnects.
+    """
     is_event_source = request.method == "GET" and request.header_list("Accept") == EVENT_STREAM
     if not is_event_source or problem.status not in TEMPORARY:
         return problem.response()

@@ -19,7 +19,7 @@ from attrs import define, field, frozen
 INDEX = "index.html"
 WELL_KNOWN = ".well-known"
 DEPTH_MAX = 256
-"""The time to resolve a path grows with the square of its depth."""
+"""The most segments in a path. The time to resolve a path grows with the square of its depth."""
 CACHE_BYTES_MAX = 96 << 20
 COMPRESSED_BYTES_MIN = 512
 SETTLED_NS = 1_000_000_000
@@ -111,7 +111,8 @@ class StaticFiles:
             blake2b(body, digest_size=12).hexdigest(),
             gzip.compress(body, 6, mtime=0) if is_compressible else b"",
         )
-        # A file that changes twice within one tick of its clock keeps its stamp.
+        # Cache only a file that has not just changed. One that changes twice within one tick of its
+        # clock keeps its stamp.
         if time.time_ns() - status.st_ctime_ns > SETTLED_NS:
             self._keep(file, stamp, page)
         return page

@@ -22,7 +22,7 @@ class Traffic(NamedTuple):
 
 
 def traffic_of(transport: asyncio.Transport) -> Traffic:
-    """A connection whose socket is closed has none."""
+    """Return a connection's traffic, or zeros if its socket is closed."""
     connection: socket.socket | None = transport.get_extra_info("socket")
     if connection is None:
         return Traffic()

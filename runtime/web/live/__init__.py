@@ -1,4 +1,4 @@
-"""Live queries.
+"""Live queries: queries that a page keeps open, and whose new answer it gets whenever that changes.
 
 live_queries.py  reruns the queries of each page together, and equal ones once
 live_costs.py    how long the cluster takes for each

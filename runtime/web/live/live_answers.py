@@ -52,11 +52,12 @@ class LiveAnswers:
         self._bases[number] = similar
 
     def add(self, number: int, answer: tuple[int, Outcome] | bytes) -> None:
-        """An index and an outcome that the page may see as it is, or else the frames to send."""
+        """Queue a query's answer: either an index and an outcome that the page may see as it is, or
+        the frames to send."""
         self._unsent[number] = answer
 
     def forget(self, number: int) -> None:
-        """The page has stopped this query."""
+        """Forget a query that the page has stopped."""
         for by_number in (self._unsent, self._bases, self._sent):
             by_number.pop(number, None)
 

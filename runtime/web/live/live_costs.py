@@ -26,7 +26,8 @@ class LiveCosts:
         return self._means_s.get(message_id, UNKNOWN_S)
 
     def answered(self, message_id: int, number: int, now_s: float, *, is_first: bool) -> None:
-        """A run has ended. The first of a batch tells nothing."""
+        """Record that a run has been answered. The first answer of a batch says nothing about the
+        cost."""
         last_number, last_s = self._last_answer
         self._last_answer = number, now_s
         if number == last_number + 1 and not is_first:

@@ -45,7 +45,8 @@ INTERVAL_S = 0.05
 BYTES_PER_S_MAX = 4 << 20
 """A query with a large answer is rerun less often, so that its answers stay below this rate."""
 KEPT_BYTES_MAX = 1 << 30
-"""The last answers of all queries. Beyond this, a large one is replaced by an error."""
+"""The size limit for the last answers of all queries together. Beyond it, a large answer is
+replaced by an error."""
 NO_ROOM = b"the web server holds too many large live answers: try again later"
 NO_ROOM_RETRY_S = 30.0
 CLOCK_S = 1.0
@@ -57,7 +58,8 @@ BATCH_S_MAX = 0.05
 round of its first page, which cannot be split."""
 RUNS_PER_S_MAX = 10_000
 CALLERS_MAX = 1_024
-"""The callers of one run, whose guards have to fit into the time budget of one query."""
+"""The most callers that share one run. All of their guards have to fit into the time budget of one
+query."""
 WRAPPER_BYTES = 123
 """What TrackQuery adds to a query, at most."""
 CALLER_OVERHEAD_BYTES = 3
@@ -476,7 +478,7 @@ class LiveQueries:
         in_flight_count = len(self._in_flight) + len(rechecks)
         room = min(IN_FLIGHT_MAX - in_flight_count, self._rate.available(now_s))
         if room < IN_FLIGHT_MAX // 2:
-            return  # Pages that start one by one would share nothing.
+            return  # Wait for more room, since pages that start one by one would share no runs.
         running_ids = [run.request.message_id for run in self._in_flight.values()]
         running_ids += [recheck.message_id for recheck in rechecks.values()]
         if sum(map(self._costs.of, running_ids)) > BATCH_S_MAX / 2:
@@ -574,7 +576,8 @@ class LiveQueries:
         size_bytes = len(shared.body)
         result = Result(answer.index, Reads.of(tracked), size_bytes)
         reads_time = tracked is not None and tracked.reads_time
-        # No change of the state reports that the leader can write again.
+        # Such a result must expire by time, since no change of the state reports that the leader
+        # can write again.
         awaits_verdict = any(map(lacks_verdict, outcomes.values()))
         if not run.is_tracked or reads_time or awaits_verdict:
             result.expires_s = now_s

@@ -19,7 +19,8 @@ from attrs import define, field, frozen
 from ....actors.system_messages.web_requests import Changes, IndexRange, Tracked
 
 REPORTS_KEPT = 64
-"""An answer that more reports have overtaken is taken to be outdated."""
+"""How many reports of changes are kept. An answer that more reports than this have overtaken counts
+as outdated."""
 PREFIX_BYTES_MAX = 64
 """Each prefix of a changed entry is looked up. This many bytes tell most values apart."""
 

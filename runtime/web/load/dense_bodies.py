@@ -1,5 +1,6 @@
-"""Requests with very many values. Checking a value or calling its constructor takes microseconds,
-so one such body could stall the event loop for seconds.
+"""Reads *dense* requests, which have very many values, without stalling other clients. Checking a
+value or calling its constructor takes microseconds, so one such body could stall the event loop for
+seconds.
 
 Guarantees: a body with more values than a message can hold is never parsed. Other dense bodies are read
 in a thread, one at a time, since their values take far more memory than their text. Users take
@@ -118,7 +119,8 @@ class DenseBodies:
 
     def _end_turn(self, reading: asyncio.Future[T]) -> None:
         self._room.finish(None)
-        reading.exception()  # Or asyncio would log the Problem of a client that has hung up.
+        # Retrieve the exception, or asyncio would log the Problem of a client that has hung up.
+        reading.exception()
 
 
 def _with_quick_switches(work: Callable[[], T]) -> T:

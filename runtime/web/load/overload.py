@@ -148,7 +148,7 @@ class Overload:
         return asyncio.get_running_loop().time
 
     def take(self, notice: frames.Frame) -> None:
-        """The leader says that a session's requests are waiting."""
+        """Take the leader's notice that a session's requests are waiting."""
         assert isinstance(notice, frames.Queued)
         now_s = self._noticed_s = self._clock()
         self._begin(now_s)
@@ -162,7 +162,7 @@ class Overload:
             self._note_late(page, now_s)
 
     def swamped(self) -> None:
-        """Connections keep arriving faster than the web server can serve them."""
+        """Record that connections keep arriving faster than the web server can serve them."""
         now_s = self._clock()
         if not self.http.is_limited:
             self._begin(now_s)
@@ -180,7 +180,7 @@ class Overload:
             self._tick_later()
 
     def closed(self, page: BrowserConnection) -> None:
-        """A page is gone."""
+        """Forget a page that is gone."""
         self._late_s.pop(page, None)
 
     def reconnected(self) -> None:
@@ -219,7 +219,8 @@ class Overload:
             raise
 
     def end_turn(self, *, is_answered: bool) -> None:
-        """A request without an answer, such as an invalid one, says nothing about the leader's pace."""
+        """End an HTTP request's turn. One without an answer, such as an invalid one, says nothing
+        about the leader's pace."""
         self._period.ended += 1
         if not is_answered:
             self.http.finish(None)
@@ -283,7 +284,11 @@ class Overload:
         self.http.limit(now_s - ANSWER_S_MAX)  # Without notices, nothing else forgets old answers.
 
     def _end_period(self, now_s: float) -> None:
-        """Turning requests away shrinks the backlog too, so that goes on until none has to wait."""
+        """Decide whether the overload is sustained, and begin the next period.
+
+        Turning requests away shrinks the backlog too. So a sustained overload ends only once no
+        request has had to wait for a while.
+        """
         if self._period.was_overloaded:
             self._overloaded_periods += 1
         elif not self._is_sustained or now_s >= self._waited_s + CALM_S:

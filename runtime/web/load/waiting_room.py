@@ -83,7 +83,8 @@ class WaitingRoom:
         self._expected_count += 1
 
     def arrive(self, sender: Hashable) -> None:
-        """A request that may have been expected is here, or its login has failed."""
+        """Record that a request which may have been expected is here, or that its login has
+        failed."""
         if count := self._expected.pop(sender, 0):
             self._expected_count -= 1
             if count > 1:
@@ -149,7 +150,8 @@ class WaitingRoom:
                 del self._lines[ticket.user]
 
     def finish(self, answered_s: float | None) -> None:
-        """A request is no longer in flight. None: it has ended without an answer."""
+        """Record that a request is no longer in flight. `answered_s` is None if it has ended
+        without an answer."""
         self.in_flight -= 1
         if self.is_limited and answered_s is not None:
             self._answers_s.append(answered_s)

@@ -74,7 +74,7 @@ class Replies:
             await self._advanced.wait()
 
     def checked(self, index: int) -> None:
-        """The build that was active at this index is loaded, or cannot be."""
+        """Record that the build which was active at this index is loaded, or cannot be loaded."""
         self.checked_index = index
         self._advanced.set()
         self._advanced = asyncio.Event()

@@ -210,7 +210,7 @@ def _plain(type_: Any) -> Any:
 
 
 def _exact(constant: object) -> object:
-    """JavaScript would round a large integer while it parses the schema."""
+    """Write a large integer as text, since JavaScript would round it while parsing the schema."""
     is_large = isinstance(constant, int) and abs(constant) > SAFE_INTEGER_MAX
     return {"bigint": str(constant)} if is_large else constant
 

@@ -79,7 +79,8 @@ quota. A page needs two or three."""
 class BrowserConnection:
     """Serves one WebSocket."""
 
-    # Python stores an instance with more than 30 attributes in a large dictionary of its own.
+    # Slots save memory: Python stores an instance with more than 30 attributes in a large
+    # dictionary of its own.
     __slots__ = (
         *("_gate", "_pages", "_calls", "_sources", "socket", "_request", "_flush_soon"),
         *("client", "caller", "_login", "is_revoked", "presence_owners", "follows_builds"),
@@ -281,7 +282,7 @@ class BrowserConnection:
             await self._calls.writable.wait()
 
     async def _take_text(self, text: str) -> int:
-        """Returns how many requests it counts as."""
+        """Handle a text message, and return how many requests it counts as."""
         match message := decoded(text):
             case Subscribe():
                 return 1 + await self.subscriptions.subscribe(message) // SCANNED_PER_REQUEST
@@ -310,7 +311,8 @@ class BrowserConnection:
         return 1
 
     def _use_session(self, session: bytes) -> None:
-        """The page's session has expired, or may have. All else goes on as it is."""
+        """Continue in another session, because the page's session has expired, or may have. Its
+        subscriptions go on as they are."""
         if not self._session_changes.take(asyncio.get_running_loop().time()):
             self.refuse("This connection has changed its session too often.", again=True)
             return

@@ -61,13 +61,14 @@ class OpenPages:
     _is_flush_due: bool = field(default=False, init=False)
 
     def all(self) -> list[BrowserConnection]:
-        """A copy, so that they may close meanwhile."""
+        """Return a copy of the list of pages, so that they may close during an iteration."""
         return [*self.by_address.values()]
 
     # Connections
 
     def greeted(self, page: BrowserConnection) -> None:
-        """A browser has named its session. Any earlier connection of that page is closed."""
+        """Register a browser that has named its session, and close any earlier connection of that
+        page."""
         _take_over(self._by_visitor, (page.caller, page.visitor), page)
         _take_over(self.by_address, page.address, page)
         self.presence.connect(page.owner)
@@ -77,12 +78,12 @@ class OpenPages:
             self._send_welcome(page)
 
     def moved(self, page: BrowserConnection, former_address: bytes) -> None:
-        """A browser goes on in another session."""
+        """Record that a browser goes on in another session."""
         self._detach(former_address, page)
         _take_over(self.by_address, page.address, page)
 
     def closed(self, page: BrowserConnection) -> None:
-        """A connection that was greeted is gone."""
+        """Forget a connection that was greeted and is now gone."""
         self.presence.disconnect(page.owner)
         self.syncing.discard(page)
         self.overload.closed(page)
@@ -106,7 +107,8 @@ class OpenPages:
         self._to_flush[page] = None
 
     def expect_flush(self) -> None:
-        """The caller will `flush` when its batch is complete: waiting for the loop would add latency."""
+        """Announce that the caller will `flush` when its batch is complete. Waiting for the event
+        loop would add latency."""
         self._is_flush_due = True
 
     def flush(self) -> None:

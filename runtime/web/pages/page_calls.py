@@ -78,7 +78,8 @@ class PageCalls:
     """Set while the cluster accepts more requests."""
 
     async def take(self, page: BrowserConnection, batch: list[Frame], may_be_dense: bool) -> None:
-        """Returns once the frames are sent or held back, and there is room for more."""
+        """Take a batch of frames through the gate. Return once they are sent or held back, and
+        there is room for more."""
         request = FrameBatch(self, page, batch, may_be_dense)
         if request.has_only_pings:  # Pings are answered during an outage too.
             request.send()
@@ -127,7 +128,8 @@ class PageCalls:
     def _valid(
         self, page: BrowserConnection, route: Route, frame: Frame, checked: Checked | None
     ) -> Frame | Outcome:
-        if checked is not None and checked[0] is route:  # A release has new routes.
+        # The earlier result holds only for the same route. A release creates new routes.
+        if checked is not None and checked[0] is route:
             return checked[1]
         return checked_frame(route, frame, self.frame_bytes_max(page))
 
@@ -197,7 +199,8 @@ class PageCalls:
         return frames.command(SYSTEM, page.address, frame.number, frame.unanswered, NO_KEY, b"")
 
     def take_refusal(self, page: BrowserConnection, refused: bytes) -> None:
-        """The page retries what the cluster has refused, except that full memory fails a command."""
+        """Handle the cluster's refusal of a page's request. The page retries it, except that full
+        memory fails a command."""
         refusal = frames.decode(refused)
         assert isinstance(refusal, frames.Refused)
         if refusal.reason != MEMORY_FULL:
@@ -293,7 +296,11 @@ def _pass_on_later(
     findings: Findings,
     checked: Checked | None,
 ) -> bytes:
-    """The queue runs outside of the page's task, and one page must not break the link of all."""
+    """Judge a frame whose turn has come, and catch any error.
+
+    The queue runs outside of the page's task, and one page's error must not break the link that all
+    pages share.
+    """
     try:
         return parts.pass_on(page, frame, call, findings, checked)
     except Violation as violation:

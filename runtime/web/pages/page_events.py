@@ -22,7 +22,8 @@ from .websocket import WebSocket, encoded
 RUN_BYTES_MAX = 64 * 1024
 """How many bytes of events are sent at once. More follow when the browser has room."""
 MESSAGES_KEPT = 256
-"""Pages number their subscriptions themselves, so a broadcast takes one message for each number."""
+"""How many encoded messages are cached. Pages number their subscriptions themselves, so a broadcast
+takes one message for each number."""
 
 
 @lru_cache(MESSAGES_KEPT)

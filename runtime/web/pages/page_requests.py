@@ -70,7 +70,7 @@ class PageRequests:
             await self._shrunk.wait()
 
     def answered(self) -> None:
-        """The cluster has answered or refused one of the page's requests."""
+        """Record that the cluster has answered or refused one of the page's requests."""
         if self._in_flight:
             self._in_flight -= 1
             now_s = self._unanswered_since_s = asyncio.get_running_loop().time()

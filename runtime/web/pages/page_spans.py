@@ -28,7 +28,7 @@ class PageSpans:
     """The open spans, by the kind and number of the reply that ends each."""
 
     def begin(self, exposure: Exposure, kind: int, message_id: int, number: int) -> None:
-        """The page has sent this frame."""
+        """Start a span for a frame that the page has sent."""
         if kind == SlotType.COMMAND:
             route, key = exposure.commands.get(message_id), (SlotType.REPLY, number)
         elif kind == SlotType.QUERY:
@@ -56,6 +56,7 @@ class PageSpans:
             span.end()
 
     def close(self) -> None:
-        """The connection has ended. The page resends what is unanswered, so nothing has failed."""
+        """End all spans, because the connection has ended. The page resends what is unanswered, so
+        none is marked as failed."""
         while self._open:
             self._open.popitem()[1].end()

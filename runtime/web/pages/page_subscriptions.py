@@ -78,7 +78,8 @@ class PageSubscriptions:
         return self.gate.judge_subscription_count(len(self.events.cursors) + len(self.live))
 
     async def subscribe(self, message: Subscribe) -> int:
-        """Returns how many retained events the subscription has to scan. Raises Violation."""
+        """Subscribe to events, and return how many retained events the subscription has to scan.
+        Raises Violation."""
         return await self.gate.admit(EventSubscription(self, message))
 
     def watch(self, frame: Frame) -> None:
@@ -102,7 +103,8 @@ class PageSubscriptions:
             self.sources.poll_soon()
 
     def watch_access(self, message: Access) -> None:
-        """A verdict that depends on the state is a live query; any other is sent once."""
+        """Tell the page whether it has some access. A verdict that depends on the state becomes a
+        live query, and any other is sent once."""
         key = key_of(message.key)
         if len(key) > KEY_BYTES_MAX:
             raise Violation("The key is too long.")
@@ -126,7 +128,7 @@ class PageSubscriptions:
             self.sources.live.unwatch(self.page, number)
 
     def stop_all(self) -> None:
-        """The page is gone."""
+        """End all subscriptions, because the page is gone."""
         for number in [*self.events.cursors, *self.live]:
             self.stop(number)
 

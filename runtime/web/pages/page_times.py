@@ -34,7 +34,7 @@ class PageTimes:
     """When each open request was read, by the kind and number of its answer."""
 
     def begin(self, requests: Iterable[Frame], read_ns: int) -> None:
-        """The page has sent these frames."""
+        """Start timing the frames that the page has sent."""
         for frame in requests:
             kind = ANSWER_KINDS.get(frame.kind)
             if kind is not None and len(self._read_ns) < UNANSWERED_MAX:

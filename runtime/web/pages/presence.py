@@ -1,5 +1,7 @@
 """Tells the cluster who is connected, so that their wills wait (actors/machine_state/wills.py).
 
+A *will* is a command that the cluster runs once its *owner*, a user or a page, has left.
+
 While the cluster holds no wills, only owners who have set one here are reported. A user who
 disconnects has left between one grace period and one and a third later, unless any web server has
 seen them again. If this machine or the leader's is paused for that long, everyone counts as having
@@ -66,13 +68,13 @@ class Presence:
         return reported_grace_ns(self.grace_s)
 
     def connect(self, owner: bytes) -> None:
-        """A page has connected."""
+        """Record that a page has connected."""
         self._connected[owner] += 1
         self._new.add(owner)
         self._has_new.set()
 
     def disconnect(self, owner: bytes) -> None:
-        """A page is gone."""
+        """Record that a page is gone."""
         self._connected[owner] -= 1
         if not self._connected[owner]:
             del self._connected[owner]
@@ -98,7 +100,8 @@ class Presence:
         self._testators.add(owner)
 
     def cluster_has_wills(self, has_wills: bool) -> None:
-        """A web server that has just started reports at once."""
+        """Record whether the cluster has any wills. Once it has, all connected owners are reported
+        at once."""
         if has_wills and not self.has_wills:
             self._new.update(self._connected)
             self._has_new.set()

@@ -30,7 +30,7 @@ MEDIUM_HEAD, LONG_HEAD = Struct(">BBH"), Struct(">BBQ")
 WITH_DATA = WSMsgType.BINARY, WSMsgType.TEXT
 CLOSE_S = 2.0
 CORKED_BYTES_MAX = 4 * 1024
-"""More is written at once, so that `draining` is up to date."""
+"""Once this much output is collected, it is written at once, so that `draining` is up to date."""
 
 SILENCE_CHECKS, PING_AT_CHECK = 6, 4
 """A browser is dropped at this many checks in a row without a message from it."""
@@ -39,7 +39,7 @@ LAST_DATA_MS = Struct("52xI")
 """tcpi_last_data_recv, in the kernel's struct tcp_info."""
 HANDSHAKE_HEADERS = ("Upgrade", "Connection", "Sec-WebSocket-Key", "Sec-WebSocket-Version")
 SILENT = logging.getLogger("leftfold.web.http")
-"""aiohttp would log a traceback for a client's mistake."""
+"""A disabled logger for aiohttp, which would otherwise log a traceback for a client's mistake."""
 SILENT.disabled = True
 
 
