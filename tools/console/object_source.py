@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from enum import Enum
 from keyword import iskeyword
 from types import MethodType
-from typing import Any, Protocol, cast
+from typing import Any, Protocol
 
 from attrs import define, field
 
@@ -99,12 +99,12 @@ class ObjectSource:
         if not self._graph.values.is_object(node.value):
             return self._container(node.value, [])
         base = "dict" if node.items is not None else "object"
-        return f"{base}.__new__({self._class(cast(type, type(node.value)))})"
+        return f"{base}.__new__({self._class(self._stored_class(node.value))})"
 
     def _filling(self, node: Node, is_late: bool) -> Iterator[str]:
         name, value = self._names[node], node.value
         if self._graph.values.is_object(value):
-            slots = kinds.slot_owners(cast(type, type(value)))
+            slots = kinds.slot_owners(self._stored_class(value))
             keywords: list[str] = []
             for attribute, part in self._graph.values.all_attributes(value).items():
                 if self._has_object_keys(part) != is_late:
@@ -175,6 +175,10 @@ class ObjectSource:
             return f"[{', '.join(self._expression(item) for _, item in items)}]"
         pairs = (f"{self._expression(key)}: {self._expression(item)}" for key, item in items)
         return f"{{{', '.join(pairs)}}}"
+
+    def _stored_class(self, value: object) -> type:
+        """Return a value's real class. That of a stand-in differs from its `__class__`."""
+        return type(value)
 
     def _class(self, cls: type) -> str:
         is_builtin = cls.__module__ == "builtins"

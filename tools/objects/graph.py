@@ -2,7 +2,7 @@
 
 A graph keeps a copy of the parts of each, so it can say what commands have changed. Guarantee: after
 `update`, it has exactly what the actor leads to. An update visits only what was written, added or
-removed. Only a written list is compared as a whole.
+removed. Only a written list, and every bytearray or NumPy array, is compared as a whole.
 
 To notice that a cycle has been dropped, each node keeps the *parent* reference by which the actor
 reaches it. A node that loses its parent takes another reference from a node that is still reached.
@@ -11,6 +11,7 @@ If it has none, its children try the same, and whatever finds no new parent is r
 
 from collections.abc import Generator, Iterable, Iterator, Mapping
 from contextlib import contextmanager
+from copy import copy
 from itertools import compress, count, islice, repeat
 from operator import is_not
 from typing import Any, NamedTuple, cast
@@ -19,7 +20,16 @@ from attrs import define, field
 
 from ...actors import _native
 from ...actors.table import Table
-from .values import ABSENT, SCALAR_CLASSES, Items, Values, is_container, is_set, labeled
+from .values import (
+    ABSENT,
+    SCALAR_CLASSES,
+    Items,
+    Values,
+    content_of_buffer,
+    is_container,
+    is_set,
+    labeled,
+)
 
 Writes = dict[int, list[Any] | None]
 """By the `id` of a written object: the keys that were written, or None if they are unknown. Ellipsis
@@ -97,6 +107,8 @@ class Graph:
         self.nodes: dict[int, Node] = {id(actor): self.root}
         """By the `id` of their values. At first, they are in breadth-first order."""
         self._by_namespace: dict[int, Node] = {}
+        self._buffers: dict[Place, Any] = {}
+        """A copy of the buffer in each place that holds one. The undo log does not name those."""
         self._spare_numbers = count(-1, -1), count(-1, -1)
         self._expand([self.root])
 
@@ -115,6 +127,7 @@ class Graph:
             if node.cls is not node.value.__class__:
                 update.former_classes[node], node.cls = node.cls, node.value.__class__
             self._compare(node, keys, update)
+        update.changes += self._buffer_changes(update.changes)
         orphans: list[Node] = []
         for place, old, _ in update.changes:
             orphans += self._unlink(place, old)
@@ -160,6 +173,8 @@ class Graph:
 
     def _link(self, place: Place, value: object, new_nodes: list[Node]) -> None:
         is_direct = type(place[2]) in SCALAR_CLASSES and self.values.has_identity(value)
+        if not is_direct and content_of_buffer(value) is not None:
+            self._buffers[place] = copy(value)
         for target in (value,) if is_direct else self._targets(place, value):
             node = self.nodes.get(address := id(target))
             if node is None:
@@ -198,6 +213,16 @@ class Graph:
             update.changes += _sequence_changes(node, items, node.items)
         elif isinstance(items, dict) and isinstance(node.items, dict):
             update.changes += _mapping_changes(node, False, items, node.items)
+
+    def _buffer_changes(self, others: list[Change]) -> list[Change]:
+        for place, _, _ in others if self._buffers else ():
+            self._buffers.pop(place, None)
+        for place in [place for place in self._buffers if id(place[0].value) not in self.nodes]:
+            del self._buffers[place]
+        changes = (Change(at, old, at[0].get(*at[1:])) for at, old in self._buffers.items())
+        return [
+            each for each in changes if content_of_buffer(each.old) != content_of_buffer(each.new)
+        ]
 
     # Removing nodes
 

@@ -1,7 +1,7 @@
 """Takes stored values apart. No code of the app runs, except to hash and compare keys."""
 
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Buffer, Callable, Iterable, Iterator
 from contextlib import suppress
 from enum import Enum
 from types import MethodType
@@ -30,6 +30,15 @@ def is_container(value: object) -> bool:
 def is_set(value: object) -> bool:
     """Return whether a value has members instead of keys or positions."""
     return issubclass(type(value), (set, frozenset))
+
+
+def content_of_buffer(value: object) -> bytes | None:
+    """Return the bytes of a bytearray or an array, which change in place. Return None for any other
+    value."""
+    if isinstance(value, Buffer) and not isinstance(value, bytes):
+        with memoryview(value) as view:
+            return view.tobytes()
+    return None
 
 
 def labeled(items: Items | None) -> Iterable[tuple[Any, Any]]:

@@ -89,6 +89,10 @@ class House(Actor[str]):
         if seed % 10 == 9:
             raise Rejected("undone")
 
+    @command
+    def paint(self, color: int) -> None:
+        vars(self.entrance).setdefault("pixels", bytearray(2))[0] = color
+
 
 app = App(actors=[House])
 
@@ -106,6 +110,16 @@ def histories(seed):
                     fold.at(House, "h").change(rng.getrandbits(32))
                 except Rejected:
                     continue
+
+
+def test_a_write_inside_a_buffer_is_a_change():
+    fold = Folded(app)
+    fold.at(House, "h").paint(1)
+    graph = Graph(Values(fold.app), fold.actor(House, "h"))
+    with noting_writes() as writes:
+        fold.at(House, "h").paint(2)
+    assert [change[1:] for change in graph.update(writes).changes] == [(b"\1\0", b"\2\0")]
+    assert graph.update({}).changes == []
 
 
 def references(graph):
