@@ -44,7 +44,8 @@ Stack = tuple[tuple[str, int, str], ...]
 """File, line and function, outermost first."""
 
 _NOT_PRINTED = logging.NullHandler()
-"""The process prints its failures itself, so `logging` need not resort to stderr."""
+"""A handler that discards records. Without one, `logging` would write them to stderr, although the
+process prints its failures itself."""
 
 
 @frozen
@@ -94,7 +95,8 @@ class ErrorLog:
                     self._is_draining = True
 
     def _drain(self) -> None:
-        if sys.platform != "win32":  # A signal must interrupt the main thread's wait.
+        # Block signals in this thread, since they must interrupt the main thread's wait.
+        if sys.platform != "win32":
             signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
         while (report := self._take()) is not None:
             began_s = time.thread_time()
@@ -122,7 +124,9 @@ class ErrorLog:
 
 
 def _log(report: ErrorReport) -> None:
-    logger = logging.getLogger(LOGGER)  # Only now: `dictConfig` disables the loggers that exist.
+    # Create the logger only now, since the app's `dictConfig` disables the loggers that already
+    # exist.
+    logger = logging.getLogger(LOGGER)
     logger.addHandler(_NOT_PRINTED)
     if not logger.isEnabledFor(logging.ERROR):
         return
@@ -139,7 +143,8 @@ def _log(report: ErrorReport) -> None:
     vars(record).update(extra)  # `makeRecord` refuses the names that logic gives every record.
     with own_scopes():  # Otherwise the record would be a breadcrumb of later reports.
         logger.handle(record)
-        # Sentry 3 ignores `logging` by default. If it has listened, it drops this repeat.
+        # Also tell Sentry directly, since Sentry 3 ignores `logging` by default. If it has seen the
+        # record, it drops this duplicate.
         if sentry := sys.modules.get("sentry_sdk"):
             sentry.capture_exception(error, extras=extra)
 

@@ -67,7 +67,7 @@ class CorruptJournal(OperatorError):
 
 
 class LostJournal(OperatorError):
-    """A snapshot proves that there was a journal."""
+    """The journal is missing, although the directory shows that the replica had one."""
 
 
 class BuildUnavailable(OperatorError):

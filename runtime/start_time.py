@@ -44,7 +44,8 @@ def shorten_start() -> None:
 
 def cache_methods() -> None:
     """Let attrs take compiled methods from the cache."""
-    # Whoever can write to the parent could swap the cache for another after it was checked.
+    # Check the parent directory too. Whoever can write to it could swap the cache for another after
+    # the cache was checked.
     if not os.path.isabs(CACHE) or not _is_private(os.path.realpath(os.path.dirname(CACHE))):
         return
     if not sys.dont_write_bytecode:

@@ -107,7 +107,8 @@ class ArchiveFinder(MetaPathFinder, InspectLoader):
         """Make tracebacks quote this build, although other code may be in its files by now."""
         for path, text in self.archive.tracebacks.items():
             lines = io.StringIO(text if text.endswith("\n") else f"{text}\n").readlines()
-            linecache.cache[path] = len(text), None, lines, path  # Without a time it never expires.
+            # An entry without a modification time never expires.
+            linecache.cache[path] = len(text), None, lines, path
 
     def hide_sources(self) -> None:
         """Undo `show_sources`."""

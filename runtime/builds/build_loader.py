@@ -1,4 +1,4 @@
-"""Loads the application of a build that the log names.
+"""Loads the application of a *build*, one version of its code, that the log names.
 
 Logic is started with one build of the application, which this replica *offers*; the log says which
 build is *active*. Where these differ, the modules of the active build are imported from the sources
@@ -70,8 +70,8 @@ class BuildLoader:
     """Finds the modules of the build that is loaded instead of the offered one."""
     _loaded: ImportedBuild | None = field(default=None, init=False)
     _last: ImportedBuild | None = field(default=None, init=False)
-    """The previous finder. If the next build cannot read the state, this one continues with the
-    same modules, since its handlers may import classes from them."""
+    """The build that was loaded before. If the next build cannot read the state, this one continues
+    with the same modules, since its handlers may import classes from them."""
     _offered_modules: set[str] = field(factory=set[str], init=False)
     """The names of the modules that the offered build consists of."""
     unkept: str = field(default="", init=False)
@@ -90,7 +90,8 @@ class BuildLoader:
     _decimal: DecimalContext | None = field(default=None, init=False)
     """The recorded context with which the offered code runs."""
     _tracebacks: dict[str, str] = field(factory=dict[str, str], init=False)
-    """What tracebacks show of the offered code. If the log says otherwise, its sources run instead."""
+    """The source text that tracebacks show for the offered code. If the log has recorded another
+    text, the sources from the log run instead."""
     _django: DjangoState = field(factory=DjangoState, init=False)
     _unkept_reads: list[Path] = field(factory=list[Path], init=False)
     """The files that the last import read, but that the log does not keep."""
@@ -110,9 +111,10 @@ class BuildLoader:
     ) -> BuildLoader:
         """A loader that offers this App, which was loaded by this name.
 
-        If `tried`, a child process loads the App from its packed sources, since what fails there
-        must not fail when the log needs it. The file `last_trial` notes a success, so that a restart
-        need not repeat it if the sources, the libraries and the files that they read are the same.
+        If `tried` is set, a child process first loads the App from its packed sources as a trial. A
+        failure then shows now, and not later when a replay depends on these sources. The file
+        `last_trial` notes a success, so that a restart need not repeat it if the sources, the
+        libraries and the files that they read are the same.
         """
         code = Code()
         build = build_of(app, name.partition(":")[0], code)
@@ -153,7 +155,8 @@ class BuildLoader:
         except ImportError as error:
             return f"its modules cannot be imported from their sources alone: {error}"
         finally:
-            if self.scratch is not None:  # No other build is in it yet.
+            # Clean up after the trial. No other build is in this directory yet.
+            if self.scratch is not None:
                 shutil.rmtree(self.scratch, ignore_errors=True)
         if self._unkept_reads:
             return f"its modules read {self._unkept_reads[0]} while they are imported"
@@ -236,8 +239,12 @@ class BuildLoader:
                 setcontext(recorded.make())
 
     def first_record(self, named: Build) -> BuildRecord | None:
-        """The build that the first release has named, if it is the offered application with
-        leftfold's apps as they were then. Logs of that release have no sources."""
+        """Return a record with sources for a build that leftfold's first release has named, or
+        None.
+
+        Logs of that release have no sources. They can be reconstructed if the build is the offered
+        application, combined with leftfold's bundled apps as they were then.
+        """
         if not named.is_first or named.is_same_as(Build.read(self.offered.names)):
             return None
         if self.app.build is not None or matches_first_release(self.app):
@@ -319,8 +326,11 @@ class BuildLoader:
             raise ImportError(f"its files cannot be written: {error}") from error
 
     def _stand_ins_for(self, logged: Build, archive: SourceArchive) -> dict[str, Path]:
-        """The files on disk that a logged build sees unless it has its own. If it has the offered
-        code, then it would have stored that code's data files, had they existed."""
+        """Return the files on disk that a logged build sees where it has no copy of its own.
+
+        If the build has the offered code, that code's data files are left out. The build would have
+        stored them if they had existed then.
+        """
         is_same_code = logged.strictly_matches(Build.read(self.offered.names))
         if not (is_same_code and _names_all_data(archive)):
             return self._current_files
@@ -361,7 +371,8 @@ class BuildLoader:
 
 
 def _import_app(module: str, attribute: str) -> App:
-    """The App, with the recursion limit that its own modules set, and not that of another build."""
+    """Import the App, and give it the recursion limit that its own modules set. It must not inherit
+    the limit of another build."""
     before = sys.getrecursionlimit()
     app = getattr(importlib.import_module(module), attribute)
     assert isinstance(app, App), f"{module}:{attribute} was an App"
@@ -391,7 +402,8 @@ def _restore_modules(modules: dict[str, ModuleType]) -> None:
 
 
 def _unless_passed(trial: Callable[[], str], inputs: bytes, note: Path | None) -> str:
-    """Why the trial fails. It is not run if the note says that these inputs have passed it."""
+    """Run a trial, and return why it fails, or "" if it passes. It is skipped if the file `note`
+    says that these inputs have passed before."""
     if note is None:
         return trial()
     passed = (
@@ -411,7 +423,8 @@ def _has_code_and_data(build: Build, logged: Build, archive: SourceArchive) -> b
 
 
 def _names_all_data(archive: SourceArchive) -> bool:
-    """The first releases of leftfold stored no data files, so an old build may have had any."""
+    """Return whether an archive lists all of its build's data files. The first releases of leftfold
+    stored none, so an old build may have had any."""
     return Rules(archive.extras.written_for).data_releases_undone
 
 

@@ -165,8 +165,11 @@ def _number(shipped: str) -> str:
 
 
 def fix_numbers(app: App) -> str:
-    """What follows `App(build=...)` in the name of a build that has FIX sessions. Its author does not
-    know when they change, and under the same name the new ones would replay the old entries."""
+    """Return the suffix that follows `App(build=...)` in the name of a build with FIX sessions.
+
+    It holds the version numbers of leftfold's FIX actors. The app's author does not know when those
+    change, and under an unchanged name the new ones would replay the old entries.
+    """
     used = {_shipped(name) for name in _modules_of(app)}
     parts = (part for part in ("fix", "fx") if f"{OWN}.actors.{part}" in used)
     return "".join(f"-{part}{SHIPPED[f'{OWN}.actors.{part}']}" for part in parts)
@@ -329,7 +332,8 @@ class Code:
             path = getattr(module, "__file__", None)
             if path is None or name == "__main__" or name.partition(".")[0] == OWN:
                 continue
-            # Most modules are elsewhere, which shows without a look at the disk.
+            # Most modules are elsewhere, and comparing the names shows that without a look at the
+            # disk.
             for root in (root for root in roots if root.directory.name in path):
                 file = Path(path)
                 if file not in self._numbers and root.find(name) == file and statements_in(file):

@@ -96,7 +96,7 @@ def files_read(substitute: Callable[[Path], Path | None] = lambda _: None) -> Ge
         yield paths
     finally:
         io.open = builtins.open = original
-        is_active = False  # A module may have kept the function.
+        is_active = False  # Disable the wrapper, since a module may have kept a reference to it.
 
 
 def find_data_files(sources: list[AppModule], directory: Path, read: Iterable[Path]) -> DataFiles:

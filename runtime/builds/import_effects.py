@@ -91,8 +91,11 @@ class DjangoState:
     registry: dict[str, Any] | None = None
 
     def activate(self, own: Collection[str] = ()) -> DjangoState:
-        """Give Django this state, and return the one that it had. A new registry keeps the models
-        of libraries, which are not imported again, but not the models of the modules `own`."""
+        """Give Django this state, and return the one that it had.
+
+        If this state has no registry of models yet, a new one is made. It keeps the models of
+        libraries, which are not imported again, but not the models of the modules in `own`.
+        """
         variable = os.environ.pop(DJANGO_VARIABLE, None)
         if self.variable is not None:
             os.environ[DJANGO_VARIABLE] = self.variable
@@ -128,8 +131,11 @@ def _new_registry(before: dict[str, Any], own: Collection[str]) -> dict[str, Any
 
 def in_child(trial: Callable[[], str], bytes_max: int = REASON_BYTES_MAX) -> str:
     """Run `trial` in a silent fork, and return why something cannot be imported, or an empty
-    string. The result is also empty if the fork fails or times out: it may wait forever for another
-    thread's lock."""
+    string.
+
+    The result is also empty if the fork fails or times out. A timeout proves nothing, since a fork
+    may wait forever for a lock that another thread held.
+    """
     reading, writing = os.pipe()
     with open(reading, "rb", buffering=0) as pipe:
         try:

@@ -1,4 +1,4 @@
-"""Keeps the modules that the app's functions import only when they are called.
+"""Reads in advance the modules that the app's functions import only when they are called.
 
 A worker, an exporter, an importer or a web server may outlive its release's folder, or find the next
 release there. Data files and modules with computed names are still read from disk.

@@ -1,4 +1,5 @@
-"""Recognizes the libraries that no build may take in, although the app inherits from their classes.
+"""Recognizes the libraries whose sources must not become part of a build, although the app inherits
+from their classes.
 
 A build keeps only Python sources, and a library's sources often work only with the compiled modules and
 the other libraries of their day. So a library in a build would make old data unreadable once it is updated.

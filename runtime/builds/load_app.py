@@ -69,9 +69,11 @@ def load_app(
     failure_hint: str = "",
     substitute: Callable[[Path], Path | None] = lambda _: None,
 ) -> App:
-    """The App that `module:attribute` names; OperatorError if there is none. `failure_hint` is
-    added to an error that the app's own code raises, but not to one about its syntax or its
-    definitions. `substitute` may redirect the files that it reads."""
+    """Return the App that `module:attribute` names, or raise OperatorError.
+
+    `failure_hint` is added to an error that the app's own code raises, but not to one about its
+    syntax or its definitions. `substitute` may redirect the files that the app reads.
+    """
     module_name, colon, attribute = name.partition(":")
     if not colon or not module_name or not attribute:
         raise OperatorError(f"{name!r} does not name an app: {_correction(name)}.")
@@ -193,7 +195,8 @@ def resolve_annotations(app: App, names: Collection[str]) -> None:
             continue
         done.add(cls)
         pending += vars(cls).values()
-        # The name may be defined only for type checkers, and then no message uses it.
+        # If resolving fails, a name is probably defined only for type checkers, and then no message
+        # uses it.
         with suppress(Exception):
             hints = get_type_hints(cls, include_extras=True)
             cls.__annotations__ = {name: hints[name] for name in get_annotations(cls)}

@@ -79,7 +79,8 @@ def _routes_called_by(caller: str, app: App) -> list[Route]:
     routes = [each for each in (app.commands | app.queries).values() if not each.method.internal]
     module, _, function = caller.partition(":")
     mentions = _mentions_in(module)
-    for route in routes:  # What a handler calls in turn is in the same build.
+    # Do not follow the calls within a handler, since they stay within one build.
+    for route in routes:
         mentions.pop(_name_parts(route)[0], None)
     reached, waiting = set[str](), {function}
     while waiting:

@@ -22,13 +22,13 @@ def free_build(classes: Iterable[type]) -> None:
         _native.forget_message_class(cls)
     for cache in _caches_by_class():
         cache.cache_clear()
-    if gc.isenabled():  # Logic chooses its own moments.
+    if gc.isenabled():  # Logic turns the collector off, and chooses its own moments to collect.
         gc.collect()
 
 
 def _caches_by_class() -> Iterator[Any]:
-    """Yield the caches that are keyed by class. Their size tells them from other caches, so that a
-    new one needs no entry in a list."""
+    """Yield the caches that are keyed by class. They are recognized by their size limit,
+    CLASSES_MAX, so that a new one need not be added to any list."""
     for name, module in list(sys.modules.items()):
         if name.startswith(f"{_native.__package__}."):
             for value in vars(module).values():

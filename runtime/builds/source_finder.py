@@ -2,7 +2,8 @@
 
 Python trusts cached bytecode if the source has the same size and time, as it may in two releases
 from reproducible archives. And it reads a module that a function imports only when that function is
-first called, when the next release may be on disk. There is a finder against each.
+first called, when the next release may be on disk. `UncachedFinder` solves the first problem, and
+`PinnedFinder` the second.
 """
 
 import os

@@ -35,7 +35,8 @@ class FixLimits:
 
 @frozen(kw_only=True)
 class FixConfig:
-    """Raises OperatorError for a combination that is unsafe or incomplete."""
+    """The options of an acceptor. Creating it raises OperatorError for a combination that is unsafe
+    or incomplete."""
 
     connect: str
     comp_id: str

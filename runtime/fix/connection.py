@@ -1,12 +1,15 @@
 """One member's socket: it feeds a conversation, and carries its commands to the cluster.
 
 One batch of commands is in flight at a time, while the next is being read. A member that sends too
-fast is served more slowly, and one that does not read is disconnected, so neither delays the others.
-While the cluster is slow, batches shrink, since other members wait behind them. Heartbeats go by a
-session of their own, so a member does not hang up while its messages wait, as they may for timers.
+fast is served more slowly, and one that does not read is disconnected, so neither delays the
+others. While the cluster is slow, batches shrink, since other members wait behind them. Heartbeats
+go through a client of their own. So a member still gets them, and does not hang up, while its
+messages wait in the cluster, for example for a backlog of timers.
 
 A lone message leaves for the cluster in the callback that read it, and its answer leaves in the
 callback that read the event.
+
+A *member* is a counterparty that logs on to this acceptor.
 """
 
 from __future__ import annotations
@@ -40,7 +43,8 @@ MESSAGE_BYTES = 512
 BATCH_S = 0.5
 """A batch should be answered within this time."""
 FIRST_BATCH, BATCH_GROWTH = 16, 4
-"""A batch may have the first number of messages, or the second times as many as the one before."""
+"""The size limit of a batch is FIRST_BATCH messages, or BATCH_GROWTH times the size of the batch
+before, whichever is more. It is lower while the cluster is slow (`next_batch_max`)."""
 NO_ROOM = "The venue has no room for messages: log on again later"
 
 
@@ -103,7 +107,8 @@ class Connection(asyncio.BufferedProtocol):
         return admission
 
     def check_admission(self) -> None:
-        """The members have changed. Log out, unless the same Logon would still open this session."""
+        """Check this member again after the list of members has changed. Log it out, unless the
+        same Logon would still open this session."""
         assert self._credentials is not None
         key, members = self.conversation.member, self.acceptor.members
         with contextlib.suppress(Refused):
@@ -289,7 +294,8 @@ class Connection(asyncio.BufferedProtocol):
                     self._times.end_refused(conversation.in_flight)
                     if conversation.is_closing or not was_logged_on:
                         raise
-                    # A reject would have to be kept. The member resends what was not taken.
+                    # A reject would have to be stored, and there is no room for that. Log out
+                    # instead: the member resends what was not taken.
                     self.close(NO_ROOM, log_out=True, at_once=True)
                 self._batch_max = next_batch_max(len(batch), time.monotonic() - now_s)
                 if conversation.is_logged_on and not was_logged_on:
@@ -315,8 +321,10 @@ class Connection(asyncio.BufferedProtocol):
 
 
 async def ask_patiently(client: Client, member: str, batch: list[Any]) -> list[object]:
-    """The replies, and the errors that are answers. It outwaits an overload or a wait for timers, and
-    raises any other ClientError."""
+    """Send a batch, and return the replies and the errors that are answers.
+
+    This keeps trying during an overload or a wait for timers. It raises any other ClientError.
+    """
     outcomes: list[object] = []
     while rest := batch[len(outcomes) :]:
         for outcome in await _ask_once(client, member, rest):

@@ -6,6 +6,9 @@ has the numbers, and the member resends whatever was still held here.
 
 A failed command is rolled back with its sequence number. A second command then uses up that number
 and rejects the message, and the commands that were sent after it are sent again.
+
+A *member* is the counterparty at the other end, and its *session* is the actor in the cluster that
+keeps its sequence numbers.
 """
 
 import re
@@ -45,7 +48,8 @@ LOGOUT_PATIENCE_S = 3.0
 LOGON_RETRY_S = 0.15
 """The pause between the attempts of a Logon that waits for another connection to give way."""
 TERSE = {fields((Tag.TEXT, REASON_TEXTS[each])) for each in (Reason.COMP_ID, Reason.SENDING_TIME)}
-"""The bodies of the Logouts that only a trusted member gets."""
+"""The bodies of the Logouts whose reason only a trusted member is told. Other members get an empty
+body."""
 REFERENCE = re.compile(f"{Tag.REF_SEQ_NUM:d}=([0-9]{{1,19}})")
 """The start of a BusinessMessageReject that a session has written."""
 LOST = "Messages for it were lost on their way here"
@@ -85,11 +89,13 @@ class Stage(IntEnum):
     CLOSING = 2
     """Further input is ignored. What has arrived is still answered, and then the session is told."""
     OVER = 3
-    """The session is done with it. Its last messages may be on their way."""
+    """The session is done with the connection. The session's last messages may still be on their
+    way."""
 
 
 class Deferred(NamedTuple):
-    """A Logon that waits for another connection to give way, or a Logout for a gap to be filled."""
+    """A request that has to wait: a Logon until another connection gives way, or a Logout until a
+    gap is filled."""
 
     request: Request
     since_s: float
@@ -103,9 +109,9 @@ class Outgoing:
     address: dict[int, str] = field(factory=dict[int, str])
     """The SubIDs and LocationIDs of the Logon, reversed."""
     next_number: int = 0
-    """0 until the first message."""
+    """The sequence number of the next outgoing message, or 0 until the first message."""
     next_expected: int = 0
-    """What the Logon said."""
+    """The number that the member expects next, as its Logon said."""
     resends: deque[tuple[int, int]] = field(factory=deque[tuple[int, int]])
     """The ranges that the member lacks."""
 
@@ -120,8 +126,9 @@ class Conversation:
     report: Callable[[str, str], None] = lambda counter, sentence: None
     """Takes the name of a counter to increase, and a sentence for the operator, if any."""
     keep_alive: Callable[[str], None] | None = None
-    """Has the session send a Heartbeat or a TestRequest, without waiting for the batch in flight.
-    Its outcome goes to `settle_own`. If None, that command is the next batch."""
+    """A function that makes the session send a Heartbeat or a TestRequest, without waiting for the
+    batch in flight. The command's outcome goes to `settle_own`. If this is None, that command is
+    sent as the next batch instead."""
     reason: str = field(default="", init=False)
     """Why the connection ends."""
     has_hung_up: bool = field(default=False, init=False)
@@ -179,7 +186,8 @@ class Conversation:
     # Input from the member.
 
     def feed(self, data: bytes, now_s: float, time_s: float) -> int:
-        """Returns how many messages are complete. `now_s` is monotonic, and `time_s` since 1970."""
+        """Take bytes from the member, and return how many messages they complete. `now_s` is
+        monotonic, and `time_s` counts from 1970."""
         count, is_heard, self._now_s = 0, False, now_s
         self.has_spoken |= bool(data)
         for received in self._parser.feed(data):
@@ -199,7 +207,7 @@ class Conversation:
         return count
 
     def heard(self, now_s: float) -> None:
-        """The member's silence is measured from now."""
+        """Record that the member was heard from, so that its silence is measured from now."""
         self._heartbeats.heard_s, self._heartbeats.is_testing = now_s, False
 
     def _receive(self, received: Frame, time_s: float) -> None:
@@ -279,8 +287,11 @@ class Conversation:
     # To the cluster
 
     def next_batch(self, *, may_resend: bool = True, room: int = BATCH_MAX) -> list[Command[Any]]:
-        """Empty if there is nothing to do. `may_resend`: the member has read what was written.
-        `room`: how many of its waiting messages may go."""
+        """Return the next commands for the session, or none if there is nothing to do.
+
+        `may_resend` says whether the member has read what was written to it. `room` is how many of
+        its waiting messages may go.
+        """
         self.in_flight = ()
         is_idle = not (self.waiting or self._gaps.early or self._urgent or self._outgoing.resends)
         if (is_idle and self._deferred is None and self._last is None) or self.is_over:
@@ -300,7 +311,8 @@ class Conversation:
         return [request.command for request in batch]
 
     def _defer_early_logout(self) -> None:
-        """The missing messages might be lost to a reset after the Logout."""
+        """Hold back a Logout that has arrived ahead of missing messages. If it took effect first, a
+        reset after it might lose these messages."""
         logout, gaps = self.waiting[0], self._gaps
         if logout.is_ordered or self._deferred or self.is_closing:
             return
@@ -383,7 +395,7 @@ class Conversation:
         return answered
 
     def _settle_request(self, request: Request, expected: int) -> bool:
-        """Returns whether the request has had its answer."""
+        """Handle the session's reply to a request, and return whether the request is finished."""
         number = request.header.number
         if expected == ENDED:
             if request.type != LOGOUT:
@@ -427,7 +439,8 @@ class Conversation:
             text = "Invalid message"
         if not isinstance(error, Rejected):
             self.report("failed", f"sent message {request.header.number}, which failed: {error}")
-        # Otherwise each failure in a batch would send all that follow it once more.
+        # Send the next messages singly. Otherwise each further failure in a batch would cause all
+        # messages after it to be sent once more.
         self._batch_size = 1
         refusal = self.translator.refusal(request, text)
         refusal.outcome = "rejected" if isinstance(error, Rejected) else "failed"
@@ -451,7 +464,7 @@ class Conversation:
             self._end()
 
     def _abandon(self, error: object) -> None:
-        """A command of the session itself has failed."""
+        """End the connection, because one of the session's own commands has failed."""
         self.report("failed", f"is disconnected, because a command of its session failed: {error}")
         self.close("A command of the session failed", at_once=True)
         self._urgent.clear()
@@ -526,7 +539,8 @@ class Conversation:
             self.in_flight[at].outcome = "rejected"
 
     def events_lost(self) -> None:
-        """The acceptor has missed events. The number of a heartbeat shows whether any were ours."""
+        """Handle the loss of events that the acceptor has missed. If that leaves any doubt, ask for
+        a heartbeat, whose sequence number shows whether any of them were for this connection."""
         if self.member and (self._outgoing.resends or not self._outgoing.next_number):
             self.close(LOST, at_once=True)
         elif self.is_logged_on:
@@ -557,6 +571,8 @@ def _number_in(values: dict[int, str]) -> int | None:
 
 
 def _is_garbled(fault: Invalid, values: dict[int, str]) -> bool:
-    """A tag that is not a number may be an accident, so the message is rejected only when resent."""
+    """Return whether a malformed message is skipped as garbled, instead of being rejected. A tag
+    that is not a number may be an accident, so such a message is rejected only when it is
+    resent."""
     is_first_try = fault.reason is Reason.INVALID_TAG and values.get(Tag.POSS_DUP_FLAG) != "Y"
     return is_first_try or (fault.reason is not Reason.TOO_LARGE and Tag.MSG_SEQ_NUM not in values)

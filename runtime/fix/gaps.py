@@ -6,7 +6,8 @@ from attrs import define, field
 from .requests import Request
 
 EARLY_MAX = 1_000
-"""Messages that are held behind a gap. The member resends the others with the missing ones."""
+"""The most messages that are held behind a gap. The member resends any others along with the
+missing ones."""
 RESEND_PATIENCE_S = 10.0
 """A gap that has not shrunk for this long is requested again."""
 
@@ -37,7 +38,7 @@ class Gaps:
             self.early[number] = request
 
     def advanced(self, now_s: float) -> None:
-        """`expected` has changed."""
+        """Record that `expected` has changed."""
         self.advanced_s = now_s
         if self.early:
             self.early = {n: each for n, each in self.early.items() if n >= self.expected}
@@ -57,7 +58,7 @@ class Gaps:
         return now_s - self.advanced_s > RESEND_PATIENCE_S and self.is_open()
 
     def requested(self, now_s: float) -> None:
-        """The member knows what is missing."""
+        """Record that the member has been told what is missing."""
         self.attempts = self.attempts + 1 if self.expected == self._requested_from else 1
         self._requested_from, self._covered = self.expected, self.highest
         self.advanced_s = self.requested_s = now_s

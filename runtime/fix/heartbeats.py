@@ -5,7 +5,8 @@ from enum import Enum, auto
 from attrs import define
 
 TEST_AFTER, GONE_AFTER = 1.2, 2.4
-"""The heartbeat intervals of silence until a TestRequest, and until the connection is closed."""
+"""After how many heartbeat intervals of silence a TestRequest is sent, and after how many the
+connection is closed."""
 
 
 class Due(Enum):
@@ -16,7 +17,7 @@ class Due(Enum):
 
 @define(eq=False)
 class Heartbeats:
-    """An interval of 0 turns them off."""
+    """The heartbeats of one connection. An interval of 0 turns them off."""
 
     interval_s: int = 0
     heard_s: float = 0.0

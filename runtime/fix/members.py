@@ -55,7 +55,8 @@ class Members:
         self.reload()
 
     def reload(self) -> bool:
-        """Whether the file has changed. One with an error raises OperatorError, once."""
+        """Read the file if it has changed, and return whether it has. A file with an error raises
+        OperatorError, but only once for each change."""
         if self.path is None or (stamp := file_stamp(self.path)) == self._stamp:
             return False
         self._stamp = stamp

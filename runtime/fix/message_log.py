@@ -74,11 +74,11 @@ class Transcript:
         self._add("in", member, messages)
 
     def sent(self, member: str, messages: Sequence[bytes]) -> None:
-        """Whole messages. They never have a password."""
+        """Log whole messages that were sent. They never have a password, so nothing is masked."""
         self._add("out", member, messages)
 
     def end(self, member: str) -> None:
-        """The connection is closed."""
+        """Log what is left of the input, because the connection is closed."""
         rest, self._unread = self._unread, b""
         self._add("in", member, [masked(rest)] if rest else [])
 

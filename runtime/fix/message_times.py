@@ -34,11 +34,12 @@ class MessageTimes:
                 self._counted += count
 
     def end_refused(self, refused: Sequence[Request]) -> None:
-        """The cluster has no room for these."""
+        """Record requests that the cluster has refused for lack of room."""
         for request in refused:
             request.outcome = "refused"
         self.end(refused)
 
     def close(self, taken: int) -> None:
-        """The connection has ended, after so many messages."""
+        """Record the end of the connection. Of the `taken` messages, those without an answer count
+        as abandoned."""
         self.metrics.abandoned(taken - self._counted)

@@ -2,7 +2,8 @@
 
 The client follows the leader, so a failover only delays the members' messages. One subscription
 brings the events of all sessions, and each goes to the connection that it names. Every connection
-leaves wills, which end it in its session if this process stops reporting it.
+leaves *wills*: commands that the cluster runs if this process stops reporting the connection, and
+that end it in its session.
 """
 
 import asyncio
@@ -101,7 +102,7 @@ class Acceptor:
     # Methods that the connections call.
 
     def opened(self, connection: Connection) -> None:
-        """A socket was accepted."""
+        """Register a socket that was accepted."""
         self.connections[connection.id] = self._strangers[connection.id] = connection
         is_full = len(self.connections) > self.limits.connections_max
         if is_full or len(self._strangers) > self.limits.strangers_max:
@@ -113,7 +114,7 @@ class Acceptor:
         self.by_member[comp_id] = connection
 
     def logged_on(self, connection: Connection) -> None:
-        """The session has accepted the Logon."""
+        """Count and report a Logon that the session has accepted."""
         member, address = connection.conversation.member, connection.address
         self.counters["logons"] += 1
         self._report("logon", f"{member} logged on from {address}.", member=member, address=address)
@@ -148,7 +149,8 @@ class Acceptor:
         self._changed = asyncio.Event()
 
     async def leave_wills(self, conversation: Conversation) -> Client:
-        """Returns the client for the connection's commands. Raises ClientError or Rejected."""
+        """Register the connection's wills, and return the client for its commands. Raises
+        ClientError or Rejected."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(self.limits.logon_s):
                 while self.client is None:
@@ -163,12 +165,14 @@ class Acceptor:
         ]
         try:
             await _ask_all(client, wills)
-        except SessionExpired:  # The client has a new session, and a will may be set twice.
+        # The client now has a new session. Try again: it does no harm if a will is set twice.
+        except SessionExpired:
             await _ask_all(client, wills)
         return client
 
     def _wills(self, id: int) -> list[Command[int]]:
-        """The second acts only if the first fails. After a connection's end, neither does."""
+        """Return a connection's two wills. The second acts only if the first fails, and neither
+        acts if the connection has already ended."""
         session = self.translator.session
         return [session.fix_disconnect(id, "The acceptor fell silent"), session.fix_abandon(id)]
 
@@ -236,7 +240,7 @@ class Acceptor:
                 connection.drop("The acceptor has lost its session with the cluster")
 
     def _deliver(self, events: Iterable[Event[Any]]) -> None:
-        """A connection's events leave in one write."""
+        """Pass events to their connections. All events for one connection leave in one write."""
         addressed: dict[int, Connection] = {}
         try:
             for event in events:
@@ -251,7 +255,8 @@ class Acceptor:
                 connection.flush()
 
     def _notify(self, member: str, sentence: str) -> None:
-        """What a session tells the operator. At the end of a day, all may do so at once."""
+        """Pass a session's notice on to the operator. The limit on these allows for a large burst,
+        since all sessions may send one at the end of a day."""
         if self._notices.take(time.monotonic()):
             self._report("notice", f"{sentence}.", member=member)
 

@@ -120,7 +120,7 @@ class Translator:
             self.data_tags |= layout.data_tags()
 
     def request(self, frame: Frame, header: Header, sender: str, time_s: float) -> Request:
-        """`time_s`: the time since 1970. Raises Invalid."""
+        """Turn a message into a request, or raise Invalid. `time_s` is the time since 1970."""
         values = frame.values
         type, has_repeats = frame.fields[0][1], len(values) < len(frame.fields)
         if frame.fault is not None:
@@ -166,7 +166,8 @@ class Translator:
             if 0 < (last := _number(values, Tag.END_SEQ_NO, 0)) < first:
                 raise Invalid(Reason.OUT_OF_RANGE, Tag.END_SEQ_NO)
             request.resend = first, last
-            # It is served whatever its number, or two sides that both have a gap would deadlock.
+            # A ResendRequest is served whatever its number, or two sides that both have a gap would
+            # deadlock.
             request.command = session.fix_heartbeat(Header(header.connection, header.number, True))
         elif type in (REJECT, BUSINESS_REJECT):
             number, text = values.get(Tag.REF_SEQ_NUM, "?"), values.get(Tag.TEXT, "")
@@ -182,7 +183,8 @@ class Translator:
         return request
 
     def logon(self, header: Header, logon: Logon, *, resets: bool = False) -> Request:
-        """`resets`: whether the acceptor's options reset the numbers."""
+        """Return the request for a Logon. `resets` says whether the acceptor's options reset the
+        numbers."""
         terms = header, logon.heartbeat_s, resets or logon.asks_for_reset, logon.asks_for_reset
         request = Request(header, LOGON, self.session.fix_logon(*terms), False, False, logon=logon)
         if logon.next_expected:
@@ -224,7 +226,8 @@ def _check_trailer(fields: list[tuple[int, str]]) -> None:
 
 
 def _check_repeats(fields: list[tuple[int, str]], is_administrative: bool) -> None:
-    """The classes of the app check their own tags."""
+    """Raise Invalid if a tag is repeated that must not be. This covers the session's tags and
+    administrative messages, since the app's classes check their own tags."""
     seen: set[int] = set()
     for tag, _ in fields:
         is_single = is_administrative and tag < FIRST_USER_TAG and tag not in GROUP_TAGS

@@ -135,7 +135,7 @@ def require_certificates(config: ReplicaConfig, peers: Iterable[str]) -> TlsFile
 
 
 def _bind(host: str, port: int, option: str) -> socket.socket:
-    if not host:  # The system would bind every address.
+    if not host:  # With an empty host, the system would bind every address.
         raise OperatorError("An empty host is not a valid address: choose one with --host.")
     try:
         family, kind, protocol, _, address = _resolve(host, port)

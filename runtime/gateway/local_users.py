@@ -106,7 +106,8 @@ def _endpoint(host: str | bytes, port: int) -> Endpoint:
 
 
 def _listed_endpoint(text: str) -> Endpoint:
-    """The tables print an address as 32-bit words, in the machine's byte order."""
+    """Parse an endpoint from the kernel's tables, which print an address as 32-bit words in the
+    machine's byte order."""
     host, port = text.split(":")
     words = batched(bytes.fromhex(host), WORD_BYTES, strict=True)
     packed = b"".join(int.from_bytes(word).to_bytes(WORD_BYTES, sys.byteorder) for word in words)
@@ -120,8 +121,9 @@ def _user_by_diagnostics(connection: socket.socket) -> int | None:
     if len(reply) < REPLY.size:
         return None
     kind, state, user, inode = REPLY.unpack_from(reply)
-    # The kernel falls back on a listener with the client's port. And a socket that its process has
-    # closed has no inode, and may seem to be root's.
+    # Two kinds of reply must not be trusted. If the kernel finds no connected socket, it reports a
+    # listener with the client's port instead. And a socket that its process has closed has no
+    # inode, and may seem to be root's.
     is_open_client = kind == SOCK_DIAG_BY_FAMILY and state != TCP_LISTEN and inode != 0
     return user if is_open_client else None
 

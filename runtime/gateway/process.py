@@ -110,7 +110,7 @@ class Gateway:
     tls: ssl.SSLContext | None = None
     """The TLS context for clients; None: clients connect without TLS."""
     certificates: Certificates | None = None
-    """Where the context came from, if its files may be renewed."""
+    """The source of the TLS context, if its files may be renewed."""
     descriptors: PythonSockets = field(factory=PythonSockets)
     protocols: tuple[tuple[socket.socket, ClientProtocol], ...] = ()
     """The listening sockets of the other protocols."""
@@ -124,7 +124,7 @@ class Gateway:
     heartbeat: Callable[[int], None] = lambda _: None
     """Tells the watchdog how many turns have served, or had nothing that they could serve."""
     _half_used: set[str] = field(init=False, factory=set[str])
-    """The names in REMEDIES that it has warned about."""
+    """The limits in REMEDIES about which the gateway has already warned."""
     _listeners: dict[int, socket.socket] = field(init=False)
     """The listening sockets by the number of their protocol."""
     _protocols_by_number: dict[int, ClientProtocol] = field(

@@ -29,7 +29,8 @@ INSECURE_FLAG = "--insecure-i-know"
 
 
 class StreamBroken(LeftfoldError):
-    """The other side broke the protocol or is not trusted; the message is a clause: 'it …'."""
+    """The other side of a connection broke the protocol, or is not trusted. The message is a clause
+    about that side, such as "it presented no certificate"."""
 
 
 @frozen

@@ -36,7 +36,8 @@ class TlsStream:
         return self.native.state == lib.TLS_OPEN
 
     def recv(self, bytes_max: int, /) -> bytes:
-        """Leaves no data behind that epoll cannot see. Raises OSError and StreamBroken."""
+        """Receive and decrypt data. No decrypted data is left in a buffer, where epoll could not
+        see it. Raises OSError and StreamBroken."""
         assert bytes_max >= lib.TLS_ROOM_BYTES_MIN
         buffer, is_drained = _allocate("uint8_t[]", bytes_max), ffi.new("int *")
         count = self.native.receive(self.native, buffer, bytes_max, is_drained)

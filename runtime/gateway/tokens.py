@@ -40,8 +40,9 @@ if TYPE_CHECKING:
 
 POLL_NS = 500_000_000
 NO_TOKEN = ""
-"""Stands for the token in the secret of a replica that requires none. With that secret, its clients
-can go on to the members that already do."""
+"""The token from which a replica that requires none derives its clients' secret
+(protocol/member_proof.py). With that secret, these clients can move on to members that already
+require a token."""
 ALL_RIGHTS = lib.RIGHT_COMMANDS | lib.RIGHT_CALLERS | lib.RIGHT_WORK | lib.RIGHT_OPERATE
 RIGHTS = {
     "read": 0,
@@ -69,12 +70,13 @@ IN_BULK = tuple(
         ),
     )
 )
-"""`set --from` and `effects` send these by the thousand, which would push all else out of the audit
-log. So a record of one that repeats the last is only counted, and the count is reported every
-REPEATS_NS."""
+"""The requests that `set --from` and `effects` send by the thousand, which would push all else out
+of the audit log. If the record of such a request equals the previous one, it is only counted, and
+the count is reported every REPEATS_NS."""
 REPEATS_NS = 5_000_000_000
 STRING_HEADS = {0xD9: 2, 0xDA: 3, 0xDB: 5}
-"""The length of a msgpack string's header, by its first byte, unless it is that byte alone."""
+"""The length of a msgpack string's header, by its first byte. For other first bytes, the header is
+that byte alone."""
 CONTROLS = {
     value: name.removeprefix("CONTROL_").lower()
     for name, value in vars(slots).items()
@@ -149,7 +151,8 @@ class Tokens:
             return
         self._poll_ns = now_ns + POLL_NS
         before, self._polled = self._polled, file_stamp(self.path)
-        # A file that is still being written might end in the middle of a secret.
+        # Reload only once the file has stayed the same for two polls. A file that is still being
+        # written might end in the middle of a secret.
         if before == self._polled != self._loaded and self._reload(self.path):
             limits = ffi.new("struct gateway_limits *")
             write_tokens(limits, self.active, self.keys)
@@ -158,7 +161,7 @@ class Tokens:
             self.report({"notice": f"Reloaded the tokens in {self.path}: {names}."})
 
     def _reload(self, path: Path) -> bool:
-        """Returns whether the tokens have changed."""
+        """Read the token file, and return whether the tokens have changed."""
         self._loaded, before = file_stamp(path), self.from_file
         try:
             self.from_file = read_token_file(path, lambda text: self.report({"warning": text}))
@@ -255,7 +258,8 @@ def describe(frame: bytes) -> str:
 
 
 def _text_in(start: bytes, name: str) -> str:
-    """The first string field of this name, as far as the start of a request holds it."""
+    """Return the first string field of this name in a request. Only the request's first bytes are
+    known, so the value may be cut off."""
     value = start.partition(msgspec.msgpack.encode(name))[2] or b"\0"
     head_bytes = STRING_HEADS.get(value[0], 1)
     length = int.from_bytes(value[1:head_bytes]) if head_bytes > 1 else value[0] & 0x1F

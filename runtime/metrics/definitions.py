@@ -49,7 +49,8 @@ PEER_COUNTERS = (
 """The gateway's counters for its connections to other replicas."""
 
 BACKLOG_RINGS = ("apply", "persist")
-"""Consensus publishes the fill of these rings, which it writes: their readers cannot in a stall."""
+"""The rings whose fill consensus publishes as their writer. Their readers could not do so while
+they are stalled."""
 
 _SCHEMAS = {
     GATEWAY: Schema(
@@ -94,7 +95,8 @@ _SCHEMAS = {
             *("disk_bytes", "snapshot_written_bytes"),
             *("oldest_snapshot_index", "log_begin_ms"),
             *("kept_bytes", "kept_begin_ms", "history_bytes", "history_begin_ms"),
-            "restore_used_bytes",  # Logic, which reads that ring, publishes nothing as it loads.
+            # Logic reads this ring, but publishes nothing while it loads a snapshot.
+            "restore_used_bytes",
         ),
         histograms=("write_ns", "fsync_ns", "batch_bytes"),
         words={"kept": KEPT_INDEXES_MAX, "keeping_obstacle": 1, "room_for_interim": 1},

@@ -52,18 +52,20 @@ class ServerMetrics:
     @classmethod
     def reporting_to(cls, directory: Path | None, name: str) -> Self:
         """The metrics of this process, under this name among the servers of a replica."""
-        # A replica refuses to begin in a directory that is not empty.
+        # Write only into a directory that is already a replica's, since a new replica refuses a
+        # directory that is not empty.
         if directory is not None and (directory / IDENTITY_NAME).exists():
             with suppress(OSError, ShmError):
                 return cls(_take_over(directory / f"{name}{SUFFIX}"))
         return cls()
 
     def listening(self) -> None:
-        """The server has started. Until now, its CPU time went into imports."""
+        """Record that the server has started. Until now, its CPU time went into imports."""
         self._counters["is_listening"].set(1)
 
     def answered(self, outcome: Outcome, read_ns: int) -> None:
-        """The answer to a request is being written. `read_ns` is by the monotonic clock."""
+        """Record that the answer to a request is being written. `read_ns` is when the request was
+        read, by the monotonic clock."""
         self._request_ns.record(monotonic_ns() - read_ns)
         self._words[outcome][0] += 1  # `Counter.add` would cost each request another call.
 
@@ -100,7 +102,8 @@ def forget_ended_servers(directory: Path) -> None:
 
 
 def _take_over(path: Path) -> Counters:
-    """Raises OSError and ShmError."""
+    """Open a server's counters for this process. If they belong to a process that has ended,
+    continue its counts. Raises OSError and ShmError."""
     former = _read(path)
     is_restart = former is not None and not former.is_running and _has_layout(former.snapshot)
     if not is_restart:
@@ -116,14 +119,16 @@ def _take_over(path: Path) -> Counters:
 
 
 def _has_layout(snapshot: Snapshot) -> bool:
-    """leftfold may have been upgraded under a running replica."""
+    """Return whether a file has this release's counters. leftfold may have been upgraded under a
+    running replica."""
     return (*snapshot.counters, *snapshot.histograms) == SCHEMA.counters + SCHEMA.histograms
 
 
 def _read(path: Path) -> ServerReading | None:
     with suppress(OSError, ShmError, KeyError):
         snapshot = Counters.read(path)[ROLE]
-        # The id alone may belong to another process by now, above all in a container.
+        # Compare the start time too, since the id alone may belong to another process by now, above
+        # all in a container.
         is_running = _started_ticks(snapshot.counters["pid"]) == snapshot.counters["started_ticks"]
         return ServerReading(snapshot, is_running)
     return None

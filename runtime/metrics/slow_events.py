@@ -126,9 +126,11 @@ def slow_events(status: Mapping[str, Any]) -> list[SlowEvent]:
 
 
 def latest_events(status: Mapping[str, Any], count: int) -> list[SlowEvent]:
-    """The slow events for a short display, with only the last slow request and each process's last
-    wait for a core: on a busy machine, these would hide all else. A burst has only its latest
-    report."""
+    """Return the latest slow events for a short display.
+
+    Of the slow requests, only the last is included, and of each process's waits for a core too. On
+    a busy machine, these would hide all else. A burst appears only with its latest report.
+    """
     events = slow_events(status)
     last = {(event.kind, event.process): event for event in events}
     bursts = [event for event in events if event.burst_calls]

@@ -43,7 +43,8 @@ class Joiner:
     _missing_bytes: int = field(default=0, init=False)
 
     def add(self, part: bytes) -> bytes | None:
-        """The ANSWER frame, if this part completes it. Raises ValueError if it does not fit in."""
+        """Add a part, and return the ANSWER frame if it is now complete. Raises ValueError if the
+        part does not fit the answer."""
         content = memoryview(part)[HEADER.size :]
         if HEADER.unpack_from(part)[2] & FIRST_PART:
             if len(content) < REPLY.size:

@@ -41,7 +41,7 @@ class Build:
         return "\n".join(self.names)
 
     def first_text(self) -> str:
-        """The name that the first release has given it."""
+        """Return the name that leftfold's first release gives this build."""
         return self.names[-1] if self.names else ""
 
     def __str__(self) -> str:
@@ -52,7 +52,7 @@ class Build:
 
     @property
     def is_first(self) -> bool:
-        """Whether only the first release has named it."""
+        """Whether all of the build's names have the form that leftfold's first release used."""
         return bool(self.names) and all(map(FIRST.fullmatch, self.names))
 
     @property
@@ -96,7 +96,8 @@ class Build:
         return name_with_data(self.names)
 
     def can_run(self, logged: Build) -> bool:
-        """Whether this is the code that a log has named, with its data files if it names any."""
+        """Return whether this is the build that a log has named. If the log also names data files,
+        this build must have the same ones."""
         return self.strictly_matches(logged) and logged.data in ("", self.data)
 
     def is_same_as(self, other: Build) -> bool:

@@ -20,8 +20,8 @@ class BuildOffer:
 
     build: Build = field(factory=Build)
     rules: int = 0
-    """The newest cluster version that it supports (actors/protocol/rules.py); 0 if too old to
-    say."""
+    """The newest cluster version that the replica supports (actors/protocol/rules.py). It is 0 if
+    the replica is too old to report one."""
     has_sources: bool = False
 
     @classmethod

@@ -22,12 +22,12 @@ MORE_WARNINGS = "The replicas' output has the rest."
 
 
 def pack_build(build: str | bytes, tag: int = BUILD_OFFERED) -> bytes:
-    """Logic tells consensus which build of the app it was started with."""
+    """Pack the slot in which logic tells consensus which build of the app it was started with."""
     return pack_text(BUILD, tag, build)
 
 
 def pack_record(record: bytes, bytes_max: int, tag: int = BUILD_OFFERED) -> list[bytes]:
-    """The record of a build, in slots of at most `bytes_max` bytes."""
+    """Split the record of a build into slots of at most `bytes_max` bytes."""
     size = bytes_max - HEADER_BYTES
     parts = [record[at : at + size] for at in range(0, len(record), size)] or [b""]
     return [*(pack_build(part, BUILD_PART) for part in parts[:-1]), pack_build(parts[-1], tag)]
@@ -53,11 +53,12 @@ class ActiveBuild:
     refusal: str = field(default="", kw_only=True)
     """Why the refused build failed to load the state."""
     dropped: str = field(default="", kw_only=True)
-    """What the active build has dropped by an operator's consent, when it took over."""
+    """The data that the active build dropped when it took over, with an operator's consent."""
     warnings: list[str] = field(factory=list[str], kw_only=True, hash=False)
     """What operators should know about the build's activation, if that has just happened."""
     objection: str = field(default="", kw_only=True)
-    """Why the build that this replica offers should not follow it; empty if nothing is known."""
+    """Why the build that this replica offers should not replace the active one; empty if no reason
+    is known."""
     no_way_back: str = ""
     """Why the previous build can no longer be imported here; empty if it can."""
     previous_rules: int = field(default=0, kw_only=True)
@@ -66,14 +67,16 @@ class ActiveBuild:
     """Whether this is the first build that the log names, after entries whose build it does not
     keep. A snapshot must cover those entries before other code can start here."""
     has_sources: bool = False
-    """Whether the log has its sources. If not, each replica applies the entries with its own code."""
+    """Whether the log has the build's sources. If not, each replica applies the entries with its
+    own code."""
     since: int = 0
     """The entry at which this build replaced other code. It is 0 if the build replaced none, or
     came with a snapshot."""
     frees: tuple[int, ...] = field(default=(), converter=_ids)
     """The ids of the build's commands that are marked `frees=True`."""
     frees_by_name: dict[str, int] = field(factory=dict[str, int], kw_only=True, hash=False)
-    """The commands in `frees` that a request may name instead."""
+    """The ids of those commands in `frees` that a request may identify by name, keyed by that
+    name."""
     cache_id: int = 0
     """The id of the message that carries the cache's commands; 0 if it has no cache."""
     cache_reads: str = ""
@@ -81,7 +84,8 @@ class ActiveBuild:
 
 
 def pack_active_build(build: ActiveBuild) -> bytes:
-    """Logic tells consensus which build is active, whenever that changes."""
+    """Pack the slot in which logic tells consensus which build is active. It is sent after each
+    change."""
     short = evolve(
         build,
         refusal=_shortened(build.refusal, TEXT_MAX // 2),
@@ -105,7 +109,8 @@ def _first_warnings(warnings: list[str]) -> list[str]:
 
 
 def _shortened(text: str, bytes_max: int) -> str:
-    """The start of a text that fits, measured as JSON, where a character takes up to 12 bytes."""
+    """Return as much of a text as fits into `bytes_max` bytes of JSON, where a character takes up
+    to 12 bytes."""
     sizes = accumulate(len(json.dumps(character)) - 2 for character in text[:bytes_max])
     return text[: sum(size <= bytes_max for size in sizes)]
 

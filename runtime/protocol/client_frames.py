@@ -37,8 +37,8 @@ from .member_proof import Secret
 PROTOCOL_VERSION = 1
 MAGIC = b"leftfold"
 READS_NOTICES = 0xEA00
-"""The client wants the Roster, and Progress for its subscriptions. A client that sets only
-some of these bits is from before 0.8.0, and is refused."""
+"""Bits in the tag of a PING: the client wants the Roster, and Progress for its subscriptions. A
+client that sets only some of these bits is from before 0.8.0, and is refused."""
 READS_SECRET = 0x1000
 """The client wants the Secret for its token (member_proof.py)."""
 ALL_CAN_PROVE = 1
@@ -62,7 +62,8 @@ TOKEN_VARIABLE = "LEFTFOLD_TOKEN"
 AUTHORITY_VARIABLE = "LEFTFOLD_TLS_AUTHORITY"
 CALLER_BYTES_MAX = 256
 KEY_BYTES_MAX = 1024
-"""The longest key that a gateway takes; no more than a quarter of its longest frame."""
+"""The longest key that a gateway accepts. A gateway with small frames accepts only a quarter of its
+longest frame."""
 
 HELLO = Struct("<IHH16s8s")
 WELCOME = Struct("<IHH16sIIQ")
@@ -99,7 +100,8 @@ first = next(client.events(actor=Account, after=BEFORE_ALL))
 
 
 class _OldestRetained(tuple[int, int, int]):
-    """Equal to BEFORE_ALL, which is what a replica is asked for; clients tell the two apart."""
+    """The type of OLDEST_RETAINED. That position equals BEFORE_ALL, so a replica gets the same
+    request for both. Only the client tells them apart."""
 
 
 OLDEST_RETAINED: Position = _OldestRetained(BEFORE_ALL)
@@ -267,7 +269,8 @@ class Queued:
 
     @property
     def is_leader_advancing(self) -> bool:
-        """Whether the leader is serving others or firing timers, so that no other would be quicker."""
+        """Whether the leader is serving other requests or firing timers. If so, the client would
+        gain nothing by trying another replica."""
         return not self.is_paused or self.is_for_timers
 
 
@@ -315,7 +318,7 @@ class Roster:
     it has no link to."""
 
     def encode(self, bytes_max: int) -> bytes:
-        """The frame. Addresses that do not fit are left out."""
+        """Encode the frame. Addresses that do not fit into `bytes_max` are left out."""
         room = bytes_max - ROSTER.size - sum(len(f"{id}=,") for id in self.members)
         listed: list[bytes] = []
         for id, address in self.members.items():
@@ -507,9 +510,11 @@ def follow_activations() -> bytes:
 def open_session(
     session: bytes, caller: bytes = b"", kind: SessionKind = SessionKind.ORDINARY, since: int = 0
 ) -> bytes:
-    """Create the session in the cluster, or resume it if it exists. `caller` (UTF-8) is the
-    identity that it acts for, and must be the same each time. So must `since`, the log index that an
-    evictable session names."""
+    """Return the frame that creates a session in the cluster, or resumes it if it exists.
+
+    `caller` (UTF-8) is the identity that the session acts for. `since` is the log index that an
+    evictable session names. Both must be the same each time that the session is opened.
+    """
     length = COMMAND.size + len(caller)
     return COMMAND.pack(length, SlotType.OPEN, kind, session, since, 0, len(caller), 0) + caller
 
@@ -585,7 +590,8 @@ def detach(session: bytes) -> bytes:
 
 
 def recall(kind: SlotType, session: bytes, first: int, last: int = LAST_REQUEST_MAX) -> bytes:
-    """Have the commands or queries with these numbers refused, if they still wait for admission."""
+    """Return the frame that withdraws the commands or queries numbered from `first` to `last`.
+    Those that still wait for admission are refused."""
     return RECALL.pack(RECALL.size, SlotType.RECALL, kind, session, first, last)
 
 

@@ -23,7 +23,8 @@ class Condition:
     wall_ns: int
     """The source's wall clock."""
     sync_ns: int
-    """The source's mean sync latency in the last second that had any syncs; 0 if none has."""
+    """The source's mean sync latency in the last second that had any syncs; 0 if it has never
+    synced."""
     full: bool = False
     """Whether the source's disk has no room for commands."""
     answers: bool = False

@@ -44,7 +44,8 @@ PART = DIGESTS_MAX // 8
 """The maximum number of digests in one ORDINALS slot."""
 
 UNKNOWN_ORDINAL = 0xFFFFFFFF
-"""Stands for an ordinal that is not known."""
+"""Stands for an ordinal that is not known. An *ordinal* is the position of a command within its
+entry."""
 
 _LAST, _GONE = 1, 2
 """Flags in the tag of ORDINALS: this is the last slot; logic no longer has these digests."""
@@ -90,7 +91,7 @@ def pack_state_digest(index: int, digest: int) -> bytes:
 
 
 NO_STATE_DIGEST = pack_state_digest(0, 0)
-"""The STATE_DIGEST slot that reports a failed fork or child."""
+"""The STATE_DIGEST slot which reports that the fork or the child for a digest has failed."""
 
 
 def unpack_state_digest(slot: memoryview) -> tuple[int, int]:
@@ -141,7 +142,8 @@ def unpack_ask_ordinals(slot: memoryview) -> int:
 
 
 def pack_ordinals(index: int, digests: array[int] | None) -> Iterator[bytes]:
-    """Yield the ORDINALS slots that answer. `digests` is None if logic no longer has them."""
+    """Yield the ORDINALS slots that answer an ASK_ORDINALS. `digests` is None if logic no longer
+    has them."""
     if digests is None:
         yield _ORDINALS.pack(_ORDINALS.size, slots.ORDINALS, _LAST | _GONE, index, 0)
         return
@@ -158,7 +160,7 @@ class Difference(IntEnum):
     OF_OUTPUT = 0
     OF_STATE = 1
     UNKNOWN = 2
-    """Logic no longer knows, or only resent replies differ."""
+    """Either logic no longer knows what differed, or only replies that were sent again differ."""
 
 
 class OutputOrigin(IntEnum):

@@ -8,8 +8,12 @@ from .slots import FORGETTING, HEADER, HEADER_BYTES, NEW_SEGMENT, pack_text
 
 
 def pack_forgetting(forgetting: Forgetting, bytes_max: int) -> bytes:
-    """Logic tells consensus and the journal how far the state has been cleared. If not all marks fit,
-    every other one is left out, which can only make a snapshot seem older than it is."""
+    """Pack the slot in which logic tells consensus and the journal how far the state has been
+    cleared of deleted data.
+
+    If not all marks fit, every other one is left out. That is safe, since it can only make a
+    snapshot seem older than it is.
+    """
     marks = forgetting.marks
     while True:
         body = msgspec.msgpack.encode(evolve(forgetting, marks=marks))

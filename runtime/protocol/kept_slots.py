@@ -8,7 +8,7 @@ from attrs import frozen
 from .slots import HEADER_BYTES, KEEP_STATE, pack_text
 
 KEPT_INDEXES_MAX = 64
-"""A replica tells other machines of this many kept states, the newest ones."""
+"""The most kept states that a replica reports to other machines. It reports the newest ones."""
 
 
 class KeepingObstacle(IntEnum):
@@ -28,11 +28,13 @@ class AppRelease:
     time_ns: int
     build: str
     oldest_event_ns: int
-    """The date of the oldest event that the state retained before it; 0 if there was none."""
+    """The time of the oldest event that the state retained before this release; 0 if there was
+    none."""
 
 
 def pack_keep_state(release: AppRelease) -> bytes:
-    """Logic has applied this release, which may have changed stored values."""
+    """Pack the slot which says that logic has applied this release, which may have changed stored
+    values."""
     return pack_text(KEEP_STATE, 0, msgspec.msgpack.encode(release))
 
 

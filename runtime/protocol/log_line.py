@@ -13,8 +13,8 @@ LINE_BYTES_MAX = 256 * 1024
 """The supervisor waits for the end of a line up to this length."""
 TEXT_MAX = 16 * 1024
 JSON_BYTES_MAX = 100 * 1024
-"""The size limit for a line of JSON, which a cut would make unreadable. Escaping may double its
-size."""
+"""The size limit for a message that is itself JSON. It is higher than TEXT_MAX, since truncated
+JSON is unreadable. Escaping may double the size."""
 REPLAY_MARK = "[replay] "
 FIELDS_BYTES_MAX = 16 * 1024
 
@@ -34,7 +34,8 @@ class Record(msgspec.Struct):
 
 
 def unpack(printed: str) -> list[dict[str, Any]]:
-    """The events for a printed line. A record may follow text that lacked its newline."""
+    """Return the fields of the output events for a printed line. There are two events if a record
+    follows text that lacked its newline."""
     before, mark, packed = printed.partition(MARK)
     if mark:
         with suppress(ValueError, RecursionError):
@@ -64,6 +65,7 @@ def fitted(text: str) -> str:
 
 
 def is_structured(beginning: bytes) -> bool:
-    """Whether a line that begins like this is unreadable in pieces."""
+    """Return whether a line that begins like this is JSON or a record, and so would be unreadable
+    if it were split."""
     is_json = beginning.removeprefix(REPLAY_MARK.encode()).startswith(b"{")
     return is_json or MARK.encode() in beginning

@@ -23,16 +23,17 @@ from .slot_types import (
 )
 
 REPLAY, SILENT = lib.ENTRY_REPLAY, lib.ENTRY_SILENT
-"""Flags in an ENTRY's tag: it was in the journal when this replica started, or this replica is not
-the leader. With either, logic applies the entry but sends no replies."""
+"""Flags in an ENTRY's tag. REPLAY means that the entry was in the journal when this replica
+started, and SILENT that this replica is not the leader. With either, logic applies the entry but
+sends no replies."""
 
 CATCH_UP = lib.ENTRY_CATCH_UP
 """A flag in an ENTRY's tag: this replica does not serve yet, so logic checks the digest that the
 entry records, as it does for REPLAY."""
 
 SINGLE_BATCH_TAG_MIN = 16
-"""The journal answers a READ with this tag or a higher one with one batch of entries and READ_DONE,
-both with the same tag."""
+"""If a READ has this tag or a higher one, the journal answers with a single batch of entries and
+then READ_DONE. Both carry the READ's tag."""
 
 DISK_FREE, DISK_LOW = range(2)
 """The tags of DISK_SPACE: whether the disk has enough space for more entries."""
@@ -40,7 +41,7 @@ DISK_FREE, DISK_LOW = range(2)
 ENTRY_FIELDS = struct.Struct("<IHHQQqHHI")
 ENTRY_HEADER_BYTES = lib.WIRE_ENTRY_BYTES
 DISTANCE_MAX = 0xFFFF
-"""The farthest earlier entry that `outputs_note` can name."""
+"""How many entries back the digest in an `outputs_note` may refer."""
 ENTRY_OVERHEAD_BYTES = lib.ENTRY_OVERHEAD_BYTES
 _APPLIED = struct.Struct("<IHHQQq")
 _DAMAGED = struct.Struct("<IHHQQ")
@@ -72,14 +73,16 @@ class EntryHeader:
 
 
 def outputs_note(distance: int, digest: int) -> int:
-    """What a leader records in a new entry: the digest of logic's output up to the entry `distance`
-    before it. A replay checks its own digest against this (runtime/logic/replay_digests.py).
-    Returns 0 if there is nothing to record."""
+    """Return the *note* that a leader records in a new entry, or 0 if there is nothing to record.
+
+    The note holds the digest of logic's output up to an earlier entry, which lies `distance`
+    entries back. A replay checks its own digest against this (runtime/logic/replay_digests.py).
+    """
     return distance | digest << 16 if digest and distance <= DISTANCE_MAX else 0
 
 
 def read_outputs_note(note: int) -> tuple[int, int]:
-    """(distance, digest) of a note."""
+    """Return (distance, digest) of a note."""
     return note & DISTANCE_MAX, note >> 16
 
 
@@ -134,11 +137,13 @@ def unpack_damaged(slot: memoryview) -> tuple[int, int]:
 
 
 DOUBT_ENDED = 1
-"""The tag of a REPAIRED slot that is about a dropped batch."""
+"""The tag of a REPAIRED slot which says that the doubt about a dropped batch has ended (see
+`pack_doubt_ended`)."""
 
 
 def pack_doubt_ended() -> bytes:
-    """Consensus tells the journal that the peers have decided the batch that it dropped."""
+    """Consensus tells the journal that the peers have settled what became of the unreadable last
+    batch, which the journal dropped at the start."""
     return HEADER.pack(HEADER_BYTES, REPAIRED, DOUBT_ENDED)
 
 

@@ -21,17 +21,18 @@ from collections.abc import Iterable
 from attrs import define, field, frozen
 
 MARK = b"\xff"
-"""Begins a challenge. No token does, since tokens are UTF-8."""
+"""The first byte of a challenge. No token begins with it, since tokens are UTF-8."""
 KEY_BYTES = 32
 KEY_ID_BYTES = 8
 NONCE_BYTES = 16
 KEYS_MAX = 64
-"""A client's secret outlasts about this many new members, even if the client never reconnects."""
+"""The most keys that a member keeps. A client's secret thus stays valid until about this many new
+members have joined, even if the client never reconnects."""
 
 
 @frozen
 class Secret:
-    """What the members have in common with the clients of one token."""
+    """A secret that the members share with all clients of one token."""
 
     key_id: bytes
     value: bytes = field(repr=False)
@@ -74,8 +75,8 @@ class MemberKeys:
         return _secret(self._own, token)
 
     def answer(self, challenge: bytes, tokens: Iterable[str], address: str) -> bytes | None:
-        """The proof of the member at this address; None unless a client of one of these tokens made
-        the challenge for that address."""
+        """Return the proof for the member at this address. Return None unless the challenge was
+        made for that address, by a client with one of these tokens."""
         fields = challenge.removeprefix(MARK)
         key = self._keys.get(fields[:KEY_ID_BYTES])
         if key is None:

@@ -23,5 +23,5 @@ def pack_memory(reusable_bytes: int, took_ns: int, tag: int) -> bytes:
 
 
 def unpack_memory(slot: memoryview) -> tuple[int, int]:
-    """(reusable bytes, how long the measurement took)"""
+    """Return the reusable bytes, and how long the measurement took in nanoseconds."""
     return _ANSWER.unpack_from(slot)[3:]

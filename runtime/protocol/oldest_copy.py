@@ -4,7 +4,8 @@ from enum import IntEnum
 
 
 class Keeper(IntEnum):
-    """The value of the counter `oldest_copy_keeper`."""
+    """The kind of thing that keeps the oldest copy of deleted data. This is the value of the
+    counter `oldest_copy_keeper`."""
 
     STATE = 0
     SNAPSHOT = 1

@@ -36,7 +36,8 @@ class Peers:
     has_sources: bool = False
     """Whether the log can keep the sources of this replica's build."""
     last_id: int = 0
-    """A non-member with this id or a lower one was removed from the cluster; 0 if unknown."""
+    """A replica that is not a member and has this id or a lower one was removed from the cluster.
+    It is 0 if unknown."""
     founders: str = ""
     """The initial members as given to this replica, until bootstrap (`founders_text`)."""
 

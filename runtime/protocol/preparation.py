@@ -20,7 +20,7 @@ _PROGRESS = Struct("<BB")
 
 
 class Stage(IntEnum):
-    """How far a replica is."""
+    """How far a replica has come in preparing its state."""
 
     PREPARING = 0
     READY = 1
@@ -85,7 +85,8 @@ def pack_progress(progress: Progress) -> bytes:
     """Pack logic's reply to a request."""
     failure = progress.failure.encode(errors="replace")[:TEXT_MAX]
     forecast = progress.forecast.encode(errors="replace")
-    if len(forecast) > TEXT_MAX:  # An operator must not consent to a loss that was cut off.
+    # Drop it, since an operator must not consent to a loss whose description was cut off.
+    if len(forecast) > TEXT_MAX:
         forecast = b""
     head = _PROGRESS.pack(progress.stage, progress.percent)
     return pack_build(head + (failure or forecast), BUILD_PREPARATION)

@@ -14,6 +14,7 @@ class ReadIndex:
     target: int
     term: int
     token: int
-    """Random for each start of the follower, so that it ignores a reply to an earlier one."""
+    """A number that is random for each start of the follower, so that the follower ignores a reply
+    that was meant for an earlier start."""
     index: int = 0
     """The index in a reply; 0 in a request."""

@@ -13,7 +13,8 @@ from .slot_types import (
 )
 
 RECOVERED_PART, RECOVERED_LAST = 2, 3
-"""The tags of the RECOVERED slots that carry the bytes of one that is too long for its ring."""
+"""If a RECOVERED slot is too long for its ring, it is sent in parts. These are the tags of the
+parts, and of the last one."""
 
 
 _RECOVERED = struct.Struct("<IHHQQQQQqQQQQQQQQQQIIIII")
@@ -95,8 +96,8 @@ def pack_recovered(recovered: Recovered) -> bytes:
 
 
 def recovered_parts(slot: bytes, bytes_max: int) -> list[bytes]:
-    """A RECOVERED slot as slots of at most `bytes_max` bytes. It grows with the number of terms and
-    membership changes in the log, which has no limit."""
+    """Split a RECOVERED slot into slots of at most `bytes_max` bytes. Its size has no limit, since
+    it grows with the number of terms and membership changes in the log."""
     if len(slot) <= bytes_max:
         return [slot]
     size = bytes_max - HEADER_BYTES

@@ -12,7 +12,8 @@ from attrs import frozen
 
 VERSION = "0.13.0"
 OLDEST_LIVE_RELEASE = "0.12.0"
-"""The oldest release whose programs work with this one: that of the cluster version OLDEST_LIVE."""
+"""The oldest release whose programs work with this one. Its newest cluster version is
+OLDEST_LIVE."""
 
 TEXT = re.compile(r"leftfold (\S{1,32}) on Python (\S{1,32})")
 LIBRARIES = re.compile(r" with libraries ([0-9a-f]{8})")

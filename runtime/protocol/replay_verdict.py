@@ -22,7 +22,8 @@ class Finding(IntEnum):
 
     MATCHES = 0
     DIFFERS = 1
-    """The outputs differ from the acknowledged ones. A later entry may still explain that."""
+    """The outputs differ from those that clients were sent originally. A later entry may still
+    explain that."""
     HALTED = 2
     """The build of an entry cannot be imported, so logic applies nothing more."""
     ACCEPTED = 3

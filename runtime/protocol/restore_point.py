@@ -25,7 +25,8 @@ _CRC_AT = _INDEX_AT + _INDEX_BYTES
 
 
 class RestorePoint(NamedTuple):
-    """Where a cluster's log parts from its origin's."""
+    """The point at which a restored cluster's log diverges from the log of its *origin*, the
+    cluster whose backup was restored."""
 
     origin: bytes
     """The first bytes of the origin's cluster id."""
@@ -47,8 +48,11 @@ def restore_point(cluster_id: bytes) -> RestorePoint | None:
 
 
 def last_shared_index(one: bytes, other: bytes) -> int:
-    """The last entry that the logs of two different clusters are known to share; 0 if none. They do
-    if one was restored from the other, or both from a third. An id may be only its first bytes."""
+    """Return the last entry that the logs of two different clusters are known to share, or 0.
+
+    They share entries if one was restored from the other, or both from a third. An id may be given
+    as only its first bytes.
+    """
     first, second = restore_point(one), restore_point(other)
     if first and other.startswith(first.origin):
         return first.last_index

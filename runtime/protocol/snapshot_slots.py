@@ -134,7 +134,7 @@ def unpack_snapshot_state(slot: memoryview) -> SnapshotState:
 
 
 def pack_snapshot_begun(index: int, pid: int, reason: int = BY_SCHEDULE) -> bytes:
-    """Logic tells the journal that a child with this pid writes the snapshot of `index`."""
+    """Logic tells the journal that a child with this pid is writing the snapshot of `index`."""
     return _SNAPSHOT_BEGUN.pack(_SNAPSHOT_BEGUN.size, SNAPSHOT_BEGUN, reason, index, pid)
 
 

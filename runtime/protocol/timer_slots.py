@@ -13,7 +13,8 @@ _COUNTS = Struct("<HHH")
 
 
 class Paces(NamedTuple):
-    """Two paces for the same handlers."""
+    """Two paces for the same handlers. A *pace* says how many timers of each message type one entry
+    should fire."""
 
     usual: Pace
     widest: Pace

@@ -1,14 +1,15 @@
 """The file `acknowledged`: the last entry that logic applied live, and the outputs' digest there.
 
-Each log entry records the digest of an earlier one, so the newest entries have none until the next
-one, which an idle leader adds only after a delay. This file covers that interval. Logic stores one
-word in it before an entry's replies leave, and the next replay checks that word
-(runtime/logic/replay_digests.py). The file is mapped, so the word survives `kill -9` at once. It
-survives a power failure once the supervisor has synced it, about a second after the last command. A
-stale word is still correct, and a missing file only means that less is checked.
+Each log entry records the digest of an earlier one. So the digest of the newest entries is not in
+the log until another entry follows, and an idle leader adds that one only after a delay. This file
+covers the interval. Logic stores one word in it before an entry's replies leave, and the next
+replay checks that word (runtime/logic/replay_digests.py). The file is mapped, so the word survives
+`kill -9` at once. It survives a power failure once the supervisor has synced it, about a second
+after the last command. A stale word is still correct, and a missing file only means that less is
+checked.
 
-An applied entry was durable, so the word also shows when a sole replica's log has lost its end
-(runtime/journal/journal.py).
+An entry is applied only once it is durable. So the word also reveals if the log of a replica
+without peers has lost its end (runtime/journal/journal.py).
 """
 
 import contextlib
@@ -30,7 +31,8 @@ _LOW = 0xFFFFFFFF
 
 @frozen
 class Acknowledged:
-    """The word: the low 32 bits of the index, then the digest. entry_io.c writes it too."""
+    """The word in the file. Its upper half is the low 32 bits of the entry's index, and its lower
+    half is the digest. entry_io.c writes it too."""
 
     word: int = 0
 
@@ -56,7 +58,8 @@ class Acknowledged:
         return self.digest_of(index) not in (0, digest)
 
     def index_up_to(self, last: int) -> int:
-        """The word's entry, in a log that ends at `last`; 0 if there is none in it."""
+        """Return the full index of the word's entry in a log that ends at `last`, or 0 if that log
+        does not have the entry."""
         if not self.word or self.reaches(last + 1):
             return 0
         return last - ((last - (self.word >> 32)) & _LOW)
@@ -87,7 +90,8 @@ def attach(directory: Path) -> memoryview:
 
 @define(eq=False)
 class IdleSync:
-    """Syncs the file once the word has stopped changing, in a thread: the disk may hang."""
+    """Syncs the file once the word has stopped changing. It does so in a thread, since the disk may
+    hang."""
 
     directory: Path
     _seen: int = field(default=0, init=False)
@@ -109,7 +113,7 @@ class IdleSync:
             self._thread.start()
 
     def _sync(self, sync_name: bool) -> None:
-        with contextlib.suppress(OSError):  # The journal reports a failing disk.
+        with contextlib.suppress(OSError):  # Ignore errors: the journal reports a failing disk.
             with (self.directory / NAME).open("rb") as file:
                 os.fdatasync(file.fileno())
             if sync_name:

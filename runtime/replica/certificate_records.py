@@ -1,7 +1,7 @@
 """When the certificates of a replica's web server and FIX acceptor expire, for `status` and the metrics.
 
-A replica names its directory to these servers, and each keeps replacing a small file there. The
-file of a server that has stopped, or no longer uses TLS, goes stale and is ignored.
+A replica passes its directory to these servers, and each of them rewrites a small file there at
+intervals. The file of a server that has stopped, or no longer uses TLS, goes stale and is ignored.
 """
 
 import os
@@ -32,7 +32,7 @@ def record_certificate_end(server: str, end_s: int, now_s: float) -> None:
 
 
 def certificate_ends(directory: Path, now_s: float) -> dict[str, int]:
-    """Unix timestamps, by server."""
+    """Return when each server's certificate expires, as a Unix timestamp."""
     ends: dict[str, int] = {}
     for server in SERVERS:
         with suppress(OSError, ValueError):

@@ -36,8 +36,8 @@ def _levels(controller: str, membership: str, cgroups: Path) -> Iterator[Path]:
 
 
 def memory_limits(membership: str, cgroups: Path) -> Iterator[tuple[int, Path]]:
-    """The limits in bytes, each with its group's directory. `memory.high` counts as one: above it,
-    the kernel slows a process almost to a halt."""
+    """Yield the memory limits in bytes, each with its group's directory. `memory.high` counts as a
+    limit, since above it the kernel slows a process almost to a halt."""
     for level in _levels("memory", membership, cgroups):
         for name in ("memory.max", "memory.high", "memory.limit_in_bytes"):
             # The file holds "max" if there is no limit.
@@ -81,7 +81,8 @@ def oom_kills(membership: str, cgroups: Path) -> int:
 
 
 def figures_in(path: Path) -> dict[str, int]:
-    """The figures of a kernel's file with a name and a number on each line; none if it is missing."""
+    """Read a kernel file that has a name and a number on each line. The result is empty if the file
+    is missing."""
     with contextlib.suppress(OSError, ValueError):
         lines = map(str.split, path.read_text().splitlines())
         return {name: int(number) for name, number, *_ in lines}
@@ -94,7 +95,8 @@ def quota_cores(membership: str, cgroups: Path) -> int:
 
 
 def _quota_at(level: Path) -> int:
-    with contextlib.suppress(OSError, ValueError):  # Version 2 says "max 100000" without one.
+    # Without a quota, cgroups of version 2 say "max 100000".
+    with contextlib.suppress(OSError, ValueError):
         quota_us, period_us = map(int, (level / "cpu.max").read_text().split())
         return math.ceil(quota_us / period_us)
     with contextlib.suppress(OSError, ValueError):

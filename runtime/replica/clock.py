@@ -54,7 +54,8 @@ class LogTime:
     base_log_ns: int
     base_monotonic_ns: int
     halvings: int = 0
-    """1 while log time runs at half speed, else 0. C computes log time from these three."""
+    """This is 1 while log time runs at half speed, and otherwise 0. The C code computes log time
+    from these three fields too."""
 
     @classmethod
     def start_term(cls, now_ns: int, last_log_ns: int, wall: WallTime) -> LogTime:
@@ -64,8 +65,11 @@ class LogTime:
         return log_time
 
     def at(self, monotonic_ns: int) -> int:
-        """Return the log time at a reading of the monotonic clock. It has whole microseconds, as
-        `context.now` does, so a timer at `now + delay` is as late as one after that delay."""
+        """Return the log time at a reading of the monotonic clock.
+
+        It is rounded up to whole microseconds, the precision of `context.now`. So a timer for the
+        time `now + delay` has the same deadline as a timer for the duration `delay`.
+        """
         elapsed_ns = max(0, monotonic_ns - self.base_monotonic_ns)
         exact_ns = self.base_log_ns + (elapsed_ns >> self.halvings)
         return exact_ns + -exact_ns % 1_000

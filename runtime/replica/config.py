@@ -1,4 +1,5 @@
-"""The options of a replica's start, and all limits of its rings, frames and connections (I10).
+"""The options of a replica's start, and all limits of its rings, frames and connections (invariant
+I10 in ARCHITECTURE.md).
 
 The limits are checked against each other. They may differ between starts and between replicas.
 Limits that affect the replicated state (windows, retention, timers) must not, and are in
@@ -36,7 +37,7 @@ after the older of two snapshots is kept, so it has about twice this size at mos
 """
 
 SNAPSHOT_REPLAY_S = 8.0
-"""The time spent applying entries since the last snapshot, after which a replica takes another.
+"""A replica takes another snapshot once it has spent this long applying entries since the last one.
 This bounds the time of a restart."""
 
 MESSAGE_BYTES = 128
@@ -192,7 +193,7 @@ class ReplicaConfig:
     app_settings: Mapping[str, str] = field(factory=dict[str, str])
     """The values of [app] as JSON, as they were at the start (actors/settings.py)."""
     requires_settings: bool = False
-    """Whether logic refuses an app that does not ask for all of them."""
+    """Whether logic refuses an app that does not read all of `app_settings`."""
     host: str = "127.0.0.1"
     port: int = 7700
     resp_host: str = "127.0.0.1"
@@ -224,17 +225,18 @@ class ReplicaConfig:
     (runtime/consensus/idle_digest.py); 0: never."""
     snapshot_log_bytes: int = SNAPSHOT_LOG_BYTES
     snapshot_replay_s: float = SNAPSHOT_REPLAY_S
-    """0: snapshots are due by the size of the log alone."""
+    """See SNAPSHOT_REPLAY_S. With 0, only the size of the log makes a snapshot due."""
     snapshot_at_stop: bool = True
     snapshot_stop_s: float = 600.0
     forget_after_s: int | None = None
-    """The period after which deleted data is gone: 0 for none, None to keep that of the log."""
+    """The period within which deleted data must be gone. 0 sets no period, and None keeps the one
+    that the log records."""
     keep_before_release_s: int = 7 * 86_400
     """How long the state from before a release is kept (journal/kept_states.py); 0: not at all."""
     history_bytes: int | None = None
     """The size up to which the log is kept (journal/kept_history.py); None: twice `snapshot_log_bytes`."""
     history_s: int = 0
-    """The age up to which it is kept, whatever its size."""
+    """The age up to which the log is kept, whatever its size."""
     retention_options: Mapping[str, str] = field(factory=dict[str, str])
     """The options for backups and history as they were written, for the next start."""
     objection_to_founding: str = ""
@@ -242,7 +244,8 @@ class ReplicaConfig:
     disk_bytes_max: int = 0
     """The maximum combined size of journal and snapshots; 0 means limited only by the disk."""
     disk_reserve_bytes: int | None = None
-    """The space that must stay free on their file system; None: a fixed share of its size."""
+    """The space that must stay free on the file system of the journal and the snapshots. None
+    stands for a fixed share of its size."""
     memory_bytes_max: int = 0
     """The memory that the replica may use (memory_use.py); 0 means that of the machine."""
     peer_address: str = ""
@@ -258,7 +261,8 @@ class ReplicaConfig:
     random time between this and twice this. If it is 0, the replica derives it from the network.
     """
     priority: int = 0
-    """The lead goes to the voter with the highest (runtime/consensus/leadership/leader_placement.py)."""
+    """Leadership goes to the voter with the highest priority
+    (runtime/consensus/leadership/leader_placement.py)."""
     any_build: bool = False
     """Accept replicas that run another build of the app, during an upgrade of the cluster."""
     tls_certificate: str = ""
@@ -328,7 +332,8 @@ class ReplicaConfig:
 
     @property
     def serves_own_user_only(self) -> bool:
-        """Whether nothing but a client's user says that it may connect."""
+        """Whether a client is admitted only by the operating system's user that it runs as, because
+        there are no tokens and `insecure` is not set."""
         return not self.all_tokens and not self.insecure
 
     def token_for(self, role: str) -> str:

@@ -1,4 +1,5 @@
-"""Tells from a process's CPU time whether it hangs or lacks a core, without its help."""
+"""Tells from a process's CPU time whether it hangs or is waiting for a core. The process itself
+need not cooperate."""
 
 import time
 from pathlib import Path
@@ -39,7 +40,7 @@ class Idleness:
     _polled_ns: int | None = field(default=None, init=False)
 
     def poll(self, now_ns: int, spent_ns: int) -> int:
-        """Returns the time since its last progress, given its CPU time now."""
+        """Return the time since the process last made progress. `spent_ns` is its CPU time now."""
         if self._polled_ns is None or spent_ns - self._spent_ns >= self.progress_ns:
             self._idle_ns, self._spent_ns = 0, spent_ns
         else:

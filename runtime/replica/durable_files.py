@@ -52,7 +52,7 @@ def create_private(path: Path) -> BinaryIO:
 
 
 def write_new(path: Path, content: bytes) -> bool:
-    """Create a file with this content. False if the name exists; then nothing has changed."""
+    """Create a file with this content. Return False, and change nothing, if the name exists."""
     temporary = path.with_name(f"{path.name}.{os.getpid()}.tmp")
     _write_synced(temporary, content)
     try:

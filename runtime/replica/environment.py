@@ -1,5 +1,7 @@
-"""The environment of the four processes: nothing in it can make replicas compute different results,
-unless an app bases them on the settings of its error tracker.
+"""The environment variables of the four processes.
+
+They inherit very few variables, so that the environment cannot make replicas compute different
+results. The exception is an app whose results depend on the settings of its error tracker.
 
 This is imported before `leftfold run` replaces its interpreter (tools/replicas/shared_interpreter.py),
 so it imports nothing of leftfold's.
@@ -16,10 +18,12 @@ TRACKER_NETWORK = (
     *("SSL_CERT_FILE", "SSL_CERT_DIR", "REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE"),
     *("CLIENT_CERT_FILE", "CLIENT_KEY_FILE", "GRPC_DEFAULT_SSL_ROOTS_FILE_PATH"),
 )
-"""How trackers reach their servers. The names of proxies may also be in lower case."""
+"""The variables that tell error trackers how to reach their servers. The names of proxies may also
+be in lower case."""
 INSTRUMENTATION = "opentelemetry/instrumentation/auto_instrumentation"
-"""`opentelemetry-instrument` puts this folder on PYTHONPATH, for its sitecustomize.py. That starts
-threads and connections, which would not survive the template's fork."""
+"""`opentelemetry-instrument` puts this folder on PYTHONPATH, so that its sitecustomize.py runs.
+That module starts threads and connections, which would not survive when the four processes are
+forked from their common template process."""
 INSTRUMENTED = "_LEFTFOLD_INSTRUMENTED"
 """The variable that tells the logic process to do the work of OpenTelemetry's sitecustomize.py
 itself."""

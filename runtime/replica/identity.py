@@ -48,7 +48,8 @@ BEGUN_NAME = "begun"
 FRESH_NAME = "fresh"
 """This file exists until the journal has been created."""
 RESTORED_NAME = "restored"
-"""This file keeps the restored build active at the first start (logic/build_objections.py)."""
+"""A restore creates this file, so that the first start keeps the restored build active instead of
+the offered one (logic/build_objections.py)."""
 LOCK_WAIT_S = 3.0
 LOCK_POLL_S = 0.02
 
@@ -162,7 +163,8 @@ def open_identity(directory: Path, app: str, fresh: Identity | None = None) -> I
             return existing
         _refuse_other_content(directory)
         identity = fresh or new_identity(app)
-        # Written first: an identity without this file means that the journal was deleted.
+        # Write this file first, since an identity with neither this file nor a journal means that
+        # the journal was deleted.
         write_new(directory / FRESH_NAME, b"This replica has not begun its journal yet.\n")
         if write_new(directory / IDENTITY_NAME, identity.to_json()):
             return identity

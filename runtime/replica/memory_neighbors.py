@@ -1,12 +1,13 @@
 """How much of a limit the replica's *neighbors* take: the other processes of its machine or cgroup,
 such as its web server, a worker or another replica.
 
-Under a small limit they take more than the reserve. If they did not count, the kernel would kill
-logic before a single command was refused, and again at each replay.
+Under a small limit, the neighbors take more memory than the replica leaves in reserve. If they were
+not counted, the kernel would kill logic before a single command was refused, and again at each
+replay.
 
-The figure is the kernel's total, less the replica's own memory. It does not rise while an expendable
-process holds a copy of the state (out_of_memory.py): a snapshot or a backup must not get commands
-refused.
+The figure is the kernel's total, less the replica's own memory. It does not rise while an
+*expendable* process, which the kernel kills first (out_of_memory.py), holds a copy of the state.
+Otherwise a snapshot or a backup could cause commands to be refused.
 """
 
 import contextlib
@@ -24,9 +25,10 @@ PROC = Path("/proc")
 HELD_BY_MACHINE = ("AnonPages:", "Shmem:", "SUnreclaim:", "PageTables:", "KernelStack:")
 MEASURE_NS, COPY_CHECK_NS = 100_000_000, 1_000_000_000
 NOISE_BYTES = 2 * MIB
-"""A smaller rise is not worth a look at every process."""
+"""A rise up to this size is ignored, since explaining it would take a look at every process."""
 COPY_BYTES_MIN = 96 * MIB
-"""A smaller expendable process counts as a neighbor, like the one that waits for the next backup."""
+"""An expendable process of this size is taken to hold a copy of the state. A smaller one, such as
+the process that waits for the next backup, counts as a neighbor."""
 
 
 @define(eq=False)

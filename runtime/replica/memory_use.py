@@ -30,8 +30,9 @@ from .memory_neighbors import Neighbors
 GIB = 1024 * MIB
 SMALL_LIMIT_BYTES = 4 * GIB
 SHARING_REFRESHES, ROOMY_SHARING_REFRESHES = 30, 600
-"""The processes share the memory of their imports. Finding out how much takes milliseconds, so it is
-done rarely, and more rarely still under a large limit."""
+"""After how many refreshes the shared memory is measured again, under a small and under a large
+limit. The processes share the memory of their imports, and finding out how much takes
+milliseconds."""
 PRIVATE = re.compile(rb"^Private_Dirty: +(\d+) kB", re.MULTILINE)
 
 
@@ -133,7 +134,8 @@ class MemoryGauge:
             self._shared_limit = limit, source, Neighbors(group)
 
     def read(self, logic: int) -> Usage:
-        """The usage now; `refresh` comes first. Raises OSError if logic is gone."""
+        """Return the usage under the limit with the least room. Call `refresh` first. Raises
+        OSError if logic is gone."""
         resident, data, address_space = sizes_of(logic)
         own = resident + self._others_bytes
         usages = [

@@ -110,7 +110,8 @@ HOLD_POLLS = (16, 600)
 """Processes that leave their shared core again soon after they returned stay away for this many polls:
 the first time, and at most. Each time lasts four times as long as the one before."""
 SETTLED_POLLS = 100
-"""A stay on the shared core that lasts this long was no mistake."""
+"""Once the processes have stayed on the shared core for this many polls, their return there counts
+as a success, and the next delay starts from zero again."""
 LIGHTER_SHARE = 2 / 3
 """The processes may return to the shared core at once if the load falls to this share of what made
 them leave."""
@@ -246,14 +247,15 @@ class Backoff:
     _load_bytes: int = 0
 
     def allows_sharing(self, traffic: Traffic, *, together: bool) -> bool:
-        """Call this once for each poll with traffic."""
+        """Return whether the processes may move onto one core. Call this once for each poll with
+        traffic."""
         self._polls_together += together
         self._polls_left = max(0, self._polls_left - 1)
         is_lighter = traffic.load_bytes < LIGHTER_SHARE * self._load_bytes
         return not self._polls_left or is_lighter or not traffic.is_concurrent
 
     def shared(self) -> None:
-        """The processes have moved onto one core."""
+        """Record that the processes have moved onto one core."""
         self._polls_left = self._polls_together = 0
 
     def left(self, traffic: Traffic, before: Traffic) -> None:
@@ -415,7 +417,7 @@ class Placement:
     def _arrange(self, arrangement: Arrangement) -> None:
         self._arrangement = arrangement
         for process, cores in self._cores_in(arrangement).items():
-            # With only one core left, "all the others" is empty.
+            # If only one core is left, the set of all other cores is empty.
             self._move(process, cores or frozenset(self.cores))
 
     def _cores_in(self, arrangement: Arrangement) -> dict[str, frozenset[int]]:
@@ -436,8 +438,9 @@ class Placement:
         return dict.fromkeys(PROCESSES, own) | {GATEWAY: gateway, LOGIC: logic}
 
     def _by_role(self) -> tuple[frozenset[int], frozenset[int]] | None:
-        """Return the cores of logic and of the other three among replicas on one machine, if logic
-        has work that the size of the batches does not show."""
+        """Divide the cores by role among replicas on one machine: return the cores for logic, and
+        those for the other three processes. Return None unless logic has work that the size of the
+        batches does not show, namely a job or a follower's backlog."""
         consensus = self.metrics[CONSENSUS].counters
         logic = self.metrics[LOGIC].counters
         is_leader = consensus["leader"].value == self.replica_id

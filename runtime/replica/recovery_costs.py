@@ -5,11 +5,12 @@ is replicated.
 
 COST_WORDS = 5
 APPLIED_NS, APPLIED_AT_FORK_NS, SNAPSHOT_CPU_NS, LOAD_NS, COPYING_NS = range(COST_WORDS)
-"""How long logic has taken for all entries so far, and for the entries that its last snapshot
-covers; the CPU time for writing that snapshot; how long logic last took to load one; and the time
+"""The indexes of the words. APPLIED_NS is how long logic has taken for all entries so far, and
+APPLIED_AT_FORK_NS how long for those that its last snapshot covers. SNAPSHOT_CPU_NS is the CPU time
+for writing that snapshot, and LOAD_NS how long logic last took to load one. COPYING_NS is the time
 that the last snapshot cost logic itself, for the fork and for copying pages."""
 
 
 def no_costs() -> memoryview:
-    """Words that no logic process writes."""
+    """Return words that stay zero, since no logic process writes them."""
     return memoryview(bytearray(8 * COST_WORDS)).cast("Q")

@@ -38,23 +38,33 @@ WORDS = 13
     OWED_COUNT,
     LOGIC_BYTES_MAX,
 ) = range(WORDS)
-"""EVENT_BYTES, MAY_ARCHIVE and OWED_COUNT are for consensus/memory_room.py: the size of the retained
-events, whether the app both emits events and has commands that free memory, and `Timers.owed_count`.
+"""The indexes of the words.
+
+EVENT_BYTES, MAY_ARCHIVE and OWED_COUNT are for consensus/memory_room.py. EVENT_BYTES is the size of
+the retained events. MAY_ARCHIVE says whether the app both emits events and has commands that free
+memory. OWED_COUNT is `Timers.owed_count`.
+
 BUILD_ENTRY is the index of the last entry that may change the build. GATEWAY_TURNS is the gateway's
-heartbeat, which is not among the metrics because those stand still on a full disk. LOGIC_BYTES_MAX is
-the memory that logic may use before commands are refused: 1 while they are, and 0 until it is known."""
+heartbeat. It is not among the metrics, because those stand still on a full disk.
+
+LOGIC_BYTES_MAX is the memory that logic may use before commands are refused. It is 1 while they are
+refused, and 0 until it is known.
+"""
 QUERY_BYTES_MAX = FRAME_BYTES_MAX
 COSTS_AT = WORDS * 8 + QUERY_BYTES_MAX
 COSTS_BYTES_MAX = 64 * 1024
 SIZE_BYTES = COSTS_AT + COSTS_BYTES_MAX
 
 IDLE, APPLYING, QUERYING, PREPARING = range(4)
-"""The values of the word RUNNING. Only a command can park the replica: a restart repeats neither a
-query nor a slice of the preparation for a new build. During a preparation, ORDINAL counts the
-slices."""
+"""The values of the word RUNNING.
+
+Only a command can *park* the replica, that is, stop it by crashing logic at every start. A restart
+repeats neither a query nor a slice of the preparation for a new build. During a preparation,
+ORDINAL counts the slices.
+"""
 PREPARATION = "preparation"
-"""The fingerprint, among those of crashed queries, which says that a slice of a preparation has
-crashed logic."""
+"""A special entry among the fingerprints of queries that have crashed logic. It says that a slice
+of a preparation has done so."""
 
 
 @define

@@ -1,7 +1,8 @@
 """Gives the host `::` one meaning in every server: all addresses of the machine, of both families.
 
-That also holds on a kernel without IPv6, and whatever net.ipv6.bindv6only says, so one config file
-suits any network. Such a socket shows an IPv4 peer as ::ffff:a.b.c.d, which `unmapped` reverses.
+This meaning also holds on a kernel without IPv6, and whatever net.ipv6.bindv6only says, so one
+config file suits any network. Such a socket shows an IPv4 peer as ::ffff:a.b.c.d, which `unmapped`
+reverses.
 """
 
 import socket

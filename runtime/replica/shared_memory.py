@@ -29,7 +29,7 @@ def remove_leftovers(directory: Path) -> list[str]:
 
 @define
 class SharedMemory:
-    """The supervisor's side."""
+    """The supervisor's side of the shared memory: all segments of one generation."""
 
     segments: dict[str, Segment] = field(factory=dict[str, Segment])
     """The segment of each ring, by the ring's name, and the segment BELLS."""

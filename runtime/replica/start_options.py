@@ -20,7 +20,8 @@ from .durable_files import replace
 
 START_NAME = "start.json"
 IS_ELECTION_SET = "is_election_set"
-"""Releases up to 0.3.0 stored the default timeout too, so this key marks one that an operator has set."""
+"""A key in the file which says that an operator has set the election timeout. The value alone does
+not show that, since releases up to 0.3.0 stored the default too."""
 NEVER = "never"
 BACKUP_OPTIONS = ("backup", "backup_every", "backup_keep", "backup_max_age")
 RETENTION_OPTIONS = (*BACKUP_OPTIONS, "keep_history", "keep_before_release")
@@ -123,7 +124,8 @@ def save(config: ReplicaConfig) -> None:
     path, content = config.directory / START_NAME, (json.dumps(fields, indent=2) + "\n").encode()
     if not fields and not path.exists():
         return
-    if not path.exists() or path.read_bytes() != content:  # A full disk is no reason not to start.
+    # Write only if the content has changed, so that a full disk does not prevent a start.
+    if not path.exists() or path.read_bytes() != content:
         replace(path, content)
 
 

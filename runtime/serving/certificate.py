@@ -28,8 +28,11 @@ AEAD_CIPHERS = "@SECLEVEL=2:ECDHE+AESGCM:ECDHE+CHACHA20"
 
 
 class _Relay(ssl.SSLContext):
-    """A listening socket keeps its first context, and a context cannot forget an authority. So this
-    one passes each connection on to the newest."""
+    """A TLS context that passes each connection on to the newest real context.
+
+    It is needed because a listening socket keeps its first context, and a context cannot forget an
+    authority.
+    """
 
     newest: ssl.SSLContext
 
@@ -39,7 +42,8 @@ class _Relay(ssl.SSLContext):
 
 @define(eq=False)
 class Certificate:
-    """Raises OperatorError if the files cannot be used at startup."""
+    """A server's certificate and key, which `follow` keeps up to date. Raises OperatorError if the
+    files cannot be used at startup."""
 
     certificate: Path
     key: Path
@@ -109,7 +113,11 @@ class Certificate:
 
 
 def _end_s(certificate: Path, key: Path) -> int:
-    """Python reads a certificate only in a handshake, so make one with a client that trusts it."""
+    """Return when a certificate expires, or 0 if that cannot be found out.
+
+    Python reads a certificate only in a handshake, so this makes one in memory, with a client that
+    trusts the certificate.
+    """
     server, client = (
         ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER),
         ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT),

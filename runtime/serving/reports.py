@@ -1,4 +1,7 @@
-"""Paces a server's reports of who is connected, so that their wills do not run too early."""
+"""Paces a server's reports of who is connected, so that their wills do not run too early.
+
+A *will* is a command that the cluster runs for a user who has been absent for a grace period.
+"""
 
 import asyncio
 from collections.abc import Callable, Coroutine
@@ -11,15 +14,16 @@ REPORTS_IN_FLIGHT_MAX = 8 * REPORTS_PER_GRACE
 
 
 def reported_grace_ns(grace_s: float) -> int:
-    """The grace period from a report, which may precede the disconnect by a whole interval."""
+    """Return the grace period as counted from a report. It is one interval longer, since the last
+    report may precede the disconnect by that much."""
     return round(grace_s * (1 + 1 / REPORTS_PER_GRACE) * SECOND_NS)
 
 
 async def keep_reporting(report: Callable[[], Coroutine[Any, Any, None]], grace_s: float) -> None:
     """Call `report` at intervals until cancelled, without waiting for the previous reply.
 
-    Log time passes while a slow disk or handler delays that reply, so waiting would make everyone
-    who is connected leave.
+    Log time passes while a slow disk or handler delays that reply. If the next report waited for
+    it, the cluster would conclude that everyone who is connected has left.
     """
     room = asyncio.Semaphore(REPORTS_IN_FLIGHT_MAX)
     async with asyncio.TaskGroup() as reports:

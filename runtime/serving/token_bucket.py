@@ -31,7 +31,8 @@ class Bucket:
 
     def borrow(self, count: float, now_s: float) -> float:
         """Take tokens even if there are too few. Returns the seconds until the debt is paid."""
-        # Every request comes here, and `max` would take a third of the time.
+        # This avoids `max`, which would take a third of the time of a call that every request
+        # makes.
         still_used = self._used - (now_s - self._updated_s) * self.per_s
         self._used = still_used + count if still_used > 0 else count
         self._updated_s = now_s

@@ -109,7 +109,8 @@ def with_environment(address: str) -> str:
             raise OperatorError(
                 "The environment lacks a variable that the address names with $: set it, or write "
                 "$ as %24."
-                if "://" in before and not name.isupper()  # The $ may be a part of a password.
+                # Do not quote the name here, since the $ may be part of a password.
+                if "://" in before and not name.isupper()
                 else f"The environment variable {name} is not set: set it, or write $ as %24."
             )
         is_login = "://" in before and "@" in address[match.end() :].partition("?")[0]

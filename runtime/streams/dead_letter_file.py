@@ -47,7 +47,8 @@ class Letter(msgspec.Struct, omit_defaults=True):
         return None if self.base64 is None else base64.b64decode(self.base64)
 
     def with_message(self, message: bytes | None) -> Letter:
-        """Text is kept as text, so that people can read and correct it."""
+        """Return this letter with a message. Text is kept as text, so that people can read and
+        correct it."""
         try:
             return msgspec.structs.replace(self, data=None if message is None else message.decode())
         except UnicodeDecodeError:
@@ -66,7 +67,7 @@ class DeadLetterFile:
 
     @asynccontextmanager
     async def locked(self) -> AsyncGenerator[BinaryIO]:
-        """The file for `append`, once no other process writes to it."""
+        """Open the file for `append`, and wait until no other process writes to it."""
         with self._errors():
             file = open(self.path, "a+b", opener=lambda path, flags: os.open(path, flags, 0o600))  # noqa: ASYNC230, SIM115
         with file:
@@ -83,7 +84,8 @@ class DeadLetterFile:
         return True
 
     def append(self, file: BinaryIO, letters: Iterable[Letter]) -> None:
-        """Write durably, after a line that a crash may have left unfinished."""
+        """Append letters durably. If a crash has left the last line unfinished, end that line
+        first."""
         with self._errors():
             size = file.seek(0, os.SEEK_END)
             is_torn = size > 0 and os.pread(file.fileno(), 1, size - 1) != b"\n"
@@ -96,7 +98,9 @@ class DeadLetterFile:
 
     def letters(self, source: str, series: int, after: int, up_to: int) -> Iterator[Letter]:
         """The stored letters with numbers after `after` and up to `up_to`, in order."""
-        ends: list[float] = []  # Where a later run takes over from each run of rising numbers.
+        # A *run* is a stretch of lines with rising numbers. For each run, this is the number from
+        # which a later run replaces it.
+        ends: list[float] = []
         previous = inf
         for letter in self._lines(source, series):
             if letter.number <= previous:
@@ -111,7 +115,8 @@ class DeadLetterFile:
                 yield letter
 
     def _lines(self, source: str, series: int) -> Iterator[Letter]:
-        """A line that does not decode is left out, so readers notice its number as missing."""
+        """Yield the letters of one import. A line that does not decode is left out, so readers
+        notice that its number is missing."""
         if not self.path.exists():
             return
         with self._errors(), self.path.open("rb") as file:

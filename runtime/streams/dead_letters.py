@@ -1,9 +1,11 @@
 """Moves dead letters from the cluster into their file, and retries them.
 
 The cluster remembers the position and reason of a source's last DEAD_LETTERS_MAX dead letters, and
-accepts no further message while that many are unstored (actors/machine/requests/imports.py). So none is
-lost, no matter when an importer dies. It also counts each retry in the step that runs it: a dead
-letter is retried once, and if it fails again it becomes a new one.
+accepts no further message while that many are unstored (actors/machine/requests/imports.py). So
+none is lost, no matter when an importer dies. The cluster also counts each retry in the same step
+that runs it. So a dead letter is retried once, and if it fails again it becomes a new one.
+
+A *dead letter* is a message that an importer has consumed, but that could not be applied.
 """
 
 from collections.abc import Iterator, Mapping
@@ -27,7 +29,8 @@ from .records import Content, MessageReader
 from .stream import BATCH_MAX
 
 WINDOW_MAX = 10_000
-"""The messages that are sent at once. After each window, an importer waits for a round trip."""
+"""The most messages that are sent at once, as one *window*. After each window, an importer waits
+for a round trip."""
 LOST = "the source had lost this message before it could be stored"
 
 
@@ -50,8 +53,12 @@ async def store(
     messages: Mapping[str, bytes | None],
     retried: Mapping[int, Letter] = {},
 ) -> SourceState:
-    """Store the source's new dead letters, up to the first whose message is not among `messages`, by
-    position. `retried` spares a search of the file. Returns the source's state after that."""
+    """Store the source's new dead letters, and return the source's state after that.
+
+    `messages` holds the messages by their position, and storing stops at the first dead letter
+    whose message is not there. `retried` holds letters that were just retried, so that the file
+    need not be searched for them.
+    """
     state = await cluster.query(ReadSource(name))
     if not unstored(state):
         return state
@@ -71,7 +78,8 @@ async def store(
         for number, dead in pending:
             if (earlier := retried.get(_retried_number(dead))) is not None:
                 position, message = earlier.position, earlier.message
-            elif dead.position in messages or _retried_number(dead):  # Or from another file.
+            # A retried letter may be in another file.
+            elif dead.position in messages or _retried_number(dead):
                 position, message = dead.position, messages.get(dead.position)
             else:
                 break

@@ -1,9 +1,11 @@
-"""Writes a cluster's events to a sink, exactly once and in order.
+"""Writes a cluster's events to a *sink*, such as a stream, a table or a file, exactly once and in
+order.
 
 On each connection the sink is asked where it ends, and each write names the end that it expects. So
 exporter, sink and leader may die at any time, and two exporters never write the same event. The
-retention hold only keeps the cluster from dropping events: it follows the sink, which is the source
-of truth. Only a file whose events have all been rotated away is taken to end where the hold says.
+export's *hold* is a position in the cluster, after which the cluster retains all events. It only
+follows the sink, which is the source of truth. Only a file whose events have all been rotated away
+is taken to end where the hold says.
 
 If events are missing, even at the first start, or a table or a file has been emptied, or the sink
 ends with an event that this cluster never emitted, the exporter exits with the reason, and an operator
@@ -85,7 +87,7 @@ class Exporter:
     _ahead: ReadAhead = field(factory=ReadAhead, init=False)
     _unreleased_bytes: int = field(default=0, init=False)
     _is_synced: bool = field(default=False, init=False)
-    """Whether `position` belongs to `_end`."""
+    """Whether `position` was determined for the current `_end`."""
     _changing_hold: asyncio.Lock = field(factory=asyncio.Lock, init=False)
 
     async def run(self) -> None:
@@ -109,7 +111,7 @@ class Exporter:
         before = None
         while True:
             await asyncio.sleep(min(STALLED_S, self.hold_age_max_ns / SECOND_NS / 8))
-            # The export itself meets any such error, and ends with it.
+            # The export's main task meets the same error, and ends with it.
             with suppress(OperatorError):
                 async with self._changing_hold:
                     overview = await self.cluster.query(ReadOverview())
@@ -141,7 +143,8 @@ class Exporter:
             wait_s = 0.0 if self.once else max(0.0, renew_s - time.monotonic())
 
     async def _write_batch(self, wait_s: float) -> bool:
-        """Whether there were events. The cluster may wait this long for the first."""
+        """Write the next batch of events, and return whether there were any. The cluster may wait
+        for `wait_s` for the first event."""
         if not self._ahead.has_events_after(self.position):
             await self._read_ahead(wait_s)
         batch = self._ahead.take_batch()
@@ -194,8 +197,8 @@ class Exporter:
         return answer
 
     async def _read(self, after: Position, wait_s: float = 0.0) -> Events:
-        """Read the next events, and then the log's ids, so that the ids cover a build that is
-        new."""
+        """Read the next events. Refresh the log's ids afterwards, so that they cover any new build
+        that has emitted these events."""
         events = await self.cluster.query(
             ReadEvents(after, private=True, wait_ms=ceil(wait_s * 1e3), read_ahead=True)
         )
@@ -238,7 +241,8 @@ class Exporter:
         known = [end for end in (self._end, hold and hold.sink_end) if end is not None]
         former_end = max(known, key=lambda end: end.position, default=None)
         self._end = await self._find_end(former_end)
-        # The first post creates its hold, so without one, the events that are gone held no post.
+        # A *post* is a command for another cluster. The first post creates the hold of its export.
+        # So if there is no hold, no post was among the events that are gone.
         has_no_posts = is_hold_of_posts(self.hold_name) and self._is_first(hold)
         self.position = max(self.after, await self._position_of(hold))
         await self._move_hold(accept_gap=has_no_posts or self.accept_gap)
@@ -323,7 +327,10 @@ class Exporter:
         return f" Once that export has started, end the old one's hold with {release}."
 
     async def _count_to(self, end: SinkEnd, hold: Hold) -> Position | None:
-        """The position of a sink whose last message is gone, as in a work queue.
+        """Return the position of a sink whose last message is gone, as happens in a work queue.
+
+        The sink's sequence number tells how many records were written since the hold last moved, so
+        this counts that many records from the hold. It returns None if the cluster has fewer.
 
         Its sequence gives the number of records since the hold last moved. None if there are fewer.
         """
@@ -353,7 +360,8 @@ class Exporter:
     async def _keep_hold(
         self, position: Position, end: SinkEnd | None, *, accept_gap: bool = False
     ) -> Position | None:
-        """Returns where the hold is now; None if the events after `position` are gone."""
+        """Move or renew the hold. Return where it is now, or None if the events after `position`
+        are gone."""
         limits_bytes = self.hold_bytes_max != NO_LIMIT
         bytes_max = self.hold_bytes_max if limits_bytes else HOLD_BYTES
         limits = bytes_max, self.hold_age_max_ns, limits_bytes

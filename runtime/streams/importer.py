@@ -32,7 +32,7 @@ from .source_names import SourceNames
 from .stream import BATCH_MAX, Message, Notifies, Source, keep_open, numbers_of
 
 SEND_S = 0.0005
-"""Time for a batch to leave, before reading the next one keeps the event loop busy."""
+"""A pause that lets a batch be sent, before reading the next one keeps the event loop busy."""
 MESSAGES_PER_TURN = 500
 """How many messages the importer converts before it lets the previous batch go on, so that the
 cluster stays busy."""
@@ -56,11 +56,11 @@ class Importer:
     """The file that stores dead letters. Without a file, they are only reported."""
     intent: Intent = field(factory=Intent)
     advance: Callable[[int], None] | None = None
-    """Is told how many messages of the source are consumed."""
+    """A function that is told how many messages of the source have been consumed."""
     taken: int = field(default=0, init=False)
     set_aside: int = field(default=0, init=False)
     skipped: int = field(default=0, init=False)
-    """How many of the messages taken the format function has left out."""
+    """How many of the consumed messages the format function has left out."""
     _is_named: bool = field(
         default=Factory(lambda self: bool(self.name), takes_self=True), init=False
     )
@@ -129,7 +129,8 @@ class Importer:
                 )
 
     async def _claim(self, outage: Outage) -> bool:
-        """Find the source's name, once it has a message. False if there is nothing to wait for."""
+        """Find the source's name, waiting until the source has a message. Return False if it has
+        none and `once` is set."""
         poll = Poll()
         while not self._is_claimed:
             name = await self._names().claim(self.name)
@@ -253,9 +254,11 @@ class Importer:
         self._lost_end = end
 
     def _check_first_post(self, first: Message) -> None:
-        """Notice if the first posts of the stream have expired. Another import may begin anywhere
-        in its stream, but every post is owed to this cluster, which may have been restored to
-        before its first one."""
+        """Notice if the first posts of the stream have expired.
+
+        An ordinary import may begin anywhere in its stream. But this cluster must get every *post*,
+        a command from another cluster, even if it was restored to a time before the first one.
+        """
         ordinal = first.ordinal or numbers_of(first.position)[0]
         if ordinal > 1:
             self._pass_gap(f"The first {ordinal - 1} posts of {self.source.location} have expired")
@@ -285,7 +288,8 @@ class Importer:
         at = 0 if requests else None
         while at is not None:
             before, file = self._state, self.dead_letter_file
-            # Unless the cluster waits for them to be stored, it must not forget any that are unreported.
+            # The cluster remembers only its last DEAD_LETTERS_MAX dead letters. Unless it waits for
+            # them to be stored, send no more than that at once, so that each can be reported.
             window = self._window if file is not None and before.can_track else DEAD_LETTERS_MAX
             replies = await self.cluster.ask_all(requests[at : at + window])
             taken = sum(reply.changed for reply in replies)
@@ -306,7 +310,7 @@ class Importer:
             at = starts.get(self._state.source.position)
 
     def _report(self, before: SourceProgress, after: SourceProgress) -> int:
-        """Returns the number of new dead letters."""
+        """Report duplicates and new dead letters, and return the number of new dead letters."""
         if after.taken < before.taken:
             raise OperatorError(
                 f"The cluster was told to forget {self.name!r}, so the import ends."

@@ -146,7 +146,8 @@ class JetStream:
                 await asyncio.wait_for(self._client.close(), CLOSE_S)
 
     async def _while_open(self, work: Coroutine[Any, Any, T]) -> T:
-        """Fail as soon as the connection closes; nats-py would wait for the request's timeout."""
+        """Run a request, and fail as soon as the connection closes. nats-py would wait for the
+        request's timeout."""
         task, closed = asyncio.create_task(work), asyncio.create_task(self._closed.wait())
         try:
             await asyncio.wait((task, closed), return_when=asyncio.FIRST_COMPLETED)
@@ -209,7 +210,8 @@ class JetStream:
         self._message_bytes_max = min(limit for limit in limits if limit > 0)
 
     def _cluster_size(self) -> int:
-        """How many servers of its cluster the server knows to be running."""
+        """Return how many servers of the NATS cluster are running, as far as the connected server
+        knows."""
         return len(self._client._server_info.get("connect_urls", ()))  # pyright: ignore[reportPrivateUsage]
 
     async def end(self) -> SinkEnd | None:
@@ -228,7 +230,8 @@ class JetStream:
     async def append(self, records: Sequence[Record], after: SinkEnd | None) -> SinkEnd:
         sequence = after.sequence if after else 0
         size = max(len(record.payload) for record in records)
-        # The server would close the connection, or drop the batch without an answer.
+        # Check the size here, since the server would close the connection, or drop the batch
+        # without an answer.
         if size + HEADER_BYTES_MAX > self._message_bytes_max:
             raise Unacceptable(
                 f"its {size} bytes and its headers exceed the limit of {self._message_bytes_max} "

@@ -8,8 +8,9 @@ move the file, or copy and truncate it, whether or not the exporter is running. 
 rotated files are empty, the exporter says where the file ends. If they are missing or cannot be
 read, the export stops.
 
-In a new or emptied directory, the file is refilled. The marker .FILE.exported tells that apart from
-what `olddir` leaves. It is hidden, so that neither logrotate nor a reader of FILE* touches it.
+In a new or emptied directory, the file is refilled. logrotate's option `olddir` also leaves a
+directory without rotated files, so a marker file, .FILE.exported, tells the two cases apart. The
+marker is hidden, so that neither logrotate nor a reader of FILE* touches it.
 """
 
 import errno
@@ -35,8 +36,8 @@ FIRST_LINE = "user.leftfold.first_line"
 
 
 class FirstLine(msgspec.Struct):
-    """The last write to an empty file. It is kept in an extended attribute, which survives
-    truncation, or in the marker if the file system has none."""
+    """A note about the last write to an empty file. It is kept in an extended attribute, which
+    survives truncation, or in the marker file if the file system has no such attributes."""
 
     after: SinkEnd | None
     written_ns: int
@@ -126,8 +127,13 @@ class JsonLines:
             self._rotation = rotation
 
     def _lost_first_line(self, rotation: Rotation) -> FirstLine | None:
-        """The first line, if it came between the two steps of `copytruncate`. No rotated file has
-        it, and logrotate cannot have deleted one that did while it keeps an older one."""
+        """Return the note about the file's first line, if logrotate's `copytruncate` has lost that
+        line.
+
+        That happens to a line which is written between the copy and the truncation. The sign is
+        that no rotated file has the line, although one of them is older than it. logrotate would
+        not have deleted a file with that line while it keeps an older one.
+        """
         first = self._first_line
         with suppress(OSError, ValueError):
             first = msgspec.json.decode(self._read_note(), type=FirstLine)
@@ -164,7 +170,8 @@ class JsonLines:
             sync_directory(self._path.parent)
 
     def _is_new_here(self) -> bool:
-        """A missing marker proves nothing in a directory that this user cannot write to."""
+        """Return whether no exporter has written this file here before. A missing marker shows that
+        only if this user can write to the directory."""
         return not self._marker.exists() and os.access(self._path.parent, os.W_OK)
 
     def end_after_rotation(self, known: SinkEnd) -> SinkEnd | None:

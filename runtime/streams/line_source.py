@@ -33,7 +33,7 @@ class LineSource:
         self.path = Path(address.removeprefix("file://")).absolute()
         self.name, self.location = f"file {self.path.name}", str(self.path.resolve())
         self.stamp = ""
-        """Changes when the file is written."""
+        """A value that changes when the file is written."""
         self._opened = ExitStack()
         self._lines: list[bytes] = []
         """Whole lines that were read from the file, and not passed on yet."""
@@ -104,11 +104,14 @@ class LineSource:
         """Read until there is a whole line; False if none follows."""
         while not self._lines:
             if block := self._next_block():
-                if self._has_ended_line:  # Only a new start can tell whether that line is the same.
+                # The line that was taken without a line feed has grown or ended. Only reading the
+                # file again can tell whether it is the same.
+                if self._has_ended_line:
                     raise Rotated
                 self._add(block)
                 continue
-            # An exporter ends each line, so one of its own without an end is still being written.
+            # An exporter ends each of its lines. So a line that looks like an exporter's and has no
+            # end is still being written.
             is_torn = LINE_START.startswith(self._unfinished[: len(LINE_START)])
             if is_torn or not to_end:
                 return False
@@ -146,6 +149,6 @@ class LineSource:
 
 
 def stamp_of(path: Path) -> str:
-    """Changes when the file is written. Raises OSError."""
+    """Return a value that changes when the file is written. Raises OSError."""
     status = path.stat()
     return f"{status.st_size} {status.st_mtime_ns}"

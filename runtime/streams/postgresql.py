@@ -50,11 +50,13 @@ ORDER BY pid LIMIT 5"""
 LOGIN_REFUSED = re.compile(
     r'password authentication failed|no password supplied|(?:role|database) "[^"]*" does not exist'
 )
-"""libpq gives the errors of a connection attempt no SQLSTATE."""
+"""Matches the errors of a refused login by their text, since libpq gives the errors of a connection
+attempt no SQLSTATE."""
 RECORD_ERRORS = ("22", "23", "54", "P0")
 """The SQLSTATE classes that blame a row: its data, a constraint, a size limit, a trigger."""
 UNDEFINED_TABLE = "42P01"
-"""The next connection creates the table again."""
+"""The SQLSTATE of a missing table. It is not fatal, since the next connection creates the table
+again."""
 NUL = "\ufffd0000"
 JSON_ESCAPE = re.compile(r"\\(?:\\|u0000)")
 LIKE_AN_ESCAPE = re.compile("\ufffd(?=0000|fffd)")
@@ -96,7 +98,8 @@ class Table:
                 raise OperatorError(f"{self.location}: {refusal[0]}. Correct the URL.") from None
             raise
         self._is_open, self._backend = True, self._connection.info.backend_pid
-        # Under a stricter level, the check would not see what was committed while it waited.
+        # Under a stricter isolation level, the check of the last row would not see what was
+        # committed while it waited for the lock.
         await self._connection.set_isolation_level(psycopg.IsolationLevel.READ_COMMITTED)
         try:
             async with self._connection.transaction():
@@ -123,7 +126,8 @@ class Table:
         return self._end
 
     def end_after_rotation(self, known: SinkEnd) -> SinkEnd:
-        """See `Rotates`. Whoever has emptied the table may have used its rows."""
+        """See `Rotates`. An emptied table is not refilled without asking, since whoever emptied it
+        may already have used its rows."""
         if self._end is None:
             raise EndUnknown("no row shows where it ended. Put its last row back")
         return self._end
@@ -163,7 +167,8 @@ class Table:
                 if has_column or not self._may_add_audience:
                     return has_column
                 if self._was_blocked and (readers := await self._lock_holders(connection, True)):
-                    raise self._blocked_by(readers)  # Each attempt would hold up new readers.
+                    # Do not try again yet, since each attempt would hold up new readers.
+                    raise self._blocked_by(readers)
                 await connection.execute("SET LOCAL lock_timeout = '1s'")
                 await connection.execute(statement)
         except psycopg.errors.LockNotAvailable:
@@ -231,8 +236,11 @@ def _audience(record: Record) -> list[str] | None:
 
 
 def _escaped(text: str) -> str:
-    """NUL becomes U+FFFD and its code, as in the mirror's tables. U+FFFD itself gets its code only
-    where it would look like an escape, so different texts stay different."""
+    """Escape NUL, which PostgreSQL cannot store.
+
+    NUL becomes U+FFFD followed by `0000`, as in the mirror's tables. U+FFFD itself is followed by
+    `fffd` only where it would otherwise look like an escape, so different texts stay different.
+    """
     if "\ufffd" in text:
         text = LIKE_AN_ESCAPE.sub("\ufffdfffd", text)
     return text.replace("\0", NUL)

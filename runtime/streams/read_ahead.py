@@ -22,7 +22,8 @@ class ReadAhead:
     _events: deque[RawEvent] = field(factory=deque[RawEvent], init=False)
 
     def has_events_after(self, position: Position) -> bool:
-        """Whether the next batch follows this position. It does not if the last was cut short."""
+        """Return whether the buffered events follow this position. They do not if only a part of
+        the last batch was written."""
         return bool(self._events) and position == self._after
 
     def fill(self, run: bytes) -> None:

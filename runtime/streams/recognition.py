@@ -54,7 +54,7 @@ class Comparison:
         return not self._names_by_count
 
     def add(self, position: str, checksum: int) -> None:
-        """The next message of the file."""
+        """Compare the next message of the file."""
         self._count += 1
         self._digest = next_digest(self._digest, checksum)
         for name in self._names_by_count.pop(self._count, ()):
@@ -89,8 +89,8 @@ class Intent:
 
 
 def own_source(found: FoundSources, name: str) -> str:
-    """The source that was last read at the location; empty if there is none. One without an origin
-    has only its name to go by."""
+    """Return the source that was last read at this location, or "" if there is none. A source
+    without a recorded origin is recognized by its name alone."""
     source = found.candidates.get(name)
     return found.at_location or (name if source and not source.origin else "")
 

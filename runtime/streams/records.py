@@ -319,8 +319,10 @@ class MessageReader:
         return routes[0]
 
     def plain(self, data: bytes, bytes_max: int) -> EncodedCommand | None:
-        """The command in a message of the usual kind; None if it takes a call of this reader."""
-        # No scalar takes four times as many bytes in a command as in JSON.
+        """Read a message of the usual kind quickly (plain_commands.py), and return its command.
+        Return None if the caller has to call this reader itself instead."""
+        # The size check is cheap but safe: no scalar takes four times as many bytes in a command as
+        # in JSON.
         return self._read_plain(data) if 4 * len(data) < bytes_max else None
 
     def __call__(self, data: bytes, bytes_max: int = MESSAGE_BYTES_MAX) -> Content:
@@ -358,7 +360,8 @@ class MessageReader:
             text = encode_json(route.versions.lift(incoming.version or 0, fields))
             fields = _decode_fields(text)
         is_flat = NESTING.isdisjoint(map(type, fields.values()))
-        is_known = is_flat and fields.keys() <= _field_names(cls)  # This spares most the search.
+        # This spares most messages the search for an unknown field.
+        is_known = is_flat and fields.keys() <= _field_names(cls)
         if not is_known and (unknown := unknown_argument(fields, cls)):
             path = "".join(f".{step.label}" for step in unknown.path)
             raise ValueError(f"{incoming.message}{path} has no field {unknown.name}")

@@ -145,7 +145,8 @@ class RedisStream:
         entries = await self._redis.xrange(self._key, position, position)
         if entries:
             return entries[0][1].get(b"data", b"")
-        # Trimming would have removed the earlier entries too, and XDEL would have been noted.
+        # The entry is missing. Trimming would have removed the earlier entries too, and Redis would
+        # have noted an XDEL. If neither has happened, this is another stream.
         deleted = (await self._redis.xinfo_stream(self._key)).get("max-deleted-entry-id")
         has_earlier = await self._redis.xrange(self._key, "-", position, 1)
         if has_earlier and deleted and numbers_of(deleted.decode()) < numbers_of(position):
@@ -164,7 +165,8 @@ class RedisStream:
         info, earlier, entries = await pipeline.execute()
         last = info["last-generated-id"].decode()
         deleted = info.get("max-deleted-entry-id", b"0-0").decode()
-        # Redis 6 does not count, so there any trimming beyond the position may be a loss.
+        # Redis 6 does not count the added entries, so there any trimming beyond the position may be
+        # a loss.
         added = info.get("entries-added", self._ordinal + info["length"] + 1)
         ids: list[str] = [id.decode() for id, _ in entries]
         gaps: set[int] = set()
@@ -175,7 +177,8 @@ class RedisStream:
         else:
             ordinal = self._ordinal
         if numbers_of(deleted) > numbers_of(self._after or (ids[0] if ids else last)):
-            # Of several deleted entries Redis names the last; the import stops there at the latest.
+            # Redis names only the last of several deleted entries. The import stops at that one at
+            # the latest.
             gaps.add(bisect(ids, numbers_of(deleted), key=numbers_of))
         self.lost_end = last if self._after and not ids and last != after else ""
         if ids:

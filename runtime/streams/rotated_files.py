@@ -127,7 +127,8 @@ def _lines(path: Path) -> Iterator[bytes]:
 
 
 def _lz4_lines(path: Path) -> Iterator[bytes]:
-    """Python has no module for it, but logrotate has used this program."""
+    """Yield the lines of an lz4 file. Python has no module for that format, but the program `lz4`
+    is installed if logrotate has used it."""
     with subprocess.Popen(["lz4", "-dcqq", path], stdout=subprocess.PIPE) as process:
         assert process.stdout is not None
         yield from process.stdout

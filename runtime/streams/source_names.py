@@ -36,8 +36,8 @@ class SourceNames:
     once: bool
 
     async def claim(self, given: str) -> str:
-        """The name, which the operator may have `given`. Empty while a new source has no message.
-        Raises OperatorError."""
+        """Return the source's name in the cluster, which the operator may have `given`. It is empty
+        while a new source has no message. Raises OperatorError."""
         name = given or short_name(self.source.name)
         while True:
             await self.source.seek("", 0)
@@ -78,7 +78,8 @@ class SourceNames:
         return Origin([short_name(self.source.location)], position, checksum, stamp=stamp)
 
     async def _claim_given(self, name: str, found: FoundSources, origin: Origin) -> str:
-        """Empty if another importer was faster."""
+        """Begin or resume the source with the name that the operator gave. Return that name, or ""
+        if another importer was faster."""
         progress = (await self.cluster.query(ReadSource(name))).source
         if not progress.taken and not progress.origin:
             return await self._begin(name, found, origin)
@@ -88,11 +89,13 @@ class SourceNames:
     async def _claim_by_content(
         self, name: str, found: FoundSources, origin: Origin, first: Message
     ) -> str:
-        """Empty if another importer was faster."""
+        """Begin or resume the source that matches the content. Return its name, or "" if another
+        importer was faster."""
         own = own_source(found, name)
         candidates = found.candidates
         if POST_START.match(first.data) and not self.intent.resumes:
-            # The cluster skips a post that it has had, so no other stream is ambiguous.
+            # The cluster skips a post that it has already applied. So it does no harm if this
+            # stream repeats another, and only its own source is compared.
             candidates = {own: candidates[own]} if own else {}
         likenesses, digests = await self._compare(candidates, "" if self.intent.is_new else own)
         chosen = choose(found, likenesses, own, origin, self.intent)

@@ -3,6 +3,8 @@
 To add a kind, write a file with a class that has these methods, and a line in KINDS. The class
 raises OperatorError when an operator has to act, and one of its `errors` when reconnecting may
 help.
+
+A *sink* is a stream that an exporter writes to, and a *source* is one that an importer reads.
 """
 
 import asyncio
@@ -173,13 +175,17 @@ class Source(Stream, Protocol):
         """
 
     async def read(self, *, to_end: bool) -> list[Message]:
-        """The next messages; none if there are none now. `to_end`: nobody is writing any more."""
+        """Return the next messages, or none if there are none now. `to_end` says that nobody is
+        writing to the source any more."""
         ...
 
 
 def stream_at(address: str, name: str, *, readable: bool = False, for_posts: bool = False) -> Any:
-    """The stream of this name at a server's URL, or the file at a path. It is not opened.
-    It is a sink, unless it is to be `readable`. A sink `for_posts` must suit an importer too."""
+    """Return the stream of this name at a server's URL, or the file at a path, without opening it.
+
+    The result is a source if `readable` is set, and otherwise a sink. With `for_posts`, the sink
+    must be of a kind that an importer can read too.
+    """
     address = with_environment(address)
     if "://" not in address and re.search(r"password\s*=|^[^/]*:.*@", address):
         raise OperatorError(
@@ -210,7 +216,8 @@ def stream_at(address: str, name: str, *, readable: bool = False, for_posts: boo
 
 
 def short_name(text: str) -> str:
-    """A string as the name of a hold or a source. A long one becomes a checksum and its end."""
+    """Turn a string into the name of a hold or a source. If it is too long, the name is its
+    checksum followed by its end."""
     encoded = text.encode(errors="backslashreplace")
     if len(encoded) <= STREAM_NAME_BYTES_MAX:
         return encoded.decode()
@@ -258,7 +265,7 @@ def numbers_of(position: str) -> tuple[int, ...]:
 
 
 def foreign_end(sink: Stream) -> OperatorError:
-    """The error of a sink to which others write too."""
+    """Return the error for a sink to which other programs write too."""
     return OperatorError(
         f"{sink.location} ends with a message that no exporter has written: name another --stream."
     )

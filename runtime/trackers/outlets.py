@@ -1,8 +1,9 @@
 """Mutes the libraries that handlers may report through, in a process that only repeats a command.
 
-An *outlet* is the function by which a library hands over a finished event, span or measurement. All
-that precedes it runs everywhere, and no outlet raises in one process but not in another, so a handler
-has the same outcome whether or not it is muted. `logging` is left to logic/muting.py.
+An *outlet* is the function by which a library hands over a finished event, span or measurement. The
+library's code before the outlet runs in every process, and no outlet raises in one process but not
+in another. So a handler has the same outcome whether or not it is muted. `logging` is left to
+logic/muting.py.
 """
 
 import sys
@@ -71,10 +72,11 @@ def _send(send: Callable[..., Any], /, *arguments: Any, **keywords: Any) -> Any:
         if not _is_muted():
             send(*arguments, **keywords)
     except Exception as error:  # noqa: BLE001 (it would fail the command on the leader alone)
-        # The error's message may quote a URL or a header with a secret.
+        # Print only the error's class, since its message may quote a URL or a header with a secret.
         reason = f"{send.__module__} raised {type(error).__name__}"
         print(f"A report of the app was lost, because {reason}.", file=sys.stderr)
-    return None  # Only the leader would have a result, such as the id of a Sentry event.
+    # Drop the result, such as the id of a Sentry event, since only the leader would have one.
+    return None
 
 
 # A muted measurement goes to a copy of its metric, so that a wrong amount raises as it does elsewhere.

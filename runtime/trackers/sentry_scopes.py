@@ -79,7 +79,8 @@ class HandlerScopes:
 
 
 def _hides_frame(usual: Callable[[FrameType], bool], frame: FrameType) -> bool:
-    """Sentry sends the variables of a handler's callers, which hold other commands and the tokens."""
+    """Hide leftfold's own frames from Sentry. It would send the variables of a handler's callers,
+    which hold other commands and the tokens."""
     spec = frame.f_globals.get("__spec__")  # The module's own name may be `__main__`.
     return getattr(spec, "name", "").startswith("leftfold.") or usual(frame)
 

@@ -19,14 +19,16 @@ from .slots import Slot
 
 
 class AttemptPhase(Enum):
-    """How far an attempt has come."""
+    """How far an attempt has come. An *attempt* is one call of an effect's function, and its
+    *lease* is the time for which the cluster reserves the effect for this worker."""
 
     CALLING = auto()
     """The attempt's function runs, within the lease."""
     OVERDUE = auto()
     """The function has outlived the lease. The attempt counts as failed, but its result is still used."""
     HUNG = auto()
-    """The function has lost its slot, and a worker that stops does not wait for it (hung_calls.py)."""
+    """The function has run so long that it no longer counts toward the worker's concurrency (it has
+    lost its *slot*). A worker that stops does not wait for it (hung_calls.py)."""
     REPORTING = auto()
     """The function has ended, and the cluster has yet to confirm the report."""
     DELEGATED = auto()
@@ -49,7 +51,8 @@ class LeasedAttempt(Attempt):
     awaited: object = field(default=None, init=False)
     """The coroutine of an async function, while it runs."""
     follower: asyncio.Task[None] | None = field(default=None, init=False)
-    """Takes an overdue attempt through its further phases. None if it has never been overdue."""
+    """The task that takes an overdue attempt through its further phases. It is None if the attempt
+    has never been overdue."""
 
     @property
     def pending(self) -> PendingEffect:

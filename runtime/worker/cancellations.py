@@ -38,7 +38,7 @@ class Cancellations:
         try:
             answer = await self.cluster.query(FindCancelled([attempt.key for attempt in attempts]))
         except OperatorError:
-            return  # The same cause ends the worker, which reports it.
+            return  # The worker's main task meets the same error, and reports it.
         cancelled = set(answer.keys)
         for attempt in attempts:
             attempt.is_cancelled = attempt.key in cancelled

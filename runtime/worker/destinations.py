@@ -1,9 +1,10 @@
 """The addresses to which a webhook may connect: public ones, and any that the operator allows. No
 I/O.
 
-A customer may have chosen the URL, and a name can resolve to anything. So each client asks after its
-lookup, and connects only to an address that it got back (plain_http.py, fast_http.py). A proxy does its
-own lookup, so a host is sent to one unless the worker can tell that it may lead to a private address.
+A customer may have chosen the URL, and a name can resolve to anything. So each HTTP client first
+looks up the host, then has this module filter the addresses, and connects only to one that remains
+(plain_http.py, fast_http.py). A proxy does its own lookup, so a host is sent to one unless the
+worker can tell that it may lead to a private address.
 """
 
 import socket
@@ -28,15 +29,19 @@ PRIVATE_DOMAINS = (".internal", ".local", ".localdomain", ".home.arpa")
 
 
 class PrivateAddressError(Exception):
-    """The attempt is retried, so the operator has time to allow the host. It is no OSError, which
-    the HTTP libraries would reword."""
+    """A webhook's host has no address that may be used.
+
+    The attempt is retried, so the operator has time to allow the host. This is not an OSError,
+    since the HTTP libraries would reword that.
+    """
 
 
 class Destinations:
-    """Everything public, and the host names, addresses and networks of `--webhook-allow`."""
+    """The destinations that are allowed: all public addresses, and the host names, addresses and
+    networks of `--webhook-allow`."""
 
     def __init__(self, allowed: Iterable[str] = ()) -> None:
-        """Raises OperatorError."""
+        """Parse the values of `--webhook-allow`. Raises OperatorError if one is invalid."""
         self._names: set[str] = set()
         self._networks: list[IPv4Network | IPv6Network] = []
         for text in allowed:
@@ -59,8 +64,12 @@ class Destinations:
         return host.lower() in self._names
 
     def check_for_proxy(self, host: str, addresses: list[str]) -> None:
-        """Raises PrivateAddressError unless the proxy may choose any of these. There are none if the
-        worker cannot look the host up, as in many networks with a proxy: then its name decides."""
+        """Raise PrivateAddressError unless all of the host's addresses are allowed, since the proxy
+        may choose any of them.
+
+        `addresses` is empty if the worker cannot look the host up, as in many networks with a
+        proxy. The host's name then decides.
+        """
         name = host.lower().rstrip(".")
         is_private_name = "." not in name or name.endswith(PRIVATE_DOMAINS)
         if (is_private_name and not addresses) or not all(map(self._includes, addresses)):

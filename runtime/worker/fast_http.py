@@ -37,7 +37,8 @@ HEADER_BYTES_MAX = 100 << 10
 """The size limit of a response's headers, which is the same as in httpx."""
 HEADERS_MAX = 256
 METHODS = frozenset(("POST", "PATCH"))
-"""aiohttp would repeat any other by itself, if its connection is lost."""
+"""The methods that are sent with aiohttp. It would repeat a request of any other method by itself,
+if its connection is lost."""
 PLAIN_NAME = re.compile(rb"[\w-]+")
 PLAIN_VALUE = re.compile(rb"(?:[!-~]+(?: +[!-~]+)*)?")
 FRAMING_HEADERS = frozenset(
@@ -47,7 +48,8 @@ AUTOMATIC_HEADERS = ("Accept", "Accept-Encoding", "Content-Type", "User-Agent")
 
 
 class _NoCookies(httpx.Cookies):
-    """Looking for cookies takes a seventh of a request's time, even if there are none."""
+    """A cookie jar that ignores responses. Looking for cookies takes a seventh of a request's time,
+    even if there are none."""
 
     def extract_cookies(self, response: httpx.Response) -> None:
         pass
@@ -156,8 +158,8 @@ class _Connector(aiohttp.TCPConnector):
     async def _resolve_host(
         self, host: str, port: int, traces: Sequence[Any] | None = None
     ) -> list[ResolveResult]:
-        """Resolve a host, and keep only the addresses that are allowed. A resolver of our own would
-        not do: aiohttp asks none about an IP address."""
+        """Resolve a host, and keep only the addresses that are allowed. A custom resolver could not
+        do this, since aiohttp does not call the resolver if the host is an IP address."""
         found = await super()._resolve_host(host, port, traces)
         if self._destinations is None:
             return found
@@ -167,14 +169,16 @@ class _Connector(aiohttp.TCPConnector):
     def _update_proxy_auth_header_and_build_proxy_req(
         self, req: aiohttp.ClientRequest
     ) -> aiohttp.ClientRequest:
-        """The `Host` of a CONNECT must have the port, which aiohttp leaves out if it is 443."""
+        """Build the CONNECT request for a proxy. Its `Host` header must have the port, which
+        aiohttp leaves out if it is 443."""
         connect = super()._update_proxy_auth_header_and_build_proxy_req(req)
         connect.headers["Host"] = f"{req.url.host_subcomponent}:{req.url.port}"
         return connect
 
 
 class _Protocol(ResponseHandler):
-    """A connection, which the event loop reads outside of any task."""
+    """A connection that copies what it reads into a transcript. The event loop reads it outside of
+    any task, so it cannot use `current_transcript`."""
 
     transcript: Transcript | None = None
     """The transcript of the connection's last request."""
@@ -189,7 +193,8 @@ class _Protocol(ResponseHandler):
 
 
 class _Request(aiohttp.ClientRequest):
-    """aiohttp does not use this class for a CONNECT."""
+    """A request that attaches the current transcript to its connection. aiohttp does not use this
+    class for a CONNECT, so a proxy's answer stays out of the transcript."""
 
     async def send(self, conn: Connection) -> aiohttp.ClientResponse:
         if isinstance(conn.protocol, _Protocol):
@@ -215,7 +220,8 @@ class _Body(httpx.AsyncByteStream):
 
 
 def _is_plain(request: httpx.Request) -> bool:
-    """aiohttp would drop an empty query, and one of two headers whose names differ only in case."""
+    """Return whether aiohttp would send this request just as httpx does. For example, aiohttp would
+    drop an empty query, and one of two headers whose names differ only in case."""
     if request.method not in METHODS or request.url.raw_path.endswith(b"?"):
         return False
     headers = request.headers.raw

@@ -1,8 +1,9 @@
 """Renews a worker's leases, and hands them back if it has to exit before their attempts end.
 
 Both run in threads with connections of their own, so a function that blocks the event loop stops
-neither. An attempt that is handed back is an ordinary failure: it counts, since it may have reached the
-provider, and it is no death. Its effect starts again only after this process has ended.
+neither. An attempt that is handed back is an ordinary failure. It counts as an attempt, since it
+may have reached the provider, but the effect is not suspected of having killed its worker. Its
+effect starts again only after this process has ended.
 """
 
 import asyncio
@@ -33,7 +34,8 @@ CONFIRM_S = 0.5
 RESTART_NS = SECOND_NS
 """How long the cluster holds back the effects that were handed back. This exceeds CONFIRM_S."""
 SWITCH_S = 0.0001
-"""Threads take turns this often meanwhile, or busy functions would leave too little time for it."""
+"""Python's thread switch interval while the leases are handed back. With the default, busy
+functions would leave too little time for that."""
 HANDED_BACK = "its worker was stopped before the attempt ended"
 
 
@@ -59,7 +61,8 @@ class HeldLeases:
             await asyncio.sleep(RENEW_S)
             effects = [lease.effect for lease in self.current() if lease.is_renewed]
             attempts = [(effect.key, effect.attempts) for effect in effects]
-            with suppress(OperatorError):  # The same cause ends the worker, which reports it.
+            # The worker's main task meets the same error, and reports it.
+            with suppress(OperatorError):
                 for start in range(0, len(attempts), RENEWALS_MAX):
                     await cluster.ask(RenewLeases(attempts[start : start + RENEWALS_MAX]))
 
@@ -75,7 +78,8 @@ class HeldLeases:
         _start_thread("renewals", _with_own_client(main, self.renew))
 
     def hand_back_before_exit(self, main: ServiceClient) -> None:
-        """Block for a bounded time. The caller must then end the process at once."""
+        """Hand back the leases, blocking for a bounded time. The caller must then end the process
+        at once."""
         is_connected = threading.Event()
 
         async def connect_and_hand_back(cluster: ServiceClient) -> None:

@@ -1,8 +1,9 @@
 """Keeps count of the calls that hang, and decides when only a restart helps. No I/O.
 
-Neither a thread nor a coroutine that ignores its cancellation can be ended. So after HUNG_LEASES a call
-loses its slot, and the worker carries on beside it. It still counts toward the `concurrency` that its
-function declares, which may protect something that cannot be shared.
+Neither a thread nor a coroutine that ignores its cancellation can be ended. So once a call has
+lasted for HUNG_LEASES times its lease, it loses its slot, and the worker carries on beside it. The
+call still counts toward the `concurrency` that its function declares, which may protect something
+that cannot be shared.
 """
 
 from asyncio import Task
@@ -56,7 +57,7 @@ class HungCalls:
     _cause: str = field(default="", init=False)
 
     def add(self, task: Task[Any], call: HungCall) -> None:
-        """A call has lasted HUNG_LEASES."""
+        """Record a call that has lasted for HUNG_LEASES times its lease."""
         self.by_task[task] = call
         self.limited[call.message_id] += call.limit is not None
         if len(self.by_task) > self.calls_max:

@@ -9,8 +9,8 @@ from attrs import define, field
 from ...actors.effect import Attempt
 
 OVERDUE_S = 0.1
-"""The time after its lease by which a coroutine has been cancelled, and has reported that
-itself."""
+"""How long after the end of its lease an attempt counts as overdue. A coroutine that is cancelled
+at that end has this long to stop, and to report its timeout itself."""
 
 
 @define(eq=False)
@@ -31,7 +31,7 @@ class LeaseTimer:
         self._timer = self.task.get_loop().call_later(self.lease_s, self._expire)
 
     def stop(self) -> None:
-        """The attempt has ended."""
+        """Stop the timer, because the attempt has ended."""
         self._timer.cancel()
 
     async def limit(self, work: Awaitable[object], attempt: Attempt, *, interrupt: bool) -> object:
@@ -40,7 +40,8 @@ class LeaseTimer:
         self._is_awaiting = True
         if interrupt:
             attempt.interrupt = self._cancel
-        if self._has_expired:  # A thread has returned the coroutine this late.
+        # The function ran in a thread, and returned the coroutine only after the lease had ended.
+        if self._has_expired:
             self._cancel()
         try:
             return await work

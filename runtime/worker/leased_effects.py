@@ -1,7 +1,7 @@
 """Reads a leased effect with the worker's classes, which may be older or newer than the cluster's.
 
-A function gets all of its effect, or is not called: a field that the worker's classes lack, at any
-depth, may be the currency of a payment.
+A function is called only if every field of its effect can be read. A field that the worker's
+classes lack, at any depth, may be essential, such as the currency of a payment.
 """
 
 import msgspec

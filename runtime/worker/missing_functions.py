@@ -23,7 +23,8 @@ async def warn_of_missing_functions(worker: Worker) -> None:
     """Check until the task is cancelled."""
     unmoved: dict[str, int] = {}  # How many checks have seen each key at the head of a queue.
     while True:
-        with suppress(OperatorError):  # The same cause ends the worker, which reports it.
+        # The worker's main task meets the same error, and reports it.
+        with suppress(OperatorError):
             counts = (await worker.cluster.query(CountEffects())).classes
             queues = {
                 count.next_ready: count

@@ -18,7 +18,7 @@ SAMPLE_S = 0.1
 
 
 def stack_of_thread(ident: int | None) -> Stack:
-    """Empty if there is no such thread."""
+    """Return a thread's stack, which is empty if there is no such thread."""
     frame = sys._current_frames().get(ident or 0)  # pyright: ignore[reportPrivateUsage]
     return [] if frame is None else [*walk_stack(frame)][::-1]
 

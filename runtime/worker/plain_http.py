@@ -58,7 +58,8 @@ class PlainClient(httpx.AsyncClient):
 
 
 def require_private_name(library: str, owner: object, name: str) -> None:
-    """Raises OperatorError if a library has renamed what we replace, since nothing would be checked."""
+    """Raise OperatorError if a library has renamed a private attribute that leftfold replaces. The
+    replacement would have no effect, so no address would be checked."""
     if not hasattr(owner, name):
         raise OperatorError(
             f"This release of {library} lacks `{name}`, with which leftfold keeps webhooks away from "
@@ -85,7 +86,8 @@ class _Transport(httpx.AsyncBaseTransport):
         response = await self.usual.handle_async_request(request)
         transcript, length = current_transcript.get(), _length_of(response)
         if transcript and length is not None and transcript.body_bytes > length:
-            await response.extensions["network_stream"].aclose()  # httpx has all of the body.
+            # Closing loses nothing, since httpx has all of the body.
+            await response.extensions["network_stream"].aclose()
         return response
 
     async def aclose(self) -> None:
@@ -170,7 +172,8 @@ class _Stream(httpcore.AsyncNetworkStream):
 
     usual: httpcore.AsyncNetworkStream
     _is_tunnel: bool | None = field(default=None, init=False)
-    """Known after the first write. What passes through a tunnel has a stream of its own."""
+    """Whether this connection is a tunnel through a proxy, which is known after the first write.
+    The data that passes through a tunnel has a stream of its own."""
 
     async def read(self, max_bytes: int, timeout: float | None = None) -> bytes:
         data = await self.usual.read(max_bytes, timeout)

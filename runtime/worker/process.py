@@ -3,6 +3,9 @@
 A worker is stateless: it may be killed at any time, and its effects go to another one when their
 leases expire. It waits for work with a query that the cluster holds, so an idle worker writes nothing to
 the log. The cluster decides on backoff and on giving up (actors/machine/requests/effects.py).
+
+An *effect* is work with the outside world that a handler has asked for. A *lease* reserves an
+effect for one worker for a limited time, and an *attempt* is one call of the effect's function.
 """
 
 import asyncio
@@ -90,7 +93,8 @@ HELD_RESULTS = (
     "may run again."
 )
 TRIAL_WAIT_S = 60.0
-"""How long the result of a suspect may wait for timers, unless the app says otherwise."""
+"""How long the result of a *suspect*, an effect that may have killed its workers (trials.py), may
+wait for timers, unless the app says otherwise."""
 NEW_CODE = "; if the app was upgraded or rolled back, restart the workers with the active code"
 
 
@@ -136,8 +140,9 @@ class Worker:
     _error_log: ErrorLog = field(factory=ErrorLog, init=False)
     _unknown: str = field(default="", init=False)
     _passed: tuple[tuple[int, str], ...] = field(default=(), init=False)
-    """The class and the name of each receiver that the last offer held in vain. The next query moves
-    them behind the other receivers, since it can leave out only FULL_MAX names."""
+    """The class and the name of each receiver that was in the cluster's last offer, but for which
+    nothing could start. The next query moves them behind the other receivers, since it can leave
+    out only FULL_MAX names."""
 
     def __attrs_post_init__(self) -> None:
         self._ids = LogIds(self.app)
@@ -153,7 +158,7 @@ class Worker:
 
     @property
     def lease_s(self) -> float:
-        """The longest lease of the effects that it runs."""
+        """The longest lease of the effects that this worker runs."""
         return max(options_of(cls).lease_s for cls in self._by_class)
 
     def leases(self) -> list[HeldLease]:
@@ -181,8 +186,11 @@ class Worker:
         return self._watching.cancelling() > 0
 
     async def _refresh_ids(self) -> None:
-        """Run the effects that the log has an id for, as far as the cluster's purpose allows. Attempts
-        that have begun keep their ids."""
+        """Read the ids that the cluster's log gives the effects, and decide which effects to run.
+
+        The worker runs those that have an id, unless a restored cluster does not allow it
+        (standing.py). Attempts that have begun keep their ids.
+        """
         await self._standing.refresh(has_webhooks=Webhook in self._by_class)
         await self._ids.refresh(self.cluster)
         app = self.app = self._ids.app
@@ -202,9 +210,12 @@ class Worker:
         self._unknown = unknown
 
     async def run(self, source: Callable[[], Coroutine[Any, Any, None]] | None = None) -> None:
-        """Work until the task is cancelled, or raise WorkerHangs. In both cases, first wait for the
-        attempts that have begun, unless it is cancelled again. With `source`, it leases nothing, and
-        runs only what that passes to `run_leased`."""
+        """Work until the task is cancelled, or raise WorkerHangs.
+
+        In both cases, first wait for the attempts that have begun, unless the task is cancelled
+        again. If `source` is given, the worker leases nothing itself, and runs only the effects
+        that `source` passes to `run_leased`.
+        """
         asyncio.get_running_loop().set_task_factory(_new_task)
         async with self._results.sending():
             await self._work(source or self._lease_effects)
@@ -241,8 +252,11 @@ class Worker:
         return self.finished > finished
 
     async def _stop_leasing(self, leasing: asyncio.Task[None]) -> None:
-        """The cluster grants the leases that were asked for even if the worker stops meanwhile, and
-        no other worker could take their effects until they expire."""
+        """Stop leasing, but first wait briefly for the leases that were already asked for.
+
+        The cluster grants those even if the worker stops meanwhile, and no other worker could take
+        their effects until they expire.
+        """
         self._is_stopping = True
         if self._is_leasing:
             await asyncio.wait([leasing], timeout=LEASING_S)
@@ -364,7 +378,7 @@ class Worker:
             wait.reschedule(0)
 
     def _take(self, ready: Keys) -> list[Slot]:
-        """The slots of the effects to begin."""
+        """Occupy slots for as many of the ready effects as may begin, and return these slots."""
         slots, taken = self._slots, list[Slot]()
         if ready.suspects and self.trials.prepare():
             taken += islice(slots.take(ready.suspects), 1)
@@ -458,7 +472,8 @@ class Worker:
             has_failed = isinstance(outcome, BaseException)
             took_s = time.monotonic() - began_s
             self._slots.note_duration(attempt.slot, took_s, has_failed=has_failed)
-        # Reports cannot pile up: the next lease is answered after this one, or waits for room.
+        # The slot is free before the report is sent. Reports still cannot pile up: the next request
+        # for leases is either answered after this report, or waits for room.
         self._end_call(attempt)
         if isinstance(outcome, BaseException) and attempt.is_cancelled:
             reason = shortened(redact(describe_error(outcome)))
@@ -473,7 +488,8 @@ class Worker:
             return
         try:
             done = await self._report(FinishEffect(pending.key, outcome), attempt)
-        except Rejected as rejected:  # The cluster may get the code that reads it.
+        # Retry later, since the cluster may get code that can read the result.
+        except Rejected as rejected:
             await self._report(self._note_failure(pending, rejected, NEW_CODE), attempt)
             return
         self.finished += done.changed
@@ -507,14 +523,15 @@ class Worker:
         self._slots.note_duration(attempt.slot, inf, has_failed=True)
 
     async def _follow_overdue(self, attempt: LeasedAttempt) -> None:
-        """Follow a call that outlives its lease (hung_calls.py). This is cancelled when it ends."""
+        """Report a call that outlives its lease, and later treat it as hung (hung_calls.py). This
+        task is cancelled when the call ends."""
         pending = attempt.pending
         cls = self.app.messages[pending.message_id]
         function, lease_s = self._by_class[cls], options_of(cls).lease_s
         place = self._place_of(attempt, function)
         reason = f"no result within the lease of {lease_s:g} s: it is still in {place}"
         self.cluster.report("warning", f"{self._name(pending)} has {reason}.")
-        # Without this report, the cluster would take it for a call that has killed its worker.
+        # Without this report, the cluster would assume that the call has killed its worker.
         await self.cluster.ask(FailEffect(pending.key, pending.attempts, shortened(reason)))
 
         lease_s = max(lease_s, LEASE_MIN_S)
@@ -540,8 +557,8 @@ class Worker:
     async def _call(
         self, function: Function, effect: object, attempt: LeasedAttempt, timer: LeaseTimer
     ) -> object:
-        """Call an effect's function. A thread cannot be cancelled when its lease expires, and its
-        result is still used if it is the first."""
+        """Call an effect's function. A function in a thread cannot be cancelled when its lease
+        expires. Its late result is still used, unless another attempt has delivered one first."""
         token = running_attempt.set(attempt)
         key = self._standing.key_for(attempt.key)
         try:
@@ -601,7 +618,9 @@ class Worker:
         return report
 
     def _name_users_of_files(self) -> None:
-        """Nothing shows which function has opened a file, so the busiest classes are the likely cause."""
+        """Warn that no file descriptors are left, and name the effect classes with the most
+        attempts. They are the likely cause, though nothing shows which function has opened a
+        file."""
         running = Counter(each.pending.message_id for each in self._attempts_not_hung())
         busiest = (
             f"{count} {self.app.messages[id].__name__}" for id, count in running.most_common(3)
@@ -648,8 +667,11 @@ def _cause_of(error: BaseException) -> BaseException:
 
 
 def _new_task(loop: asyncio.AbstractEventLoop, work: Any, **options: Any) -> asyncio.Task[Any]:
-    """SystemExit and KeyboardInterrupt in a task stop the whole event loop. In the tasks that an
-    effect's function starts, they become errors of that function."""
+    """Create a task for the event loop.
+
+    SystemExit and KeyboardInterrupt in a task would stop the whole loop. So in the tasks that an
+    effect's function starts, they become errors of that function.
+    """
     if running_attempt.get(None) is None:
         return asyncio.Task(work, loop=loop, **options)
 

@@ -1,8 +1,9 @@
 """Sends a worker's results to the cluster.
 
-A result runs a handler. So it waits for a backlog of timers like any command, and so does whatever follows
-it in its session. In an app with timers, results therefore have a session of their own. If the worker's
-code has no timers yet, it only stands still: no lease ends during the wait.
+A result runs a handler. So it waits for a backlog of timers like any command, and so does whatever
+follows it in its session. In an app with timers, results therefore have a session of their own. If
+only the cluster's code has timers so far, the worker merely stands still during the wait, and no
+lease ends meanwhile.
 
 Guarantees: the effects of results that wait stay leased, and the worker goes on with others. So the wait
 makes no effect run again, and none misses its retry period, unless WAITING_MAX results wait. While the
@@ -96,7 +97,11 @@ class Results:
         return self._silent_ticks > 1
 
     async def count_held(self) -> int:
-        """How many results wait for timers. The cluster then answers all else, unlike in an outage."""
+        """Return how many results wait for timers.
+
+        A renewal of their leases tells this apart from an outage: while results wait for timers,
+        the cluster still answers other requests.
+        """
         if not self._is_silent:
             return 0
         with suppress(TimeoutError):
@@ -122,7 +127,7 @@ class Results:
         for result in results:
             result.renewal_s = renewal_s
         keys = sorted(result.key for result in results)
-        # Whatever the cause, it also ends the worker.
+        # The cause of such an error also ends the worker.
         with suppress(OperatorError):
             for start in range(0, len(keys), RENEWALS_MAX):
                 await self.cluster.ask(AwaitResults(keys[start : start + RENEWALS_MAX]))

@@ -37,7 +37,8 @@ TIMEOUT_MIN_S = 5.0
 DELAYS_MAX = 40_000
 """Beyond this many slow groups and receivers, the one with the oldest attempt is forgotten."""
 FULL_MAX = 300
-"""A request leaves out at most this many, so that it fits in a message of any cluster version."""
+"""The most groups and receivers that a request for ready effects may exclude, so that it fits in a
+message of any cluster version."""
 
 
 class Delay(Enum):
@@ -51,7 +52,8 @@ class Delay(Enum):
 
 
 class Slot(NamedTuple):
-    """What an attempt occupies."""
+    """A *slot* is one unit of the worker's concurrency, which an attempt occupies while its
+    function runs."""
 
     key: str
     message_id: int
@@ -133,7 +135,7 @@ class Slots:
         return self._free_for(offer.message_id) > 0 and self._slot_for("", offer) is None
 
     def release(self, slot: Slot) -> None:
-        """The attempt has ended, or another worker has leased it."""
+        """Free a slot, because its attempt has ended or another worker has leased the effect."""
         self._count(slot, -1)
 
     def note_duration(self, slot: Slot, seconds: float, *, has_failed: bool) -> None:
@@ -230,6 +232,6 @@ class Slots:
 
 
 def _add(counter: Counter[T], name: T, change: int) -> None:
-    """Keep no count of 0."""
+    """Change a count, and remove it if it becomes 0."""
     if count := counter.pop(name, 0) + change:
         counter[name] = count

@@ -1,8 +1,9 @@
 """What a worker may do for its cluster, which may have been restored (actors/machine_state/restores.py).
 
-It runs nothing while the cluster's purpose is open. For a copy, it gives functions other keys, so
-that no provider takes production's work for a repeat. It also leaves a copy's webhooks pending,
-unless it was told to send them: their URLs belong to real customers.
+After a restore, an operator states the cluster's *purpose*: it either replaces the original, or is
+a copy. Until then, the worker runs nothing. For a copy, it gives functions other idempotency keys,
+so that no provider mistakes production's work for a repeat of the copy's. It also leaves a copy's
+webhooks pending, unless it was told to send them: their URLs belong to real customers.
 """
 
 from uuid import UUID, uuid5
@@ -29,7 +30,8 @@ class Standing:
     _is_final: bool = field(default=False, init=False)
 
     async def refresh(self, *, has_webhooks: bool) -> None:
-        """Ask the cluster, unless it is production: that never changes. Report what is new."""
+        """Read the cluster's purpose, and report any change. Once the cluster is known to be
+        production, it is not asked again, since that never changes."""
         if self._is_final:
             return
         restore = (await self.cluster.query(ReadRestore())).restore

@@ -22,7 +22,8 @@ from typing import Any
 from attrs import define, field
 
 IDLE_MAX_S = 10.0
-"""Servers keep idle connections for longer, and one new thread in this time costs nothing."""
+"""After this idle time, all threads are replaced. Servers keep idle connections for longer, and one
+new thread in this time costs nothing."""
 
 
 @define(eq=False)
@@ -81,7 +82,8 @@ class Threads:
 
         if call.error is None:
             return call.result
-        if isinstance(call.error, StopIteration):  # No coroutine can raise it.
+        # Wrap it, since a coroutine cannot raise StopIteration.
+        if isinstance(call.error, StopIteration):
             raise RuntimeError("the function raised StopIteration") from call.error  # noqa: TRY004
         raise call.error
 

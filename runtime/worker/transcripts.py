@@ -17,7 +17,8 @@ import httpx
 from attrs import define, field, frozen
 
 BYTES_MAX = 256 << 10
-"""The longest head that the libraries accept, and as much of the body as a result holds, fit easily."""
+"""The size limit of a transcript. It easily holds the longest head that the libraries accept, and
+as much of the body as a result can carry."""
 FINAL_STATUS = re.compile(rb"HTTP/\d(?:\.\d)?[ \t]+([2-9]\d\d)\s", re.IGNORECASE)
 """Matches a final status line, which may follow interim responses, or the surplus of the
 connection's previous response."""
@@ -73,7 +74,8 @@ class _Replay:
 
 
 def _body_in(received: bytes, method: str) -> bytes:
-    """The standard library's parser forgives more than the others. Empty if it fails too."""
+    """Return the body of a response, or nothing if it cannot be parsed. This uses the standard
+    library's parser, which forgives more than the other two."""
     response = HTTPResponse(cast(Any, _Replay(received)), method=method)
     with suppress(HTTPException, ValueError, OverflowError):
         response.begin()

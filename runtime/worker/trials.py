@@ -41,7 +41,7 @@ class TrialDied(Exception):
 
 @define(eq=False)
 class Trials:
-    """The worker's side."""
+    """The worker's side of the trials: starts the second process, and passes suspects to it."""
 
     start: Start | None = None
     classes: Collection[str] = ()
@@ -58,7 +58,7 @@ class Trials:
     _keeper: asyncio.Task[None] | None = field(default=None, init=False)
 
     def prepare(self) -> bool:
-        """Suspects are waiting. Returns whether one may begin now."""
+        """Get ready for the suspects that are waiting, and return whether one may begin now."""
         self._used_s = time.monotonic()
         if self.running:
             return False
@@ -85,12 +85,13 @@ class Trials:
             raise TrialDied(f"no answer within {limit_s:g} s") from None
 
     def end(self, key: str) -> None:
-        """An attempt has ended, or has outlived its lease."""
+        """Record that an attempt has ended or has outlived its lease, so that the next suspect may
+        begin."""
         if key == self.running:
             self.running, self._used_s = "", time.monotonic()
 
     def stop(self) -> None:
-        """The worker is ending."""
+        """End the second process, because the worker is ending."""
         if self._keeper is not None:
             self._keeper.cancel()
 
@@ -142,7 +143,8 @@ class Trials:
 async def serve_trials(
     descriptor: int, classes: Collection[str], run: Callable[[PendingEffect], Awaitable[bool]]
 ) -> None:
-    """The side of the second process, which the worker ends. `run` makes one attempt."""
+    """Run attempts in the second process, until the worker ends that process. `run` makes one
+    attempt."""
     with Connection(descriptor) as pipe, suppress(EOFError):
         pipe.send(classes)
         while True:

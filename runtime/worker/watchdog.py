@@ -56,7 +56,8 @@ class _Cause(NamedTuple):
 
 @define(eq=False)
 class _Probe:
-    """Something that all async functions share."""
+    """A check on something that all async functions share: the event loop, or its pool of
+    threads."""
 
     what: str
     find_cause: Callable[[], _Cause]
@@ -85,12 +86,13 @@ class Watchdog:
 
     functions: Collection[object]
     lease_s: float
-    """The longest lease of their effects."""
+    """The longest lease of the effects that these functions run."""
     report: Report
     grace_s: float = inf
     """How long after a signal the process ends at the latest."""
     before_exit: Callable[[], None] = lambda: None
-    """The last thing that it does if attempts outlast that time."""
+    """What the watchdog calls just before it ends the process, if attempts are still running at the
+    deadline."""
     _probes: list[_Probe] = field(factory=list[_Probe], init=False)
     _ticks_left: float = field(default=inf, init=False)
     _grace_end_s: float = field(default=inf, init=False)
@@ -210,7 +212,11 @@ def _is_idle(stack: Stack) -> bool:
 
 
 def _exit(code: int, message: str, last_step: Callable[[], None] = lambda: None) -> None:
-    """Python's own exit would wait for what hangs. So might a write to a full pipe."""
+    """Print a message, and end the process at once.
+
+    Python's normal exit would wait for the calls that hang. Writing the message could block too, on
+    a full pipe, so a thread does that.
+    """
 
     def write() -> None:
         with suppress(OSError):
@@ -221,5 +227,5 @@ def _exit(code: int, message: str, last_step: Callable[[], None] = lambda: None)
         writer.start()
         writer.join(TICK_S)
         last_step()
-    finally:  # No thread can start while Python shuts down.
+    finally:  # Exit in any case: starting the thread fails while Python shuts down.
         os._exit(code)

@@ -81,7 +81,8 @@ def has_aiohttp() -> bool:
 
 
 async def _drop_location(response: httpx.Response) -> None:
-    """httpx raises for an invalid one, even if it follows no redirect."""
+    """Remove the `Location` header of a redirect. httpx raises for an invalid one, even if it
+    follows no redirect."""
     if response.is_redirect:
         response.headers.pop("Location", None)
 
@@ -112,7 +113,8 @@ class WebhookSender:
             await response.aclose()
 
     async def _exchange(self, request: httpx.Request, end_s: float) -> httpx.Response:
-        """Returns as soon as the head is complete. One that has a status ends at `end_s` at the latest."""
+        """Send a request, and return the response as soon as its head is complete. If only the
+        status has arrived by `end_s`, return a response with that status."""
         transcript, wait = Transcript(), asyncio.timeout(None)
 
         def end_if_answered() -> None:
@@ -171,7 +173,7 @@ async def _body_of(response: httpx.Response, end_s: float) -> bytes:
 
 
 def _error_in(response: httpx.Response) -> Exception:
-    """What a response that calls for another attempt is raised as."""
+    """Return the exception to raise for a response that calls for another attempt."""
     reason = f"{response.url.host} answered {response.status_code}"
     seconds = _retry_after_s(response.headers.get("Retry-After", ""))
     if response.status_code != HTTPStatus.TOO_MANY_REQUESTS:

@@ -60,8 +60,12 @@ class Secrets:
         self._load_if_changed()
 
     def keys_for(self, url: httpx.URL) -> Keys:
-        """The keys of the longest prefix that ends at a slash of the path, or at its end. Raises
-        LookupError rather than send a webhook unsigned while there is a file."""
+        """Return the keys for the longest listed prefix of the URL, or else the default keys. A
+        prefix must end at a slash of the path, or at the path's end.
+
+        Raises LookupError if there is a file but no key applies, so that the webhook is not sent
+        unsigned.
+        """
         try:
             self._load_if_changed()
         except OperatorError as error:

@@ -39,7 +39,8 @@ class AddressBook:
         }
 
     def note(self, hello: Hello) -> bool:
-        """Remember where a member listens, if the list says otherwise. Returns whether it does."""
+        """Remember where a member listens, if that differs from the list of members. Return whether
+        it differs."""
         moved = self.members.get(hello.source, hello.address) != hello.address
         if moved:
             self.hints[hello.source] = hello.address

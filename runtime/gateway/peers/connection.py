@@ -41,7 +41,7 @@ class State(Enum):
 
 
 class LinkLost(Exception):
-    """The connection has ended; the message is a clause about the other side: 'it …'."""
+    """The connection has ended. The message is a clause, such as "it closed the connection"."""
 
 
 @define(eq=False)
@@ -63,7 +63,7 @@ class Link:
     received_ns: int = field(default=0, init=False)
     sent_ns: int = field(default=0, init=False)
     paused: bool = field(default=False, init=False)
-    """Nothing is read, since `bulk_receive` has no room for the next message."""
+    """Whether reading has stopped, because `bulk_receive` has no room for the next message."""
     missing_bytes: int = field(default=0, init=False)
     """The size of the message for which `bulk_receive` had no room."""
     alive_frames: int = field(default=0, init=False)
@@ -101,7 +101,7 @@ class Link:
         return self.tls is None or self.tls.is_open
 
     def post(self, frame: bytes, queued_bytes_max: int, now_ns: int) -> bool:
-        """Queue a padded frame. False: the queue has no room for it."""
+        """Queue a padded frame. Return False if the queue has no room for it."""
         if self.queued_bytes + len(frame) > queued_bytes_max:
             return False
         self._queue.append(frame)
@@ -167,7 +167,7 @@ class Link:
         return bool(frames)
 
     def close(self) -> None:
-        """Close the socket. TLS goes with it, since its descriptor may be reused."""
+        """Close the socket. Drop its TLS stream too, since the descriptor may be reused."""
         self.tls = None
         self.sock.close()
 

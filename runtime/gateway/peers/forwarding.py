@@ -29,7 +29,8 @@ class Forwarding:
     replica: int
     read_bytes_max: int
     messages_in: int = field(default=0, init=False)
-    """The total for detached links; attached ones are counted by their forwarders."""
+    """How many messages C has received on links that are now detached. Attached links are counted
+    by their forwarders."""
     messages_out: int = field(default=0, init=False)
     _links: dict[int, Link] = field(factory=dict[int, Link], init=False)
     """The links by the index of their forwarder."""
@@ -87,7 +88,8 @@ class Forwarding:
 
     @staticmethod
     def take(link: Link) -> bool:
-        """Move received and unsent bytes from C to the link. False: the connection is lost."""
+        """Move received and unsent bytes from C to the link. Return False if the connection is
+        lost."""
         forwarder = link.forwarder
         assert forwarder is not None
         lost, forwarder.lost, forwarder.needs_python = forwarder.lost, 0, 0

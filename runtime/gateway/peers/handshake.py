@@ -69,8 +69,8 @@ ALIVE_FRAME = slots.HEADER.pack(slots.HEADER_BYTES, slots.PEER, ALIVE)
 
 
 class NotAPeer(LeftfoldError):
-    """The other side does not behave as a replica does; the message is a clause about it: 'it
-    …'."""
+    """The other side does not behave as a replica does. The message is a clause about that side,
+    such as "it sent a malformed handshake"."""
 
 
 @frozen(kw_only=True)
@@ -89,7 +89,8 @@ class Hello:
     build: str
     """The build that the replica was started with, as `Build.text` writes it."""
     rules: int = NEWEST
-    """The newest cluster version that it supports; 0 if it is too old to say."""
+    """The newest cluster version that the replica supports; 0 if the replica is too old to report
+    one."""
     has_sources: bool = False
     """Whether the log can keep the sources of its build."""
     founders: str = ""
@@ -97,7 +98,7 @@ class Hello:
     resp: str = ""
     """The address for Redis clients; empty if there is none."""
     release: str = ""
-    """The leftfold and the Python that it runs, as `Release` writes them."""
+    """The versions of leftfold and Python that the replica runs, as `Release` writes them."""
     keys: bytes = field(default=b"", repr=False)
     """The members' keys, as `MemberKeys` encodes them."""
     version: int = PROTOCOL_VERSION

@@ -185,7 +185,8 @@ class Peers:
         )
         self.last_id = peers.last_id
         self._replace(peers.addresses)
-        # A replica may have linked again before its removal was committed. Its next call is told.
+        # A replica may have linked again before its removal was committed. Close that link. The
+        # replica is told of its removal when it next connects.
         for link in [*self._links]:
             if 0 < link.peer <= self.last_id and link.peer not in peers.addresses:
                 self._close(link, None)
@@ -317,7 +318,8 @@ class Peers:
             self.descriptors.watch(self.listener.fileno(), IN, self._accept)
 
     def _leads_to(self, link: Link, address: str | None) -> bool:
-        """Whether this is the peer's address, either as known before or as it reported."""
+        """Return whether the link leads to this address, which is so if the peer was known by that
+        address before, or has reported it."""
         reported = link.hello is not None and link.hello.address == address
         return address is not None and (reported or address == self.addresses[link.peer])
 

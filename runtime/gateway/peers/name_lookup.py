@@ -65,7 +65,8 @@ class NameLookup:
         try:
             wake.send(b"x")
         except OSError:
-            pass  # The gateway has ended, or has other results to take first.
+            # Either the gateway has ended, or it has unread wake-ups and will find this result too.
+            pass
 
     def _take(self, events: int) -> None:
         del events

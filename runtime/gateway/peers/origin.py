@@ -24,8 +24,9 @@ ANSWER_S = 5.0
 def require_origin_ended(
     config: ReplicaConfig, identity: Identity, contexts: PeerContexts | None
 ) -> None:
-    """Raise OperatorError if this replica was restored, and has the address of a member that the
-    still running original cluster is missing."""
+    """Raise OperatorError if this restored replica would stand in for a member of the original
+    cluster. That is so if it has the address of a member that is missing, while the original
+    cluster still runs."""
     hosts = {host_of(config.peer_address), config.host}
     replaced = [
         id
@@ -56,8 +57,8 @@ def require_origin_ended(
 def _answers(
     id: int, address: str, own_address: str, identity: Identity, contexts: PeerContexts | None
 ) -> bool:
-    """Whether a replica of the backup's cluster listens there: it refuses this one, and names its own
-    cluster."""
+    """Return whether a replica of the backup's cluster listens at this address. Such a replica
+    refuses this one's greeting, and names its own cluster in the refusal."""
     host, port = host_and_port(address)
     hello = Hello(
         cluster_id=identity.cluster_id,

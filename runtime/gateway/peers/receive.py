@@ -19,7 +19,8 @@ ALIVE_FRAME_NS_MIN = 100_000_000
 """A link may send ALIVE_FRAMES_MAX ALIVEs, and one more per ALIVE_FRAME_NS_MIN of its age."""
 
 DROPPED_IN_A_ROW_MAX = 10_000
-"""More messages in a row than this without room are a flood: Raft has far fewer in flight."""
+"""If more messages in a row than this are dropped for lack of room, the peer is flooding this
+replica. Raft has far fewer in flight."""
 
 
 @define(eq=False)

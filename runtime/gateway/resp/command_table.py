@@ -54,7 +54,7 @@ BUILTINS = (
     ("BGSAVE", -1, False),
     ("SHUTDOWN", -1, False),
 )
-"""In the order of `enum resp_builtin` in resp_connection.h."""
+"""The commands that need no actor, in the order of `enum resp_builtin` in resp_connection.h."""
 
 TRANSACTION = ("MULTI", "EXEC", "DISCARD")
 REPLACEABLE = frozenset(("SAVE", "BGSAVE", "SHUTDOWN", "DUMP", "RESTORE", "MEMORY", "DEBUG"))

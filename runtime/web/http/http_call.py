@@ -147,7 +147,8 @@ class HttpCall(GateRequest[Awaitable[Answered]]):
             route, _ = self.screen()
         except Problem:
             route = None
-        if route is None:  # An outsider must not be able to fill the traces.
+        # Do not trace a request that is refused, or an outsider could fill the traces.
+        if route is None:
             return await self._execute()
         attributes = tracing.rpc_attributes(route.message)
         attributes["http.request.method"] = self._request.method
@@ -165,7 +166,8 @@ class HttpCall(GateRequest[Awaitable[Answered]]):
                 await self.read(gate.policy)  # An invalid request need not wait for a leader.
             answer = await gate.admit(self)
         except (Problem, Rejected) as error:
-            # An earlier attempt may have passed, at another time or under another build.
+            # With an idempotency key, look for a stored reply. An earlier attempt may have passed,
+            # at another time or under another build.
             if not self.idempotency_key:
                 raise
             # These refer to the parsed values, which must not stay in memory during the wait.
@@ -209,7 +211,8 @@ class HttpCall(GateRequest[Awaitable[Answered]]):
         return b"" if route.actor.is_keyless else key_of(route.actor.key, self._names[1])
 
     async def read(self, policy: Policy) -> None:
-        """Raises Problem, Rejected, TooLarge and TurnedAway."""
+        """Check the path, and decode the request with the current build. Raises Problem, Rejected,
+        TooLarge and TurnedAway."""
         route, call = self.screen()
         self.calls = (call,)
         if self._decoded is not None and self._decoded.route is route:
@@ -241,8 +244,11 @@ class HttpCall(GateRequest[Awaitable[Answered]]):
             self._parts.gate.throttle(self.client, size // BYTES_PER_REQUEST)
 
     async def _in_thread(self, work: Callable[[], T], size_bytes: int) -> T:
-        """Read a dense request. That is no wait for the cluster, so it gives up its turn, and takes
-        a new one if it succeeds. Raises TurnedAway."""
+        """Read a *dense* request, one with very many values, in a thread. Raises TurnedAway.
+
+        Turns ration the cluster's time, and this work takes none of it. So the call gives up its
+        turn, and takes a new one if the reading succeeds.
+        """
         parts = self._parts
         self._end_turn(is_answered=False)
         has_room = partial(parts.gate.has_room_for, self.client)
@@ -277,7 +283,8 @@ class HttpCall(GateRequest[Awaitable[Answered]]):
         needs_search = may_be_extreme(route.message) and not is_read_by_c(route.message, body)
         if needs_search and (reason := extreme_number(message)):
             raise bad_request(reason)
-        # Before cluster version 13, it is the frame's lower limit that the error must name.
+        # Before cluster version 13, a frame has a lower limit. The error must then name that limit,
+        # so it is not raised here.
         if len(body) > MESSAGE_BYTES_MAX and self._parts.calls.frame_bytes_max > MESSAGE_BYTES_MAX:
             raise TooLarge(f"{arguments_too_large(len(body)).capitalize()}.")
         return body
@@ -291,7 +298,10 @@ class HttpCall(GateRequest[Awaitable[Answered]]):
             self._is_probe = await self._parts.keys.needs_probe(self._stored_key(), account)
 
     def send(self) -> Awaitable[Answered]:
-        """The result must be awaited at once, and sends before it waits. Raises Problem."""
+        """Have the gate judge the call, and return an awaitable for its answer. Raises Problem.
+
+        The caller must await the result at once. It sends the request before it first waits.
+        """
         (call,) = self.calls
         permit = self._parts.gate.judge(self.client, call, self.findings)
         if isinstance(permit, Refusal):
@@ -336,7 +346,8 @@ class HttpCall(GateRequest[Awaitable[Answered]]):
         return digest(key + b"\0" + self.client.principal.key_space)
 
     def _guest(self) -> bytes:
-        """What the cluster counts a guest's keys by; empty for others."""
+        """Return the id under which the cluster counts a guest's idempotency keys. It is empty for
+        clients that are not guests."""
         if self.client.principal.guest is None:
             return b""
         return digest(self.client.account.encode(errors="surrogatepass"))

@@ -104,7 +104,8 @@ def fields_of_body(body: bytes) -> Any:
 
 
 def _decoded(decode: Callable[[bytes], Any], text: bytes) -> Any:
-    """Names a lone surrogate, for which msgspec may say that the JSON is truncated."""
+    """Decode JSON, or raise Problem. If the cause is a lone surrogate, the Problem says so, since
+    msgspec may only say that the JSON is truncated."""
     try:
         return _validated(decode, text)
     except Problem:

@@ -53,7 +53,7 @@ class DeclaredOutcome(Outcome):
 
 
 def _current_names(schema: dict[str, Any]) -> dict[tuple[str, str], tuple[str, str]]:
-    """The names of each actor and message, by all the names that they have had."""
+    """Map each pair of names that an actor and a message have ever had to their current names."""
     current: dict[tuple[str, str], tuple[str, str]] = {}
     for message in schema["messages"].values():
         message_names = [message["name"], *message.get("was", ())]
@@ -81,7 +81,8 @@ def _differs_for_pages(message: type) -> bool:
 
 @define(eq=False)
 class Exposure:
-    """Raises OperatorError if the app exposes nothing."""
+    """The commands, queries and events that one build exposes. Creating it raises OperatorError if
+    the app exposes nothing."""
 
     app: App
     schema: bytes = field(init=False)
@@ -180,7 +181,8 @@ class Exposure:
             raise Unreadable(self.name_of(id)) from error
 
     def declared(self, outcome: Outcome) -> Outcome:
-        """The DeclaredOutcome; or the outcome itself, if it is a failure or cannot be decoded."""
+        """Return an outcome as this build declares it. A failure, or an outcome that cannot be
+        decoded, is returned as it is."""
         id = outcome.message_id
         if not outcome.status:
             with suppress(Unreadable):

@@ -34,7 +34,8 @@ from ..wire.browser_protocol import Frame
 REASON_BYTES_MAX = Limits().reason_bytes_max
 TOO_LARGE = "the request is too large"
 UTC_OFFSET = re.compile(rb":\d\d(\.\d+)?[+-]\d\d")
-"""A page sends a datetime as text, and a replica's decoder would keep its offset."""
+"""Matches the UTC offset of a datetime. A page sends a datetime as text, and a replica's decoder
+would keep its offset."""
 Checked = tuple[Route, Frame | Outcome]
 """A result of `checked_frame`, with the route for which it holds."""
 
