@@ -194,6 +194,9 @@ def test_the_bank_and_its_history(reader: Reader):
     wait_until(lambda: open_history(Path("leftfold-data")).last >= 5, "the session is closed")
     reader.follow(until="leftfold sql")
     reader.actual["14:00"] = f"{datetime.now():%F %T.%f}"
+    reader.follow(until="select price")
+    for _ in range(2):  # tools/sql/test_object_tables.py runs these on an order book.
+        assert reader.steps.popleft().language == "sql"
     reader.follow()
 
     assert state(reader, "Account", "alice") == {"cents": 70}
