@@ -182,8 +182,8 @@ class Paths:
             return _attribute_of(value, attribute[1]), path[attribute.end() :]
         if issubclass(type(value), SEQUENCES):
             position = POSITION.match(path)
-            is_there = position and int(position[1]) < len(value)
-            return (value[int(position[1])], path[position.end() :]) if is_there else (None, "")
+            if position and int(position[1]) < len(value):
+                return value[int(position[1])], path[position.end() :]
         if issubclass(type(value), MAPPINGS):
             if id(value) not in self._indexes:
                 self._indexes[id(value)] = {f"[{key_text(k)}]": v for k, v in _entries_of(value)}

@@ -29,7 +29,8 @@ def read_copy(
         raise Unreadable(f"the constant {shown_name(name)} cannot be copied: {error}") from error
     finally:
         _native.mark_named(constants)
-    return _native.read_heap(entries, count, tuple(map(reading_of, layouts_of(found))))[0]
+    readings = tuple(map(reading_of, layouts_of(found)))
+    return _native.read_heap(memoryview(entries), count, readings)[0]
 
 
 def shown_name(name: str) -> str:

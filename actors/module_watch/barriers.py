@@ -5,7 +5,7 @@ These lists decide whether a command fails, so changing one requires a new rule 
 
 import sys
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import cache
 from types import LazyImportType
 from typing import Any
@@ -24,7 +24,7 @@ MACHINE = tuple(f"{OWN}.actors.{part}." for part in ("machine", "releases", "hea
 """The packages that run the app's code on a replica."""
 
 _OF_SEQUENCES = "__iadd__ __imul__ __setitem__ __delitem__ append clear extend insert pop remove"
-MUTATORS: dict[type, list[str]] = {
+MUTATORS: dict[type, Sequence[str]] = {
     list: f"{_OF_SEQUENCES} reverse sort".split(),
     deque: f"{_OF_SEQUENCES} reverse appendleft extendleft popleft rotate".split(),
     set: [
@@ -50,7 +50,7 @@ def _complete(watched: Any, base: Any) -> None:
     """Give a subclass its barriers, and the looks of its base."""
 
     def show(container: object) -> str:
-        return base.__repr__(container) if base is list else repr(base.copy(container))
+        return base.__repr__(container) if base is list else repr(base.copy(container))  # pyright: ignore
 
     def reduce(container: object, protocol: int) -> object:
         return base.copy(container).__reduce_ex__(max(protocol, 2))

@@ -306,7 +306,7 @@ class Walk:
 
     def _enter_without_barrier(self, value: Any, number: int) -> Iterable[object]:
         cls = type(value)
-        if cls in (BuiltinFunctionType, MethodWrapperType):
+        if issubclass(cls, BuiltinFunctionType | MethodWrapperType):
             owner = value.__self__
             # As `note = LOG.append`, which the container's new class comes too late for.
             bases = (base for base in MUTATORS if issubclass(type(owner), base))

@@ -85,9 +85,10 @@ class ModuleWatch(_native.WatchedObjects):
         """List the modules that the actors lead to, and all that are loaded from the same packages."""
         named = self._names.modules
         packages = {name.partition(".")[0] for name in named} - {OWN} | self._packages
+        loaded: dict[str, Any] = sys.modules.copy()
         others = {
             name: module
-            for name, module in sys.modules.copy().items()
+            for name, module in loaded.items()
             if name.partition(".")[0] in packages and issubclass(type(module), ModuleType)
         }
         return [*named.values(), *(others[name] for name in sorted(others.keys() - named.keys()))]

@@ -105,7 +105,7 @@ def test_no_request_fails_on_the_way_from_0_12_0(tmp_path, monkeypatch):
         check = "upgrade", "--check", "tea_room:app", "--dir", cluster.path(1)
         listed = 'scratch=["tea_room.CALLS", "tea_room.PRICES"]'
         checked = leftfold(*check, cwd=write(tmp_path / "empty", "scratch=[]"))
-        assert checked.returncode == 1 and listed in " ".join(checked.stdout.split()), checked
+        assert checked.returncode == 1 and listed in checked.stdout, checked.stdout
 
         restart_all(cluster, write(tmp_path / "listed", listed))
         wait_until(lambda: versions() == {NEWEST}, "the newest cluster version", cluster.output)

@@ -10,6 +10,7 @@ from types import SimpleNamespace
 from unittest import mock
 
 from leftfold.actors.machine.machine import Machine
+from leftfold.actors.module_watch.watch import ModuleWatch
 from leftfold.runtime.protocol.snapshot_file import _Reader
 from leftfold.shm import Counters
 
@@ -35,6 +36,7 @@ def shared(loop):
     _freeze_once()
     try:
         with (
+            mock.patch.object(ModuleWatch, "is_watched", _unless_simulator(ModuleWatch.is_watched)),
             mock.patch.object(gc, "freeze", lambda: None),
             mock.patch.object(Machine, "collect_garbage", lambda self, generation=2: None),
             mock.patch.object(Counters, "attach", lambda path, role, **_: attach(path, role)),
@@ -53,6 +55,11 @@ def shared(loop):
     finally:
         gc.collect()
         _drop_unused_views()
+
+
+def _unless_simulator(is_watched):
+    """Treat the simulator as a library, since a handler pays its costs by changing it."""
+    return lambda watch, name: name.partition(".")[0] != __package__ and is_watched(watch, name)
 
 
 @cache

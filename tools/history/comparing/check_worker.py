@@ -162,7 +162,7 @@ def _fork_all(forker: Forker, starts: _Starts, first: int, last: int) -> None:
     arguments = history, builds, before, first, last
     new, old = Agreement.pair()
     with new.own, old.own:
-        forker.fork(UPGRADED, fold_worker.upgraded(*arguments, new))
+        forker.fork(UPGRADED, fold_worker.upgraded(*arguments, active, new))
         forker.fork(BASELINE, fold_worker.baseline(*arguments, active, old))
 
 

@@ -406,7 +406,13 @@ def baseline(
 
 
 def upgraded(
-    history: History, builds: Builds, before: Machine, first: int, last: int, agreement: Agreement
+    history: History,
+    builds: Builds,
+    before: Machine,
+    first: int,
+    last: int,
+    active: BuildRecord | None,
+    agreement: Agreement,
 ) -> Iterator[bytes]:
     """The answers and the final state of the app in `sources`, if it takes over at entry
     `first`. Between them is a line with what its handlers have changed in its modules."""
@@ -414,7 +420,7 @@ def upgraded(
     if modules is not None:
         modules.noted = {}
     machine, transfer = _hand_over(before, history, builds.local_app)
-    active = builds.record_at(history.last)
+    active = active or builds.record_at(history.last)
     if active.sources and active.rules < NEWEST:
         machine = _under_newest_rules(machine, active, history, first, last)
     if not builds.local_record.is_called(active.name):

@@ -53,7 +53,7 @@ def test_the_sides_agree_only_on_the_same_bytes():
 @pytest.mark.campaign
 def test_mistakes_and_failing_commands_are_listed_together_by_line(release, tmp_path):
     start = "self.context.set_timer(Account.expire(), after=timedelta(seconds=1))"
-    app = "\napp = App(actors=[Account])\n"
+    app = "\napp = App(actors=[Account], scratch=[])\n"
     old = SOURCE.format(start=start, expire="pass")
     new = SOURCE.format(start=f"{start}; 1 // seconds", expire=f"{REFUND}; {DELETE}; [][0]")
     for name in ("high", "low"):
@@ -96,7 +96,9 @@ def test_mistakes_and_failing_commands_are_listed_together_by_line(release, tmp_
 def test_the_check_fails_for_a_cluster_below_the_version_floor(release, tmp_path, version):
     source = SOURCE.format(start="pass", expire="pass")
     module = release(source)
-    sources = write_sources(tmp_path / "app", IMPORTS + source + "\napp = App(actors=[Account])\n")
+    sources = write_sources(
+        tmp_path / "app", IMPORTS + source + "\napp = App(actors=[Account], scratch=[])\n"
+    )
     record = evolve(BuildRecord.read(record_of(sources)), rules=version)
     log = WrittenLog(tmp_path / "data", module.app, NAME)
     log.append(EntryKind.TERM_START, [record.encode()])
