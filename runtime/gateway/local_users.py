@@ -9,6 +9,7 @@ the other end. Any doubt refuses it.
 """
 
 import os
+import select
 import socket
 import sys
 from collections.abc import Callable
@@ -48,6 +49,14 @@ def is_own_user(descriptor: int) -> bool:
         return False
     finally:
         connection.detach()
+
+
+def has_hung_up(connection: socket.socket) -> bool:
+    """Return whether the other end has closed the connection, which then has no known user. Peers
+    leave such connections behind when they give up on a replica that is slow to start."""
+    poller = select.poll()
+    poller.register(connection, select.POLLRDHUP)
+    return bool(poller.poll(0))
 
 
 def can_tell_users() -> bool:

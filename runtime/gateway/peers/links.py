@@ -71,6 +71,7 @@ from ...replica.host_address import (
     is_unspecified,
 )
 from ...replica.server_socket import unmapped
+from ..local_users import has_hung_up
 from ..python_sockets import IN, OUT, PythonSockets
 from ..tls import PeerContexts, StreamBroken, TlsEngine
 from ..tls_stream import TlsStream
@@ -520,8 +521,9 @@ class Peers:
                 )
                 return
             if self.trusts is not None and not self.trusts(sock.fileno()):
+                if not has_hung_up(sock):
+                    self._reports.report_problem("user", OTHER_USER, self._now_ns)
                 sock.close()
-                self._reports.report_problem("user", OTHER_USER, self._now_ns)
                 continue
             sock.setblocking(False)
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)

@@ -18,6 +18,7 @@ from leftfold.actors.protocol.rules import NEWEST
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.gateway.listeners import listen
 from leftfold.runtime.gateway.peers.handshake import BULK_LINK
+from leftfold.runtime.gateway.peers.links import OTHER_USER
 from leftfold.runtime.protocol import slots
 from leftfold.runtime.replica.config import PeerLimits
 
@@ -422,3 +423,17 @@ def test_the_test_cluster_closes_all_its_sockets() -> None:
     running.until(running.linked, "linked")
     running.close()
     assert all(node.peers.listener.fileno() < 0 and not node.peers._links for node in nodes)
+
+
+@pytest.mark.parametrize("has_given_up", [False, True])
+def test_only_an_untrusted_peer_that_still_waits_is_reported(has_given_up: bool) -> None:
+    with cluster() as running:
+        node = running.start(1)
+        refused = []
+        node.peers.trusts = refused.append  # It returns None, and so trusts nobody.
+        with socket.create_connection(node.peers.listener.getsockname()) as peer:
+            if has_given_up:
+                peer.close()
+            running.until(lambda: refused, "the connection is refused")
+
+        assert any(OTHER_USER in line for line in node.logged) != has_given_up
