@@ -1,10 +1,11 @@
-"""The *buffers*: a bytearray, and a NumPy array of numbers or booleans.
+"""Makes writes to *buffers* undoable: bytearrays, and NumPy arrays of numbers or booleans.
 
-Compiled code writes to their memory, past any barrier. So each stored buffer has a `Record` with a copy of
-its committed content. A transaction compares the buffers of the actors that it has touched with those
-copies at each savepoint and at its end, and logs the differences (transaction/buffers.c).
+Compiled code writes to their memory, where no write can be intercepted. So each stored buffer has a
+`Record` with a copy of its committed content. A transaction compares the buffers of the actors that
+it has touched with those copies at each savepoint and at its end, and logs the differences
+(transaction/buffers.c).
 
-A serialized graph has a buffer's `parts`. Those are stored data, so they never change.
+A serialized graph stores a buffer as its `Parts`, so their format must never change.
 """
 
 import gc
@@ -24,11 +25,13 @@ NEW = 0
 SWEPT_FROM_BYTES = 1 << 20
 RECORD_BYTES = 256
 Parts = tuple[Any, ...]
-"""The bytes; for an array also its dtype, its shape, its order, and whether it is writable."""
+"""A buffer's bytes. An array also has its dtype, its shape, its order, and whether it is
+writable."""
 
 
 def is_buffer_class(cls: type) -> bool:
-    """Tell whether this is exactly one of the two classes. An app may import NumPy late, or never."""
+    """Tell whether this is exactly bytearray or ndarray. The latter is recognized by name, since an
+    app may import NumPy late, or never."""
     return cls is bytearray or (cls.__module__, cls.__name__) == ("numpy", "ndarray")
 
 
@@ -132,7 +135,7 @@ class Record:
 
 
 _RECORDS: dict[int, Record] = {}
-"""By the `id` of each buffer."""
+"""The record of each buffer, by the buffer's `id`."""
 
 
 @define
@@ -154,7 +157,7 @@ def _add_record(buffer: Any, owner: int) -> None:
 
 def _drop_unused(records: Iterable[Record]) -> None:
     for record in [*records]:
-        if sys.getrefcount(record.buffer) == 2:  # The record's, and the argument.
+        if sys.getrefcount(record.buffer) == 2:  # Only the record and the argument refer to it.
             del _RECORDS[id(record.buffer)], _native.BUFFERS[record.owner][id(record.buffer)]
             if not _native.BUFFERS[record.owner]:
                 del _native.BUFFERS[record.owner]
@@ -180,7 +183,8 @@ def adopt(buffer: Any, owner: int, is_loading: bool) -> Any:
 
 
 def cover(buffer: Any) -> None:
-    """Compare a buffer that the running command has stored too, until the transaction ends."""
+    """Include a buffer that the running command has stored in the comparisons, until the
+    transaction ends."""
     is_comparable = type(buffer) is bytearray or buffer.dtype.kind in "biufc"
     if is_comparable and id(buffer) not in _RECORDS:
         _add_record(buffer, NEW)
@@ -199,7 +203,7 @@ def find_changes(owners: Iterable[int]) -> list[tuple[Record, Parts]]:
 
 
 def end_transaction() -> None:
-    """Forget the buffers that `cover` has got."""
+    """Forget the buffers that were passed to `cover`."""
     for identity in _native.BUFFERS.pop(NEW, ()):
         del _RECORDS[identity]
 

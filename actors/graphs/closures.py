@@ -47,7 +47,7 @@ def assigns_any(code: CodeType, variables: set[str]) -> bool:
 
 
 class Closure:
-    """A closure in the state. Its attributes are stored data."""
+    """A closure in the state. Snapshots hold its attributes, so their names must not change."""
 
     def __init__(self, original: FunctionType) -> None:
         has_defaults = bool(original.__defaults__ or original.__kwdefaults__)
@@ -66,7 +66,8 @@ class Closure:
 
     @property
     def __call__(self) -> FunctionType:
-        """The function itself, since a method would add a frame to each call."""
+        """Return a new function with the stored variables. A method would add a frame to each
+        call."""
         template, cells = self.function, tuple(map(CellType, self.variables))
         keywords = self.keyword_defaults and {**self.keyword_defaults}
         return FunctionType(
@@ -79,7 +80,7 @@ class Closure:
         return getattr(self.__call__, name)
 
     def __deepcopy__(self, _memo: object) -> Closure:
-        return self  # As for any function.
+        return self  # `deepcopy` does not copy a function either.
 
     def __repr__(self) -> str:
         return f"<function {self.function.__qualname__}>"

@@ -7,14 +7,14 @@ from ..protocol.failure import WrongValue
 from ..protocol.plain_text import shown
 
 Found = tuple[Any, str | None]
-"""Where an object is: in an actor's class, or in (its type, its key); and in which field."""
+"""The location of an object: the actor, as its class or as (its type, its key), and the field."""
 Conflict = IntEnum(
     "Conflict", "TWO_ACTORS TWO_TYPES PAST_HOOK SHARED_DICT REHASHED CHANGED_CONSTANT", start=0
 )
 
 
 def error_for(number: int, culprit: object, first: Found, second: Found) -> WrongValue:
-    """What the command fails with."""
+    """Make the error with which a conflict fails its command."""
     error = WrongValue(_text(Conflict(number), culprit, first, second))
     error.fields = frozenset(field for _, field in (first, second) if type(field) is str)
     return error

@@ -33,7 +33,8 @@ IS_IMMUTABLE_TYPE, IS_HEAP_TYPE = 1 << 8, 1 << 9
 
 
 class Kind(IntEnum):
-    """How a heap holds the values of a class. The numbers are stored data, and heap.h has them too."""
+    """The way in which a serialized graph holds the values of a class. The numbers are stored, so
+    they must not change, and heap.h repeats them."""
 
     LEAF = 0
     TUPLE = 1
@@ -45,7 +46,7 @@ class Kind(IntEnum):
     DEQUE = 6
     SET = 7
     ORDERED_SET = 8
-    """A set in an open place, which keeps the order of insertion."""
+    """An undeclared set, which keeps the order of insertion."""
     DICT = 9
     TABLE = 10
     FUNCTION = 11
@@ -80,7 +81,8 @@ STANDARD_CLASSES = (
 )
 """The plain classes of the standard library that can be stored."""
 LIBRARIES = ("sortedcontainers",)
-"""The packages whose plain classes can be stored. A heap notes their attributes, which may change."""
+"""The packages whose plain classes can be stored. A serialized graph has a checksum of each class's
+attributes, since another release of the package may change them."""
 REMEDIES = {
     "generator": "store a list, or the position that it has reached",
     "bytearray": "use bytes",
@@ -101,23 +103,23 @@ REMEDIES = {
     "ReferenceType": "refer to the object itself",
     "SimpleQueue": "use a Queue or a deque",
 }
-"""By the name of a class that cannot be stored."""
+"""The advice for each class that cannot be stored, by the name of the class."""
 VIEW_REMEDY = "store a list of its items"
 GENERAL_REMEDY = "store the data that it is made from"
 
 
 def is_of_library(cls: type) -> bool:
-    """Whether it is from one of LIBRARIES."""
+    """Return whether a class comes from one of LIBRARIES."""
     return cls.__module__.partition(".")[0] in LIBRARIES
 
 
 def is_compiled(cls: type) -> bool:
-    """Whether it is written in C."""
+    """Return whether a class is written in C."""
     return cls.__flags__ & (IS_IMMUTABLE_TYPE | IS_HEAP_TYPE) != IS_HEAP_TYPE
 
 
 def why_not_plain(cls: type) -> str:
-    """What keeps a class from being plain, with the remedy; empty if it is."""
+    """Explain what keeps a class from being plain, with the remedy, or return "" if it is plain."""
     if cls in STANDARD_CLASSES:
         return ""
     if is_compiled(cls):
@@ -137,14 +139,14 @@ def why_not_plain(cls: type) -> str:
 
 
 def remedy_for(cls: type) -> str:
-    """For a class of Python or of a library."""
+    """Return the advice for a class of Python or of a library that cannot be stored."""
     if cls.__name__.endswith(("iterator", "_keys", "_values", "_items")):
         return VIEW_REMEDY
     return REMEDIES.get(cls.__name__, GENERAL_REMEDY)
 
 
 def slot_owners(cls: type) -> dict[str, type]:
-    """The class that has each slot, by name."""
+    """Map the name of each slot of a class to the base that defines the slot."""
     owners: dict[str, type] = {}
     for base in reversed(cls.__mro__):
         for name, member in () if is_compiled(base) else vars(base).items():
@@ -155,7 +157,7 @@ def slot_owners(cls: type) -> dict[str, type]:
 
 
 _named_attributes = WeakKeyDictionary[type, frozenset[str]]()
-"""A release asks for them again with each actor."""
+"""The cache of `attributes_named_by`, which a release calls again for each actor."""
 
 
 def attributes_named_by(cls: type) -> frozenset[str]:
@@ -179,7 +181,7 @@ def _find_named_attributes(cls: type) -> frozenset[str]:
 
 
 def stored_fields(cls: Any) -> list[str]:
-    """Those of a model or a record; none for any other class."""
+    """Return the field names of a pydantic model or a record, and nothing for any other class."""
     if is_model(cls):
         return [*cls.model_fields]
     return field_names(cls) if is_record(cls) else []
@@ -191,12 +193,12 @@ def has_class_default(cls: type, name: str) -> bool:
 
 
 def class_default(cls: type, name: str) -> object:
-    """What the class has under this name; attrs.NOTHING if it has nothing."""
+    """Return the member of a class or its bases with this name, or attrs.NOTHING."""
     return _member(cls, name)
 
 
 def is_changeless(cls: Any) -> bool:
-    """Whether it refuses assignments to its instances."""
+    """Return whether a class is frozen, and so refuses assignments to its instances."""
     if is_model(cls):
         return bool(cls.model_config.get("frozen"))
     return is_record(cls) and is_frozen(cls)

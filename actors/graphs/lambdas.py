@@ -1,8 +1,9 @@
 """Names the lambdas of a module, and the functions that are defined inside of others.
 
-A lambda is named by its scope and its text, since a release may put another in its place. A function has
-Python's qualified name, if it is the only one with that. No position is a part of a name, since a release
-that swapped two would swap their meanings.
+The state stores a function by a name, which must mean the same in the next release. A lambda is
+named by its scope and its source text, since a release may put another lambda in the same spot. An
+inner function has Python's qualified name, unless another function shares it. No name includes a
+position, since a release that swapped two functions would then swap their meanings.
 """
 
 import ast
@@ -16,7 +17,8 @@ Span = tuple[int | None, ...]
 
 
 def inner_functions(module: ModuleType, source: str | bytes) -> dict[CodeType, str]:
-    """Name the code of each. closures.py adds the variables that it uses."""
+    """Map the code of each lambda and inner function of a module to its name. closures.py appends
+    the variables that a closure uses."""
     tree = parsed(source)
     with warnings.catch_warnings(action="ignore"):
         compiled = compile(tree, module.__name__, "exec", dont_inherit=True)
@@ -35,21 +37,21 @@ def inner_functions(module: ModuleType, source: str | bytes) -> dict[CodeType, s
 
 
 def is_same_lambda(name: str, other: str) -> bool:
-    """For two names with their modules. A release may move a lambda within its module, or move its
-    scope to another."""
+    """Tell whether two names, each with its module, mean the same lambda. A release may move a
+    lambda within its module, or move its scope to another module."""
     (module, _, path), (other_module, _, other_path) = name.partition(":"), other.partition(":")
     text, other_text = path.partition(" ")[2], other_path.partition(" ")[2]
     return bool(text) and text == other_text and (module == other_module or path == other_path)
 
 
 def parsed(source: str | bytes) -> ast.Module:
-    """Python has given its warnings when it imported this source."""
+    """Parse a source without warnings, which Python has already given on import."""
     with warnings.catch_warnings(action="ignore"):
         return ast.parse(source)
 
 
 def source_of(module: ModuleType) -> str | bytes | None:
-    """None if its loader has none."""
+    """Return a module's source, or None if its loader cannot supply it."""
     loader: Any = getattr(module, "__loader__", None)
     try:
         return loader.get_source(module.__name__)
@@ -58,7 +60,7 @@ def source_of(module: ModuleType) -> str | bytes | None:
 
 
 def _file_text(module: ModuleType) -> bytes | None:
-    """Some loaders, such as that of pytest, give only the file."""
+    """Read a module's file, since some loaders, such as pytest's, have no `get_source`."""
     try:
         return module.__loader__.get_data(module.__file__)  # pyright: ignore
     except AttributeError, OSError, TypeError:
@@ -81,6 +83,7 @@ def _span(node: ast.expr) -> Span:
 
 
 def _text_of(code: CodeType, texts: dict[Span, str]) -> str | None:
-    """A lambda returns at the position of its body."""
+    """Return the source of a lambda, or None. It is found through the position of the return
+    instruction, which is that of the lambda's body."""
     spans = (span for span in reversed([*code.co_positions()]) if span in texts)
     return texts.get(next(spans, ())) if code.co_name == "<lambda>" else None

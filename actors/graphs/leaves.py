@@ -1,7 +1,8 @@
 """The *leaves*: values that cannot change, and that hold nothing which can.
 
-Each row says how a value becomes scalars, classes, other leaves and tuples, and how it comes back as an instance of its class.
-That is stored data, so a row never changes. It serves the app's subclasses of its class too.
+Each class has a *row* in a table, which is a `Leaf`. The row says how to take a value apart into
+scalars, classes, other leaves and tuples, and how to rebuild it. Snapshots hold those parts, so a
+row must never change. A row also serves the app's subclasses of its class.
 """
 
 # pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
@@ -32,9 +33,9 @@ class Leaf(NamedTuple):
     """How the values of one class are stored."""
 
     parts: Callable[[Any], Any]
-    """Raises TypeError for a value that cannot be stored."""
+    """Takes a value apart. Raises TypeError for a value that cannot be stored."""
     build: Callable[[Any, Any], Any]
-    """Takes the class and the parts."""
+    """Rebuilds a value from its class and its parts."""
     is_total: bool = True
     """Whether `parts` takes every value."""
     is_global: bool = False
@@ -42,7 +43,7 @@ class Leaf(NamedTuple):
 
 
 def _is_parsed_zone(cls: type) -> bool:
-    """Whether it is that of the fixed offsets which pydantic parses."""
+    """Return whether this is the class of the fixed offsets that pydantic parses."""
     return cls.__name__ == "TzInfo" and cls.__module__.startswith("pydantic_core")
 
 
@@ -71,7 +72,8 @@ def _uuid(cls: type[UUID], data: bytes) -> UUID:
 
 
 def _member_parts(member: enum.Enum) -> tuple[str, int | str | None]:
-    """The value finds a member that a release has renamed."""
+    """Return an enum member's name and value. The value finds the member after a release has
+    renamed it."""
     value = member._value_
     if type(member).__members__.get(member._name_) is not member:
         raise TypeError(f"{type(member).__qualname__} does not list this member: store its value")
@@ -84,7 +86,7 @@ def _member(cls: type[enum.Enum], parts: tuple[str, int | str | None]) -> enum.E
     name, value = parts
     if name in cls.__members__:
         return cls[name]
-    # A number may have passed to another member.
+    # Only a str identifies a renamed member, since a number may have passed to another member.
     heir = cls._value2member_map_.get(value) if type(value) is str else None
     if heir is None:
         raise LookupError(f"{cls.__qualname__}.{name}")
@@ -110,8 +112,8 @@ def _getter_parts(getter: Any) -> tuple[Any, ...]:
 
 
 def _hint_parts(hint: Any) -> tuple[Any, ...]:
-    """`Stack[int]()` keeps its hint in `__orig_class__`. Python caches hints by equality, so the
-    order of a union depends on the process."""
+    """Take a type hint apart, such as the one that `Stack[int]()` keeps in `__orig_class__`. A
+    union is sorted: Python caches hints by equality, so its order depends on the process."""
     arguments = [None if each is NoneType else each for each in hint.__args__]
     if hint.__origin__ is Union:
         return None, *sorted(arguments, key=repr)
@@ -157,7 +159,8 @@ def _called(cls: Any, parts: Any) -> Any:
 
 @cache
 def leaves() -> dict[type, Leaf]:
-    """By class. Few apps need it, so its modules are imported late."""
+    """Return the row of each leaf class. Few apps need the table, so its modules are imported
+    late."""
     zone = Leaf(zone_parts, lambda _, parts: zone_from(parts), is_total=False)
     getter = Leaf(_getter_parts, lambda cls, parts: cls(*parts), is_total=False)
     logger = Leaf(
@@ -208,7 +211,8 @@ def _text(text: str) -> str:
 
 
 def _pydantic_leaf(cls: type) -> Leaf | None:
-    """They are not among `leaves`, since an app may import pydantic at any time, or never."""
+    """Return the row of a pydantic class, or None. These rows are not in `leaves`, since an app may
+    import pydantic at any time, or never."""
     if _is_parsed_zone(cls):
         return Leaf(lambda zone: int(zone.utcoffset(None).total_seconds()), _called)
     if (cls.__module__, cls.__name__) == ("pydantic.types", "SecretStr"):
@@ -240,7 +244,7 @@ def later_leaf(cls: type) -> Leaf | None:
 
 
 def has_own_row(cls: type) -> bool:
-    """Whether it is a leaf, and not only a subclass of one."""
+    """Return whether a class is a leaf itself, and not only a subclass of one."""
     return cls in leaves() or (_pydantic_leaf(cls) or later_leaf(cls)) is not None
 
 

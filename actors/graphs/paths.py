@@ -55,7 +55,7 @@ class Holder:
         return self.path + self.form.format(key_text(key) if self.form == "[{}]" else key)
 
     def path_of(self, value: object) -> str | None:
-        """Return the path of a part; None if it is none."""
+        """Return the path of a part; None if the value is not a part."""
         index = self._indexes.get(id(value))
         return None if index is None else self.path_at(index)
 
@@ -78,7 +78,7 @@ class Paths:
         self._modules = modules
         self._is_own = is_own
         self.constants: dict[int, tuple[Holder, object]] = {}
-        """By `id`, each with the holder that names it."""
+        """Maps the `id` of each constant to the holder that names it, and to the constant."""
         self._holders: list[Holder] = []
         self._entered = set[int]()
         self._are_named: dict[type, bool] = {}
@@ -121,7 +121,8 @@ class Paths:
         return _of_classes(values, named, classes), _of_classes(values, containers, classes)
 
     def _is_named(self, cls: type) -> bool:
-        """A tuple or a leaf is a value, and an enum's member has a name of its own."""
+        """Tell whether the instances of a class may be constants. A tuple or a leaf is stored by
+        value, and an enum's member has a name of its own."""
         if cls not in self._are_named:
             is_own = not (kinds.is_compiled(cls) or issubclass(cls, type)) and self._is_own(cls)
             is_object = (
@@ -210,7 +211,7 @@ def attributes_in(value: object) -> dict[str, object]:
 
 
 def is_plain(cls: type) -> bool:
-    """Tell whether its instances can be stored as objects with attributes."""
+    """Tell whether the instances of a class can be stored as objects with attributes."""
     try:
         return not (leaf_of(cls) or kinds.why_not_plain(cls))
     except Exception:  # noqa: BLE001 (a metaclass may raise for each attribute that is missing)
@@ -218,7 +219,8 @@ def is_plain(cls: type) -> bool:
 
 
 def is_actor_class(cls: type) -> bool:
-    """Tell that without `hasattr`, which a metaclass may answer."""
+    """Tell whether this is an actor class. `hasattr` is avoided, since a metaclass may answer
+    it."""
     return any("__actor__" in vars(base) for base in cls.__mro__)
 
 

@@ -1,4 +1,9 @@
-"""The classes that replace others, in the state or while it is read."""
+"""The *stand-ins*: classes that replace others in the state, or while the state is read.
+
+Some classes of the standard library keep their data in C, where the undo log sees no write. A
+commit replaces an instance by a stand-in, which behaves alike but keeps its data in attributes or
+in a dict.
+"""
 
 import re
 from collections import OrderedDict
@@ -15,21 +20,23 @@ from .stored_random import StoredRandom
 
 
 class StoredOrder(dict[Any, Any]):
-    """An OrderedDict in the state. The original keeps its order where no watcher sees it. To programs
-    this one looks the same, except under `type()`."""
+    """An OrderedDict in the state. The original keeps its order where the undo log sees no change.
+    To programs, the stand-in looks the same, except under `type()`."""
 
     @property
     def __class__(self) -> type:  # pyright: ignore[reportIncompatibleMethodOverride]
         return OrderedDict
 
     def move_to_end(self, key: Any, last: bool = True) -> None:
-        """As in an OrderedDict. Moving a key to the front moves all others."""
-        if type(key) not in (int, str, bytes) and key in self:  # An equal key may differ from it.
+        """Move a key to either end, as an OrderedDict does. Moving it to the front moves all other
+        keys."""
+        # The stored key may be another, equal object.
+        if type(key) not in (int, str, bytes) and key in self:
             key = self._stored(key)
         if RUNNING_ENTRY.rules.builtins_followed and [
             *islice(reversed(self) if last else self, 1)
         ] == [key]:
-            return  # A loop over it goes on.
+            return  # The key is there already, and a running loop must not fail.
         self[key] = self.pop(key)
         for other in () if last else [*self][:-1]:
             self[other] = self.pop(other)
@@ -38,14 +45,14 @@ class StoredOrder(dict[Any, Any]):
         finder = _KeyFinder(key)
         try:
             self.get(finder)
-        except AttributeError, TypeError:  # Its `__eq__` takes no strangers.
+        except AttributeError, TypeError:  # A key's `__eq__` refuses other classes.
             pass
         if finder.found:
             return finder.found[0]
         return next(stored for stored in reversed(self) if stored is key or stored == key)
 
     def popitem(self, last: bool = True) -> tuple[Any, Any]:
-        """As in an OrderedDict."""
+        """Remove and return the last or the first entry, as an OrderedDict does."""
         if not self:
             raise KeyError("dictionary is empty")
         if last:
@@ -54,12 +61,12 @@ class StoredOrder(dict[Any, Any]):
         return key, self.pop(key)
 
     def copy(self) -> Any:
-        """A real OrderedDict."""
+        """Return a copy, which is a real OrderedDict."""
         return OrderedDict(self)
 
     @classmethod
     def fromkeys(cls, keys: Any, value: Any = None, /) -> Any:  # pyright: ignore[reportIncompatibleMethodOverride]
-        """A real OrderedDict."""
+        """Make a real OrderedDict with these keys."""
         return OrderedDict.fromkeys(keys, value)
 
     def __or__(self, other: Any) -> Any:
@@ -84,7 +91,8 @@ class StoredOrder(dict[Any, Any]):
 
 
 class _KeyFinder:
-    """A dict compares it with its own key that equals a given one."""
+    """A probe that finds the very key object in a dict that equals a given key. The lookup passes
+    that object to `__eq__`."""
 
     def __init__(self, key: object) -> None:
         self.key = key
@@ -100,11 +108,12 @@ class _KeyFinder:
 
 
 class StoredCount:
-    """An `itertools.count` in the state. Its attributes are stored data."""
+    """An `itertools.count` in the state. Snapshots hold its attributes, so their names must not
+    change."""
 
     def __init__(self, original: count[int]) -> None:
         numbers = re.fullmatch(r"count\((-?\d+)(?:, (-?\d+))?\)", repr(original))
-        if numbers is None:  # It shows its position in no other way.
+        if numbers is None:  # A count reveals its position only in its repr.
             raise TypeError("a stored count takes only ints: keep the next number in an attribute")
         self.next, self.step = map(int, numbers.groups("1"))
 
@@ -125,7 +134,8 @@ class StoredCount:
 
 
 class StoredPartial:
-    """A `functools.partial` in the state. Its attributes are stored data."""
+    """A `functools.partial` in the state. Snapshots hold its attributes, so their names must not
+    change."""
 
     def __init__(self, original: partial[Any]) -> None:
         if vars(original):
@@ -140,7 +150,8 @@ class StoredPartial:
 
     @property
     def __call__(self) -> partial[Any]:
-        """A method would add a frame, which decides whether the log answers a call of the clock."""
+        """Return a real partial to call. A method would add a frame, and the calling frame decides
+        whether the log answers a call of the clock."""
         return partial(self.func, *self.args, **self.keywords)
 
     def __repr__(self) -> str:
@@ -148,10 +159,11 @@ class StoredPartial:
 
 
 STAND_INS: dict[type, type] = {count: StoredCount, Random: StoredRandom, partial: StoredPartial}
-"""For the classes whose parts C cannot visit. A commit makes the stand-in from the original. To programs
-it looks the same, except under `type()`."""
+"""The stand-in for each class whose parts C cannot visit. A commit makes the stand-in from the
+original. To programs it looks the same, except under `type()`."""
 ALL_STAND_INS: dict[type, type] = {**STAND_INS, **LOCKS, FunctionType: Closure}
-"""The same with those whose originals are never stored by name. Only a closure is replaced, of all functions."""
+"""STAND_INS, and also the stand-ins whose originals are never stored by name. Among functions, only
+closures are replaced."""
 
 
 class FieldDefaults(dict[Any, Any]):
@@ -161,4 +173,5 @@ class FieldDefaults(dict[Any, Any]):
 
 
 class Gone:
-    """What a release reads in place of something that the new build lacks. It cannot be stored."""
+    """The base of the placeholders that a release reads for something that the new build lacks.
+    They cannot be stored."""

@@ -1,4 +1,5 @@
-"""The stand-ins for locks and conditions. Their attributes are stored data.
+"""The stand-ins for locks and conditions. Snapshots hold their attributes, so those names must not
+change.
 
 No rollback releases a real lock, so the depth of a stored one is an attribute. One thread runs all
 handlers, so nothing could end a wait: a call that would wait raises RuntimeError.

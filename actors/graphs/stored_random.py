@@ -1,7 +1,7 @@
 """The stand-in for a `random.Random`, which draws the same numbers.
 
-The original keeps its Mersenne Twister where no watcher sees it. Here that is two attributes, of which
-most draws change only the position.
+The original keeps its Mersenne Twister where the undo log sees no change. The stand-in keeps it in
+the attributes `words` and `position`, and most draws change only the position.
 """
 
 from operator import index
@@ -18,8 +18,8 @@ ALL_WORDS = Struct(f"<{WORDS}I")
 
 @_native.add_draws
 class StoredRandom(Random):
-    """Its attributes are stored data. All methods of a Random draw through `random` and `getrandbits`,
-    which random_draws.c adds."""
+    """A Random in the state. Snapshots hold its attributes, so their names must not change. All
+    methods of a Random draw through `random` and `getrandbits`, which random_draws.c adds."""
 
     def __init__(self, original: Random) -> None:  # pyright: ignore[reportMissingSuperCall]
         vars(self).update(vars(original))
@@ -38,23 +38,23 @@ class StoredRandom(Random):
         self.position: int = position
 
     def seed(self, a: Any = None, version: int = 2) -> None:
-        """As in a Random."""
+        """Seed the generator, as a Random does."""
         original = Random(0)
         original.seed(a, version)
         self._take_state_of(original)
 
     def getstate(self) -> tuple[Any, ...]:
-        """As in a Random."""
+        """Return the generator's state, in the format of a Random."""
         return self.VERSION, (*ALL_WORDS.unpack(self.words), self.position), self.gauss_next
 
     def setstate(self, state: tuple[Any, ...]) -> None:
-        """As in a Random."""
+        """Restore a state that `getstate` has returned."""
         original = Random(0)
         original.setstate(state)
         self._take_state_of(original)
 
     def _draw_many_bits(self, k: int, /) -> int:
-        """Do what `getrandbits` does not do itself, which is anything but one word."""
+        """Draw bits for `getrandbits`, which itself handles only requests for one word."""
         if k < 0:
             return Random(0).getrandbits(k)  # It raises.
         bits = 0

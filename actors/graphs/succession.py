@@ -1,8 +1,10 @@
 """Decides what becomes of a stored constant when another build takes over.
 
-A constant passes to the new build's object of the same name only if that has the same content, or if
-`App(follow=[...])` covers the name. Otherwise an old order would silently get a new price. The verdict
-is replicated, and depends only on what the two imports have left.
+A constant is stored by name, so an order may hold `PRICES["tea"]` while a release changes that
+price. The constant passes to the new build's object of the same name, its *heir*, only if that has
+the same content, or if `App(follow=[...])` covers the name. Otherwise an old order would silently
+get a new price. The decision is replicated state, so it depends only on the objects that importing
+the two builds has created.
 
 Code is compared by name, since every release changes code. An attribute that only the new object has is
 no difference, since a stored copy would have gained it too.
@@ -80,7 +82,8 @@ class Succession:
         return namesake if self._is_followed(constant) else Fate.CHANGED
 
     def _new_constant(self, name: str) -> object:
-        """A table may have moved to another module."""
+        """Find the new build's constant for a name, or return MISSING. Its table may have moved to
+        another module."""
         new = self._new
         found = new.heir_of(name, self._old)
         if id(found) in new.constants or new.paths is None:
@@ -96,7 +99,8 @@ class Succession:
         return isinstance(holder, Holder) and holder.has_position
 
     def _is_followed(self, constant: object) -> bool:
-        """Any of its lasting paths will do, since the author need not know which one is stored."""
+        """Tell whether `App(follow=...)` covers a constant. Any path without a position will do,
+        since the author need not know which path is stored."""
         holder, _ = self._old.constants[id(constant)]
         if isinstance(holder, Holder) and holder.has_position:
             return False
@@ -106,7 +110,8 @@ class Succession:
         return any(self._covers(entry, name) for entry in listed for name in names)
 
     def _covers(self, entry: str, name: str) -> bool:
-        """`entry` may name a table in any module that has imported it."""
+        """Tell whether an entry of `follow` covers a name. The entry may name a table through any
+        module that has imported it."""
         module, _, path = name.partition(":")
         if _begins_with(f"{module}.{path}", entry):
             return True
@@ -123,7 +128,7 @@ class Succession:
     def to_copy_with(self, constant: object) -> list[object]:
         """List a constant that has no heir, and those inside it that have none either."""
         found, seen, waiting = [constant], {id(constant)}, [constant]
-        for holder in waiting:  # It grows.
+        for holder in waiting:  # The list grows during the loop.
             for part in _parts_of(holder, self._old):
                 if type(part) in SCALARS or id(part) in seen:
                     continue
@@ -143,7 +148,7 @@ class Succession:
     def _has_same_content(self, old: object, new: object) -> bool:
         waiting: list[Pair] = [(old, new)]
         seen = {(id(old), id(new))}
-        for was, now in waiting:  # It grows, and keeps the ids in use.
+        for was, now in waiting:  # The list grows, and keeps the ids in use.
             is_inner_constant = was is not old and id(was) in self._old.constants
             if is_inner_constant and self._follows_to(was, now):
                 continue
@@ -196,7 +201,8 @@ class Succession:
         return is_alike and all(any(self._is_same_member(a, b) for b in others) for a in rest)
 
     def _is_same_member(self, was: object, now: object) -> bool:
-        """A named member is compared by its name, since it may lead back to its set."""
+        """Compare two members of sets. A constant is compared by name, since it may lead back to
+        its set."""
         if id(was) in self._old.constants:
             return self._new_constant(self._old.name_of(was)) is now
         if type(was).__eq__ is object.__eq__ and not isinstance(was, Enum):
@@ -210,7 +216,8 @@ def _begins_with(path: str, beginning: str) -> bool:
 
 
 def _plain_class(value: object) -> type:
-    """A container of a module has a subclass of its own class, with a barrier."""
+    """Return a value's class as the app wrote it. A container of a module has a subclass that
+    intercepts writes."""
     cls = type(value)
     return cls.__mro__[1] if "__shape__" in vars(cls) else cls
 
@@ -240,7 +247,8 @@ def _items_of(value: Any) -> Iterator[object]:
 
 
 def _attributes_of(value: object, names: Names) -> dict[str, object]:
-    """The attributes of a library's object may be its caches, which differ between replicas."""
+    """Return the attributes that count as an object's content. A library's object has none, since
+    its attributes may be caches, which differ between replicas."""
     cls = type(value)
     is_data = cls is SimpleNamespace or (not issubclass(cls, type | Enum) and names.is_own(cls))
     return attributes_in(value) if is_data else {}

@@ -1,7 +1,8 @@
 """Fits stored objects to a class whose attributes have changed, or for which an upcaster runs.
 
-A new field gets its default. What is left without a home is a *loss*, on which a release's judge decides.
-Whatever else does not fit raises `Unreadable`.
+A new field gets its default. A stored attribute that the class no longer has is *homeless*. Unless
+it holds its default, dropping it is a *loss*, and the checks of the release decide whether to
+accept that. Whatever else does not fit raises `Unreadable`.
 
 An actor may have a million such objects. So all that follows from the names of their attributes is worked
 out once, as a `Fit`.
@@ -31,10 +32,11 @@ Names = tuple[str, ...]
 
 
 class Unreadable(ValueError):
-    """A build cannot take a stored object."""
+    """The error for a stored object that a build cannot load."""
 
     def __init__(self, text: str, *, has_remedy: bool = False, renaming: str = "") -> None:
-        """With `has_remedy`, the text goes on after a colon with a change to that build's code."""
+        """Make the error. With `has_remedy`, the text continues after a colon with a change to the
+        build's code."""
         super().__init__(text)
         self.problem = text.partition(": ")[0] if has_remedy else text
         self.renaming = renaming
@@ -47,7 +49,7 @@ class Loss(NamedTuple):
     cls: type
     name: str
     is_left_out: bool
-    """Whether the class still has it, and an upcaster did not return it."""
+    """Whether the class still has the attribute, but an upcaster did not return it."""
 
 
 class Fit(NamedTuple):
@@ -76,7 +78,7 @@ class Adaptation:
     new_names: dict[str, str] = Factory(dict[str, str])
     """The attributes that `App(renamed=...)` gives another name, by their stored names."""
     objects: dict[int, tuple[object, Fields]] = Factory(dict[int, tuple[object, Fields]])
-    """By `id`, each with its attributes."""
+    """Maps the `id` of each object to the object and its attributes."""
     slots: dict[str, type] = Factory(lambda self: kinds.slot_owners(self.cls), takes_self=True)
     known: frozenset[str] = Factory(
         lambda self: kinds.attributes_named_by(self.cls), takes_self=True
@@ -86,7 +88,7 @@ class Adaptation:
         lambda self: _properties_of(self.cls) - _properties_of(self.former or self.cls),
         takes_self=True,
     )
-    """Each would hide a stored attribute of its name."""
+    """The properties that the class has gained. Each would hide a stored attribute of its name."""
     _fits: dict[Names, Fit] = Factory(dict[Names, Fit])
     _former_defaults: dict[str, object] = Factory(dict[str, object])
 
@@ -118,7 +120,7 @@ class Adaptation:
 
     @cached_property
     def _fixed(self) -> list[str]:
-        """The other new fields."""
+        """The new fields whose default does not depend on other fields."""
         return [name for name in self._new_fields if name not in self._computed]
 
     @property
@@ -175,7 +177,8 @@ class Adaptation:
         return self._fits[names]
 
     def _has_home(self, name: str) -> bool:
-        """An attribute that neither build names was set from outside of its class, and stays."""
+        """Tell whether the class keeps an attribute. One that neither build names was set from
+        outside of its class, and is kept."""
         if self.is_declared:
             return name in self.fields
         is_gone = name in self.formerly_known and name not in self.known
@@ -189,7 +192,8 @@ class Adaptation:
                 yield name
 
     def _lacking(self, names: Names) -> Iterator[str]:
-        """An object may have lacked an attribute before, too."""
+        """Yield the attributes that the class expects and that are not among `names`. An attribute
+        that objects could already lack in the former build is not expected."""
         former = self.former or self.cls
         optional = {
             name
@@ -206,23 +210,27 @@ class Adaptation:
     # Giving attributes
 
     def fill(self, instance: object, values: tuple[Any, ...]) -> None:
-        """C calls it for each object, while those that it holds may still be empty."""
+        """Give an object its stored attributes and its fixed defaults. C calls this while the
+        objects that it holds may still be empty."""
         self._replace_attributes(instance, dict(zip(self.names, values, strict=True)))
         self._set_defaults(instance, self._fixed)
         if self._computed and self.cls.__hash__ not in (None, object.__hash__):
             for name in self._computed:
-                with suppress(Exception):  # It is only for the hash, until `compute_defaults`.
+                # This value only serves the hash, until `compute_defaults`.
+                with suppress(Exception):
                     self._set(instance, name, self._defaults[name].make(instance))
 
     def compute_defaults(self) -> None:
-        """Call it once all objects of the heap are filled."""
+        """Set the defaults that depend on other fields. All objects of the graph must be filled by
+        now."""
         if not self._computed:
             return
         for instance, _ in self.objects.values():
             self._set_defaults(instance, self._computed)
 
     def give(self, instance: object, attributes: Fields) -> None:
-        """Replace an object's attributes with those of these that have a home, and with defaults."""
+        """Replace an object's attributes with the given ones that its class keeps, and add
+        defaults."""
         fit = self._replace_attributes(instance, attributes)
         self._set_defaults(instance, fit.to_default)
 
@@ -245,7 +253,8 @@ class Adaptation:
             self._set(instance, name, self._defaults[name].value_for(instance))
 
     def _set(self, instance: object, name: str, value: object) -> None:
-        """No property and no `__setattr__` runs. MISSING removes the attribute."""
+        """Set an attribute without running a property or `__setattr__`. MISSING removes the
+        attribute."""
         if name in self.slots:
             if value is not MISSING:
                 object.__setattr__(instance, name, value)
@@ -260,7 +269,8 @@ class Adaptation:
     # Finishing
 
     def finish(self, stored: dict[int, Fields]) -> set[Loss]:
-        """Returns the losses. `stored` has the attributes from before the upcasters, if any ran."""
+        """Complete all objects, and return the losses. `stored` has their attributes from before
+        the upcasters, if any ran."""
         losses: set[Loss] = set()
         for identity, (instance, attributes) in self.objects.items():
             before = stored.get(identity, attributes)
@@ -279,7 +289,8 @@ class Adaptation:
         return losses
 
     def _is_default(self, name: str, value: Any) -> bool:
-        """Such a value comes back if the release is rolled back."""
+        """Tell whether a value is the former default of its attribute. Dropping it loses nothing,
+        since a rollback brings it back."""
         if name not in self._former_defaults:
             former, former_name = self.former or self.cls, self._former_name(name)
             self._former_defaults[name] = _default_without_object(former, former_name)

@@ -1,7 +1,9 @@
-"""Writes each actor as a tree or as a heap (heap_format.py), and reads both.
+"""Writes each actor as a tree or as a serialized graph (heap_format.py), and reads both forms.
 
-An actor is a heap if its class has an open place. Any other is one only while an object in it has two
-places, is of a subclass that its place does not name, or lies very deep. That depends on the actor alone.
+An actor is written as a graph if its class has an undeclared location. Any other actor is a graph
+only while it has an object with two references, an object of a subclass that its declared type does
+not name, or very deep nesting. The choice depends on the actor alone, so all replicas make the same
+one.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -50,12 +52,12 @@ _decode_layouts = msgspec.msgpack.Decoder(list[Layout]).decode
 
 
 def is_heap(body: Bytes) -> bool:
-    """Whether an actor's bytes are a heap."""
+    """Return whether an actor's bytes are a serialized graph."""
     return len(body) > HEAD.size and body[0] == EXTENSION_HEAD and body[5] == HEAP
 
 
 def heaps_in(payload: Bytes) -> Iterator[memoryview]:
-    """The items of an array of actors, if they are heaps. An array never has both kinds."""
+    """Yield the serialized graphs in an array of actors. An array never mixes graphs and trees."""
     rest = memoryview(payload)[ARRAY_HEAD_BYTES.get(payload[0], 1) :]
     while is_heap(rest):
         end = BYTES_BEFORE_DATA + HEAD.unpack_from(rest)[1]
@@ -64,12 +66,12 @@ def heaps_in(payload: Bytes) -> Iterator[memoryview]:
 
 
 def holds_heaps(payload: Bytes) -> bool:
-    """Whether an array of actors does."""
+    """Return whether an array of actors holds serialized graphs."""
     return next(heaps_in(payload), None) is not None
 
 
 def array_of(bodies: Sequence[bytes]) -> bytes:
-    """The inverse of `heaps_in`."""
+    """Join serialized graphs into an array, which `heaps_in` takes apart."""
     return b"".join((array_head(len(bodies)), *bodies))
 
 
@@ -84,16 +86,16 @@ class Heaps:
         self._written_layouts: dict[tuple[Any, ...], bytes] = {}
         self._readings: dict[bytes, tuple[Reading, ...]] = {}
         self.is_always = holds_undeclared(cls)
-        """Whether each of its actors is a heap."""
+        """Whether every actor of the class is written as a graph."""
         self.early_copies: list[EarlyCopy] = []
-        """Those that `take_over` may finish, during a switch to this App."""
+        """The early copies that `take_over` may finish during a switch to this App."""
 
     def __deepcopy__(self, _memo: object) -> Heaps:
         return self  # Old logs hold the error that a handler got from copying its context.
 
     @cached_property
     def shapes(self) -> Shapes:
-        """Those of its App."""
+        """The shapes of the App."""
         return self._get_shapes()
 
     @cached_property
@@ -110,34 +112,36 @@ class Heaps:
         return self.shapes.may_hold_undeclared(self._cls)
 
     def is_needed(self, instance: object) -> bool:
-        """Whether this actor is a heap."""
+        """Return whether this actor has to be written as a graph."""
         return self.is_always or (_native.has_owner(instance) and self._shape.needs_heap(instance))
 
     def takes_all_of(self, version: int) -> bool:
-        """Whether a release converts every actor of this version as a heap."""
+        """Return whether a release converts every actor of this version as a graph."""
         steps = range(max(version, self._versions.oldest), self._versions.current)
         return self.is_always or any(map(self._versions.class_upcast_from, steps))
 
     def is_needed_in(self, instances: Table[bytes, Any]) -> bool:
-        """Whether one of these is."""
+        """Return whether any of these actors has to be written as a graph."""
         return self.may_be_needed(instances) and any(map(self.is_needed, instances.values()))
 
     def may_be_needed(self, instances: Table[bytes, Any]) -> bool:
-        """False if surely none of these is."""
+        """Return False if a quick test shows that none of these actors has to be written as a
+        graph."""
         return self.is_always or _native.any_has_owner(instances)
 
     def has_more_values(self, instance: object, count: int) -> bool:
-        """Whether an actor has more attributes and items than this. It reads no more than that."""
+        """Return whether an actor has more than `count` attributes and items. The counting stops
+        there."""
         return _native.count_values(self._shape, instance, count + 1) > count
 
     # Writing
 
     def encode(self, instance: object) -> bytes:
-        """An actor as a tree or as a heap."""
+        """Write an actor as a tree or as a graph, whichever it needs."""
         return self.write(instance) if self.is_needed(instance) else encode(instance)
 
     def write(self, instance: object) -> bytes:
-        """Any actor as a heap."""
+        """Write an actor as a serialized graph, even if a tree could hold it."""
         found, count, entries = _native.write_heap(instance, self._forms)
         layouts = self._encoded_layouts(tuple(found))
         length = HEAD.size - BYTES_BEFORE_DATA + len(layouts) + len(entries)
@@ -161,14 +165,15 @@ class Heaps:
         return _native.Census(instance, self._forms, barrier)
 
     def check_round_trip(self, body: bytes) -> None:
-        """Raise unless reading a heap and writing it again gives the same bytes."""
+        """Raise unless reading a serialized graph and writing it again gives the same bytes."""
         if self.write(self.read_untracked(body)[0]) != body:
             raise ValueError("it would come back with other values")
 
     # Reading
 
     def read(self, body: Bytes, version: int | None = None, names: Names | None = None) -> Any:
-        """The actor, ready for transactions. `names`: those of another build that has written it."""
+        """Read an actor, and prepare it for transactions. If another build has written it, `names`
+        are that build's names."""
         if (
             version in (None, self._versions.current)
             and Decoding.source is not DataOrigin.OTHER_BUILD
@@ -181,7 +186,8 @@ class Heaps:
         return self._adopted(*self._load(body, stored_version, names=names))
 
     def read_untracked(self, body: Bytes) -> tuple[Any, Loading | None]:
-        """The actor as the same build wrote it, and its loading if that has had to adapt anything."""
+        """Read an actor that this build has written, without adopting it. Also return its `Loading`
+        if that had to adapt anything."""
         layouts, count, entries = _split(body)
         if readings := self._readings.get(layouts):
             return _native.read_heap(entries, count, readings), None
@@ -204,8 +210,8 @@ class Heaps:
     def take_over(
         self, actor: object, former: Heaps, repair: Repair | None = None
     ) -> tuple[Any, Loading]:
-        """Convert an actor of another build, which stays as it is. `repair` gets the result if a value
-        does not fit its place. Raises Unreadable or UpcastFailed."""
+        """Convert an actor of another build, and leave the original unchanged. `repair` gets the
+        result if a value does not fit its declared type. Raises Unreadable or UpcastFailed."""
         for copy in (each for each in self.early_copies if each.actor is actor):
             instance = copy.finish()
             if instance is not None and self._has_sound_border(instance):
@@ -245,8 +251,8 @@ class Heaps:
         inversion: tuple[bytes, Inverted],
         restored: Mapping[str, bytes],
     ) -> tuple[Any, Loading]:
-        """Like `take_over`, given the result of the newer build's `invert`. `restored` has encoded
-        values for some of the actor's fields."""
+        """Convert an actor of a newer build in a rollback, given the result of that build's
+        `invert`. `restored` has encoded values for some of the actor's fields."""
         body, inverted = inversion
         names = newer.shapes.names
         heirs = (self.shapes.names.heir_of(name, names) for name in inverted.classes)
@@ -290,7 +296,7 @@ class Heaps:
         actor: object = None,
         names: Names | None = None,
     ) -> tuple[Any, Loading]:
-        """What another build may have written, after the upcasters."""
+        """Read an actor that another build may have written, and run the upcasters on it."""
         return _keeping_sharing(partial(self._attempt_loading, body, version, former, actor, names))
 
     def _attempt_loading(
@@ -342,7 +348,8 @@ class Heaps:
             self._shape.adopt_loaded(instance)
 
     def _read_again(self, instance: object, loading: Loading) -> Any:
-        """Upcasters may have changed the hashes of keys, and stored what belongs to a module."""
+        """Write an upcast actor and read it back. Upcasters may have changed the hashes of keys, or
+        stored objects that belong to a module."""
         try:
             body = self.write(instance)
         except (TypeError, ValueError) as error:
@@ -361,7 +368,8 @@ class Heaps:
         return True
 
     def _plain_fields(self, loaded: object, former: Heaps | None, actor: object) -> PlainFields:
-        """Only the build that has stored an actor knows its declared types."""
+        """Encode an actor's declared fields for its upcasters. The former build does that if it is
+        at hand, since only it knows the declared types."""
         is_tree = former is not None and not former.is_needed(actor)
         source, shapes = (actor, former.shapes) if former else (loaded, self.shapes)
         bodies = dict(plain_bodies(source, shapes, is_tree=is_tree))
@@ -374,7 +382,8 @@ class Heaps:
             return b""
 
     def _check(self, instance: object, loading: Loading) -> None:
-        """A value must fit its place as one from a command would have to."""
+        """Raise Unreadable unless each value fits its declared type, as a value from a command
+        must."""
         path: list[Any] = []
         creator, creation.actor = creation.actor, self._cls
         try:
@@ -408,7 +417,7 @@ def _keeping_sharing(
 
 
 def _read_and_convert(body: Bytes, loading: Loading, convert: Callable[[Any], object]) -> Any:
-    """Read a heap that another build may have written, and pass its root to `convert`."""
+    """Read a graph that another build may have written, and pass its root to `convert`."""
     layouts, count, entries = _split(body)
     readings = tuple(map(loading.reading_of, _decode_layouts(layouts)))
     read = partial(_native.read_heap, entries, count, readings)
@@ -444,7 +453,7 @@ def _lack_of(names: list[str]) -> Unreadable:
 
 
 def _split(body: Bytes) -> tuple[bytes, int, memoryview]:
-    """The layouts, the number of entries, and their bytes."""
+    """Split a serialized graph into its layouts, the number of its entries, and their bytes."""
     *_, format, layouts_bytes, count = HEAD.unpack_from(body)
     if format != FORMAT:
         raise Unreadable(f"a heap has the format {format}, which only a later leftfold reads")

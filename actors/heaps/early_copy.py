@@ -1,12 +1,13 @@
 """Converts a huge actor for another build in steps, between which commands go on changing it.
 
-A *round* writes the actor, and reads and checks each object that is new or has changed since the round
-before. The first round runs before the switch, and leaves a copy that mixes the states of different times.
-So no object is hashed until the second round, which runs at the switch. Then the copy equals what one heap
-of the final actor would give. Only then is the *border* checked: the actor, and the values that it declares.
+A *round* writes the actor, and reads and checks each object that is new or has changed since the
+round before. The first round runs before the switch, and leaves a copy that mixes the states of
+different times. So no object is hashed until the second round, which runs at the switch. Then the
+copy equals what converting the final actor in one step would give. Only then is the *border*
+checked: the actor, and the values that it declares.
 
 This only saves time. It gives up if anything is wrong, or if any object but the actor needs an
-`Adaptation`. The ordinary conversion then gives the verdict.
+`Adaptation`. The ordinary conversion then runs, and decides the outcome.
 """
 
 from collections.abc import Callable, Iterator
@@ -20,7 +21,7 @@ STEP_ENTRIES = 1_024
 
 
 class EarlyCopy:
-    """Of one actor."""
+    """The copy of one actor that is made for another build ahead of the switch."""
 
     def __init__(self, actor: object, forms: Forms, loading: Loading) -> None:
         self.actor = actor
@@ -28,7 +29,7 @@ class EarlyCopy:
         self.has_steps = True
         """Whether a round is under way."""
         self._rounds: _Rounds | None = _Rounds(actor, forms, loading)
-        """None once it has given up."""
+        """The state of the rounds; None once the copy has given up."""
         self._steps = self._rounds.steps(is_last=False)
 
     def step(self) -> None:
@@ -44,8 +45,8 @@ class EarlyCopy:
             self._rounds = None
 
     def finish(self) -> object | None:
-        """The actor as the new build reads it; None if it has given up. The caller has to check its
-        border, and to adopt that."""
+        """Run the last round, and return the actor as the new build reads it, or None if the copy
+        has given up. The caller has to check and adopt the actor's border."""
         assert not self.has_steps
         if self._rounds is not None:
             self._steps = self._rounds.steps(is_last=True)
@@ -57,7 +58,8 @@ class EarlyCopy:
 
 
 class _Rounds:
-    """What the rounds share. It does not hold their generator, since that cycle would outlast the release."""
+    """The state that the rounds share. It does not hold their generator, since that reference cycle
+    would outlast the release."""
 
     def __init__(self, actor: object, forms: Forms, loading: Loading) -> None:
         self.copy = _native.HeapCopy(actor, forms)
@@ -65,7 +67,7 @@ class _Rounds:
         self._readings: list[Reading] = []
 
     def steps(self, *, is_last: bool) -> Iterator[None]:
-        """One round."""
+        """Run one round, and yield after each step."""
         copy = self.copy
         copy.begin_round()
         yield from self._stage(self._write)
@@ -83,7 +85,7 @@ class _Rounds:
 
     def _stage(self, run: Callable[[int, int], None]) -> Iterator[None]:
         start = 0
-        while start < self.copy.count():  # It grows while the entries are written.
+        while start < self.copy.count():  # The count grows while the entries are written.
             run(start, start + STEP_ENTRIES)
             start += STEP_ENTRIES
             if not self._loading.keeps_contents:

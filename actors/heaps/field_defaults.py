@@ -22,10 +22,10 @@ EMPTY_CONTAINERS = list, dict, set, deque
 
 @define(eq=False)
 class FieldDefault:
-    """Of one field of a record or a model."""
+    """The default of one field of a record or a pydantic model."""
 
     make: Callable[..., object]
-    """Returns attrs.NOTHING if the field has no default."""
+    """Makes the default, or returns attrs.NOTHING if the field has none."""
     is_computed: bool = False
     """Whether `make` takes the object, to read its other fields."""
     is_simple: bool = False
@@ -33,7 +33,7 @@ class FieldDefault:
     _is_drawn: bool | None = None
 
     def value_for(self, instance: object) -> object:
-        """MISSING if there is none."""
+        """Return the default for this object, or MISSING if there is none."""
         make = partial(self.make, instance) if self.is_computed else self.make
         try:
             if self._is_drawn is None or self.is_computed:
@@ -45,7 +45,7 @@ class FieldDefault:
 
 
 def default_of(cls: Any, name: str) -> FieldDefault:
-    """`name` is one of the class's stored fields."""
+    """Return the default of the stored field `name` of a class."""
     if is_model(cls):
         return _of_model(cls.model_fields[name])
     if attrs.has(cls):

@@ -1,4 +1,5 @@
-"""The format of a *heap*, which depends only on the actor. It is a msgpack extension of the type HEAP:
+"""The format of a serialized graph, whose bytes depend only on the actor. It is a msgpack extension
+of the type HEAP:
 
     u8 format │ u32 length of the layouts │ u32 number of entries │ layouts │ entries │ serials │ links
 
@@ -42,47 +43,51 @@ from ..transaction.shapes import Shapes
 
 HEAP, FORMAT = 16, 1
 HEAD = Struct(">BIBBII")
-"""The head of a long extension, and the three numbers."""
+"""The header of a msgpack ext 32, followed by the first three numbers of the format."""
 EXTENSION_HEAD, BYTES_BEFORE_DATA = 0xC9, 6
 
 ACTOR = "actor"
 NAMED = "named"
-"""A leaf: the name of a class, a function or a constant. For a bound method, its object and its name.
-For a factory that follows from a declared type, the fields of its `EmptyCollection`."""
+"""The layout name of a leaf that is the name of a class, a function or a constant. A bound method
+is stored as its object and its name. A factory that follows from a declared type is stored as the
+fields of its `EmptyCollection`."""
 FUNCTION = "function"
 BUFFER = "buffer"
 TABLE = "Table"
 FIELD_DEFAULTS = "defaultdict"
-"""One whose factory is that of its field."""
+"""The layout name of a defaultdict that gets its factory from its field."""
 STAND_IN_NAMES: dict[type, str] = {
     StoredOrder: "collections:OrderedDict",
     **{stand_in: written_name(cls) for cls, stand_in in ALL_STAND_INS.items()},
 }
-"""Each is stored under the name of its original."""
+"""The stored name of each stand-in, which is the name of the class that it replaces."""
 
 
 class Layout(NamedTuple):
-    """What some values of a heap have in common."""
+    """The kind, the class and the attribute names that some values of a serialized graph share."""
 
     kind: int
     name: str
     attributes: tuple[str, ...]
     checksum: int = 0
-    """For a library's class, over the attributes that it names. Another release of it may need others.
-    For a subclass of a leaf, over the name of that base."""
+    """A checksum that detects a changed class. For a library's class, it covers the attributes that
+    the class names, since another release of the library may need others. For a subclass of a leaf,
+    it covers the name of that base."""
 
 
 Form = tuple[int, object, tuple[int, str, int]]
-"""See heap_writer.c. The last item is its layout without the attributes."""
+"""How heap_writer.c writes one class. The last item is the class's layout without the
+attributes."""
 
 
 def layouts_of(found: Iterable[Any]) -> list[Layout]:
-    """From those that C has found while it wrote a heap."""
+    """Make the layouts from the tuples that C has collected while it wrote a graph."""
     return [Layout(kind, name, names, checksum) for (kind, name, checksum), names in found]
 
 
 def checksum_of(cls: type) -> int:
-    """See `Layout.checksum`."""
+    """Return `Layout.checksum` for a class of objects. It is 0 unless a base comes from a
+    library."""
     if not any(map(kinds.is_of_library, cls.__mro__)):
         return 0
     base = next(filter(kinds.is_of_library, cls.__mro__))
@@ -90,12 +95,13 @@ def checksum_of(cls: type) -> int:
 
 
 def checksum_of_base(cls: type) -> int:
-    """See `Layout.checksum`."""
+    """Return `Layout.checksum` for a subclass of a leaf."""
     return crc32(base_of(cls).__name__.encode())
 
 
 class Forms(dict[type | None, Form]):
-    """How one App writes the values of each class. None stands for what its modules keep."""
+    """Maps each class to the `Form` in which one App writes its values. The key None stands for the
+    objects that the App's modules keep."""
 
     def __init__(self, shapes: Shapes) -> None:
         self._shapes = shapes
@@ -149,7 +155,8 @@ class Forms(dict[type | None, Form]):
         return kind, attribute, self._names.name_of(plain)
 
     def _tuple_name(self, cls: type) -> str:
-        """That of a NamedTuple is followed by its fields, since a release may reorder them."""
+        """Return the stored name of a tuple class. A NamedTuple's name is followed by its fields,
+        since a release may reorder them."""
         return " ".join((self._names.name_of(cls), *getattr(cls, "_fields", ())))
 
     def _name_or_method(self, value: Any) -> object:

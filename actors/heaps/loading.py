@@ -1,8 +1,12 @@
-"""Gives the objects of a heap the classes of a build, which need not be the one that wrote it.
+"""Gives the objects of a serialized graph the classes of a build, which may not have written it.
 
-Most layouts fit their class, or only rename, drop or add attributes with simple defaults, and C fills
-their objects. Any other gets an `Adaptation`, which keeps each object's attributes as a dict
-(adaptation.py). The upcasters then run (upcasting.py).
+A release may have renamed `Order`, or given it a new field. The graph lists each combination of a
+class and attribute names once, as a *layout*, so each difference is resolved once for all of its
+objects. The result is a `Reading`, which tells C how to make them.
+
+Most layouts fit their class, or only rename, drop or add attributes with simple defaults, and C
+fills their objects. Any other layout gets an `Adaptation`, which keeps each object's attributes as
+a dict (adaptation.py). The upcasters then run (upcasting.py).
 """
 
 # pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
@@ -45,7 +49,7 @@ Reading = (
     tuple[int, type, int, _native.Shape | None, Maker | None]
     | tuple[int, type, int, _native.Shape, None, tuple[Maker, ...], bytes]
 )
-"""See `struct layout` in heap.h."""
+"""The instructions for reading one layout; see `struct layout` in heap.h."""
 OWN_NAMES: dict[str, type] = {
     heap_format.TABLE: Table,
     heap_format.FIELD_DEFAULTS: FieldDefaults,
@@ -55,39 +59,40 @@ OWN_NAMES: dict[str, type] = {
 
 @define(eq=False)
 class Loading:
-    """One reading of a heap."""
+    """The loading of one serialized graph, and what it has found."""
 
     shapes: Shapes
     actor: type
     former: Shapes | None = None
-    """Those of the build that wrote it, if that is another one and is known."""
+    """The shapes of the build that wrote the graph, if that is another build and is known."""
     former_actor: type | None = None
     upcast_classes: tuple[type, ...] = ()
     former_names: Names | None = None
-    """Those of the build that wrote the heap, if it is known."""
+    """The names of the build that wrote the graph, if that build is known."""
     adaptations: list[Adaptation] = Factory(list[Adaptation])
     extended_classes: list[type] = Factory(list[type])
-    """Those whose objects get new fields in C."""
+    """The classes whose objects get new fields in C."""
     shortened: list[Adaptation] = Factory(list[Adaptation])
     """The layouts whose objects lose attributes in C. `find_dropped_values` finds their losses."""
     gone: dict[str, None] = Factory(dict[str, None])
-    """What the build lacks, in order. That is no fault if nothing holds it in the end."""
+    """The stored names that the build lacks, in order. That is no fault if the upcasters remove all
+    values with those names."""
     losses: set[Loss] = Factory(set[Loss])
     replaced: Fields = Factory(dict[str, Any])
     decoded: Fields = Factory(dict[str, Any])
-    """See `PlainFields` for these two."""
+    """`replaced` and `decoded` are those of the actor's `PlainFields`."""
     before_upcasters: bytes = b""
-    """The heap as this build would write it then; empty if it cannot."""
+    """The graph as this build would write it before the upcasters run; empty if it cannot."""
     was_upcast_changing: bool = False
     """Whether an upcaster has changed anything."""
     has_changed_tuples: bool = False
     """Whether a NamedTuple has other fields than its stored values."""
     declared_classes: set[type] = Factory(set[type])
-    """Those that it has met, the actor's included."""
+    """The declared classes that the graph holds, including the actor's."""
     was_early: bool = False
     """Whether the actor comes from an early copy (early_copy.py)."""
     copies: dict[str, object] = Factory(dict[str, object])
-    """By name, the copies of the constants that have no heir in this build (constant_copies.py)."""
+    """The copies of the constants that have no heir in this build, by name (constant_copies.py)."""
     _named_objects: dict[str, object] = Factory(dict[str, object])
     """The functions, classes and constants that were found. Any number of objects may hold each."""
     _lost_names: dict[str, type] = Factory(dict[str, type])
@@ -101,7 +106,7 @@ class Loading:
 
     @property
     def is_reusable(self) -> bool:
-        """Whether its readings suit any heap with the same layouts."""
+        """Whether the readings can be reused for any graph with the same layouts."""
         return self.keeps_contents and not (self.adaptations or self.shortened)
 
     def reading_of(self, layout: Layout) -> Reading:
@@ -329,7 +334,7 @@ class Loading:
             self.losses.update(adaptation.losses_in(objects))
 
     def compute_defaults(self) -> None:
-        """See `Adaptation`."""
+        """Set the defaults that depend on other fields, once all objects are filled."""
         for adaptation in self.adaptations:
             adaptation.compute_defaults()
 

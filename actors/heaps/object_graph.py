@@ -1,4 +1,4 @@
-"""Takes the objects of an actor apart, for the steps of a release that look at single places.
+"""Takes the objects of an actor apart, for the steps of a release that follow single references.
 
 No code of the app runs, apart from the hashing of keys that are plain values.
 """
@@ -23,18 +23,19 @@ from ..transaction.shapes import Shapes
 
 
 class Role(IntEnum):
-    """What a part is to its holder. It begins a `Label`, whose second item is named here."""
+    """The role of a part in its holder. It is the first item of a `Label`, and decides the
+    second."""
 
     ATTRIBUTE = auto()
-    """Its name."""
+    """The label has the attribute's name."""
     ITEM = auto()
-    """Its index in a sequence, or its key if that is a plain value."""
+    """The label has the item's index in a sequence, or its key if that is a plain value."""
     KEY = auto()
-    """The position of an entry whose key is an object."""
+    """A key that is an object. The label has the position of its entry."""
     VALUE = auto()
-    """The same."""
+    """The value of a key that is an object. The label has the position of its entry."""
     MEMBER = auto()
-    """Its `id`, since a set has no positions."""
+    """The label has the member's `id`, since a set has no positions."""
 
 
 Label = tuple[Role, Any]
@@ -42,19 +43,21 @@ Parts = dict[Label, Any]
 
 
 class Anatomy:
-    """For the values of one App."""
+    """Takes the values of one App apart."""
 
     def __init__(
         self, shapes: Shapes, attributes_of: Callable[[object], dict[str, Any] | None] | None = None
     ) -> None:
-        """`attributes_of`: for an object that has other attributes than it shows; otherwise None."""
+        """`attributes_of` returns an object's attributes if they are kept outside of the object, as
+        during upcasting, and None otherwise."""
         self._shapes = shapes
         self._attributes_of = attributes_of
         self._have_parts: dict[type, bool] = dict.fromkeys((*SCALARS, object), False)
         self._slots: dict[type, dict[str, type]] = {}
 
     def has_parts(self, value: object) -> bool:
-        """Whether it is neither a leaf nor a buffer, nor stored by name."""
+        """Return whether a value has parts. A leaf, a buffer and anything stored by name have
+        none."""
         cls = type(value)
         if cls not in self._have_parts:
             is_whole = issubclass(cls, (*CODE, ModuleType)) or is_buffer_class(cls)
@@ -62,14 +65,14 @@ class Anatomy:
         return self._have_parts[cls] and id(value) not in self._shapes.names.constants
 
     def can_change(self, value: object) -> bool:
-        """Whether a program can tell two places of this value from two copies."""
+        """Return whether a program can tell two references to this value from two copies of it."""
         cls = type(value)
         if issubclass(cls, tuple | frozenset | MethodType):
             return False
         return cls.__eq__ is object.__eq__ or not kinds.is_changeless(cls)
 
     def parts_of(self, value: Any) -> Parts:
-        """All that it holds directly."""
+        """Return everything that a value holds directly, by label."""
         parts: Parts = {(Role.ATTRIBUTE, name): part for name, part in self.attributes(value)}
         if isinstance(value, dict | Table):
             entries = dict.items(value) if isinstance(value, dict) else value.items()
@@ -86,7 +89,7 @@ class Anatomy:
         return parts
 
     def attributes(self, value: Any) -> Iterator[tuple[str, object]]:
-        """Each with its name."""
+        """Yield the name and the value of each attribute."""
         cls = type(value)
         if cls is MethodType:
             yield "__self__", value.__self__
@@ -103,19 +106,20 @@ class Anatomy:
 
 
 class ObjectGraph:
-    """The values with parts that one leads to, as they are at one moment. All keys are `id`s."""
+    """A picture of the values with parts that a root leads to, at one moment. All keys are `id`s,
+    and `places` counts the references to each value."""
 
     def __init__(
         self, root: object, anatomy: Anatomy, is_opaque: Callable[[object], bool] | None = None
     ) -> None:
-        """It does not look inside a value for which `is_opaque` holds."""
+        """Walk the graph, without looking inside a value for which `is_opaque` is true."""
         self.root = root
         self.values: dict[int, Any] = {id(root): root}
         self.parts: dict[int, Parts] = {}
-        """Only those that have parts themselves."""
+        """The parts of each value, limited to the parts that have parts themselves."""
         self.places = Counter([id(root)])
         waiting = [root]
-        for holder in waiting:  # It grows.
+        for holder in waiting:  # The list grows during the loop.
             found = () if is_opaque and is_opaque(holder) else anatomy.parts_of(holder).items()
             parts = {label: part for label, part in found if anatomy.has_parts(part)}
             self.parts[id(holder)] = parts

@@ -1,8 +1,11 @@
-"""Gives the upcaster of an actor its declared fields as plain values, even if the actor is a heap.
+"""Gives the upcaster of an actor its declared fields as plain values, even if the actor is a graph.
 
-So an upcaster gets the same from all actors of a version, whether or not one shares a record, and whatever
-fields the class gains later. It gets objects only for a field with an open place, and for one that has no
-plain form: with a cycle, a very long chain, or an instance of a subclass.
+An upcaster expects dicts and lists, as a tree decodes to. It gets those from all actors of a
+version, whether or not an actor shares a record, and whatever fields the class gains later. It gets
+objects only for a field with an undeclared location, and for a field that has no plain form because
+it holds a cycle, a very long chain, or an instance of a subclass.
+
+To *lower* a field is to turn it into plain values, and to *raise* it is to turn it back.
 """
 
 from collections import Counter
@@ -25,7 +28,8 @@ from .object_graph import Anatomy, ObjectGraph
 
 DEPTH_MAX = 500
 REPEATS_MAX = 64
-"""How many times as many values a field may have as a tree. Both limits are replicated state."""
+"""The factor by which a field may grow when its shared objects are written out as a tree. This
+limit and DEPTH_MAX are replicated state."""
 PLAIN = frozenset((*SCALARS, datetime, list, dict))
 ENCODING_ERRORS = (TypeError, ValueError, OverflowError, AttributeError)
 IsStored = Callable[[object], bool]
@@ -50,7 +54,8 @@ def _has_subclass(graph: ObjectGraph, shapes: Shapes, actor: type) -> bool:
 
 
 def _stored_places(graph: ObjectGraph, shapes: Shapes) -> int:
-    """As many as a restored replica has, where each place holds its own copy of a value."""
+    """Count the references as a restored replica has them, where each reference to a value without
+    identity has its own copy."""
     count, seen, waiting = 1, set[int](), [graph.root]
     while waiting:
         for part in graph.parts[id(waiting.pop())].values():
@@ -82,13 +87,13 @@ def _can_be_tree(value: object, shapes: Shapes, actor: type) -> bool:
 
 @define(eq=False)
 class PlainFields:
-    """Those of one actor, on their way through its upcasters."""
+    """The declared fields of one actor, on their way through its upcasters."""
 
     shapes: Shapes
     actor: type
     decoder_of: Callable[[str], Callable[[bytes], object]]
     bodies: dict[str, bytes]
-    """By the name under which each field was stored."""
+    """The encoded fields, by the name under which each was stored."""
     is_tree: bool
     replaced: Fields = Factory(dict[str, Any])
     """The stored values of the fields whose objects are not kept."""
@@ -98,11 +103,11 @@ class PlainFields:
 
     @property
     def stored_names(self) -> list[str]:
-        """Those of all fields, once they are lowered."""
+        """The stored names of all fields, once `lowered` has run."""
         return [*self._objects]
 
     def lowered(self, fields: Fields) -> Fields:
-        """The stored fields, as the first upcaster gets them."""
+        """Return the stored fields in the form in which the first upcaster gets them."""
         self._objects = fields
         self.replaced = {name: decode_any(body) for name, body in self.bodies.items()}
         return fields | {name: decode_any(body) for name, body in self.bodies.items()}
@@ -110,7 +115,8 @@ class PlainFields:
     def raised(
         self, result: Fields, new_names: list[str], anatomy: Anatomy, is_stored: IsStored
     ) -> Fields:
-        """The last upcaster's result, with objects and under these names."""
+        """Turn the last upcaster's result back into objects, and give its fields the
+        `new_names`."""
         places = cache(lambda: ObjectGraph(result, anatomy).places)
         raised: Fields = {}
         for (name, value), field in zip(result.items(), new_names, strict=True):
@@ -124,7 +130,8 @@ class PlainFields:
         return raised
 
     def _keeps_objects(self, name: str, field: str, value: object) -> bool:
-        """What the upcasters leave alone is judged as if there were none."""
+        """Tell whether a field keeps its loaded objects. A field that the upcasters have left alone
+        is treated as if there were no upcasters."""
         is_declared = self._is_field(field) and not self.shapes.is_open(self.actor, field)
         with suppress(*ENCODING_ERRORS):
             is_untouched = encode(value) == encode(self.replaced[name])
@@ -142,7 +149,9 @@ class PlainFields:
         is_stored: IsStored,
         places: Callable[[], Counter[int]],
     ) -> bool:
-        """The decoder makes records of dicts. It would also copy objects, and forget their classes."""
+        """Tell whether a returned field should be decoded, which turns its dicts into records.
+        Decoding would also copy objects and forget their classes, so it is skipped where that
+        matters."""
         if not self._is_field(field):
             return False
         graph = ObjectGraph([value], anatomy, is_stored)
@@ -162,5 +171,5 @@ class PlainFields:
 
 
 def field_decoder(actor: type, field: str) -> Callable[[bytes], object]:
-    """For the plain value of one field."""
+    """Return the decoder for the plain value of one field."""
     return state_decoder(get_type_hints(actor, include_extras=True)[field])

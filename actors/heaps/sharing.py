@@ -1,8 +1,12 @@
-"""Keeps an object with several places one object, although upcasters rebuild it for each of them.
+"""Keeps a shared object shared, although upcasters rebuild it for each reference to it.
 
-A *successor* of an object is what one of its places holds after the upcasters. Successors that are alike
-become one object. If they differ, or cannot be told from other new objects, only the author knows what is
-meant, so the release is refused unless an upcaster names one of the places in `reinterprets`.
+    cart.address is user.address  # True before the release.
+
+If upcasters convert both attributes, each gets a new address, and a later change to one would no
+longer show in the other. A *successor* of an object is what one of its references leads to after
+the upcasters. Successors that are alike become one object. If they differ, or cannot be told from
+other new objects, only the author knows what is meant. The release is then refused, unless an
+upcaster names one of the attributes in `reinterprets`.
 """
 
 from collections import defaultdict, deque
@@ -13,11 +17,11 @@ from ..errors import UpcastFailed
 from .object_graph import Anatomy, Label, ObjectGraph, Role
 
 Attribute = tuple[str, str]
-"""The name of a class, and that of the attribute through which its object leads to a place."""
+"""The name of a class, and the name of the attribute that leads to a shared object."""
 
 
 class Succession(NamedTuple):
-    """A place of a shared object, after the upcasters."""
+    """One reference to a shared object, and what it leads to after the upcasters."""
 
     holder: Any
     label: Label
@@ -25,7 +29,7 @@ class Succession(NamedTuple):
 
 
 class Sharing:
-    """Of one actor. Create it before the first upcaster runs."""
+    """The shared objects of one actor. Create this before the first upcaster runs."""
 
     def __init__(self, actor: object, anatomy: Anatomy) -> None:
         self._anatomy = anatomy
@@ -37,7 +41,8 @@ class Sharing:
         }
 
     def had(self, value: object) -> bool:
-        """Whether it is one of the values with parts that the actor had."""
+        """Return whether the actor held this value before the upcasters. Only values with parts
+        count."""
         return id(value) in self._before.values
 
     def restore(
@@ -69,13 +74,14 @@ class Sharing:
                     holder[name] = successors[0]
 
     def _successions(self, after: ObjectGraph) -> tuple[dict[int, list[Succession]], set[type]]:
-        """Those with a new object, by shared object; and the classes of the new objects that succeed
-        none. An old object in the place of another has only moved."""
+        """Return the new successors of each shared object, and the classes of the new objects that
+        succeed nothing. An old object that replaces another is no successor, since it has only
+        moved."""
         before = self._before
         successions = defaultdict[int, list[Succession]](list)
         pairs = {(id(before.root), id(before.root))}
         waiting = [*pairs]
-        for old, new in waiting:  # It grows.
+        for old, new in waiting:  # The list grows during the loop.
             for label, part in before.parts[old].items():
                 now = after.parts[new].get(label)
                 is_new = now is not None and id(now) not in before.values

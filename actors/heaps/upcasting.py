@@ -1,11 +1,12 @@
-"""Runs the upcasters of a release on one heap, after loading.py has linked its objects.
+"""Runs the upcasters of a release on one serialized graph, after loading.py has linked its objects.
 
-One with `of=` runs once for each object of its class. The actor's own get its declared fields as plain
-values (plain_fields.py). Either way, shared objects stay shared (sharing.py).
+An upcaster with `of=` runs once for each object of its class. The actor's own upcasters get its
+declared fields as plain values (plain_fields.py). Either way, shared objects stay shared
+(sharing.py).
 
-Following each shared object takes ten times as long as all else, and few upcasters displace one. So a first
-attempt only counts places, in C. If a shared object has lost one, the caller reads the heap again for a
-second attempt.
+Following each shared object takes ten times as long as all else, and few upcasters replace one. So
+a first attempt only counts references, in C. If a shared object has lost a reference, the caller
+reads the graph again for a second attempt, which follows each object.
 """
 
 import decimal
@@ -27,26 +28,26 @@ from .sharing import Sharing
 
 
 class SharingAtRisk(Exception):
-    """A shared object may have lost a place."""
+    """A shared object may have lost a reference, so the quick attempt cannot be trusted."""
 
 
 @define(eq=False)
 class Upcasting:
-    """Of one actor, from the version in which it was stored."""
+    """The upcasting of one actor, from the version in which it was stored."""
 
     instance: object
     loading: Loading
     versions: Versions
     steps: range
     plain: PlainFields | None
-    """None if all steps have `of=`."""
+    """The actor's fields as plain values; None if all steps have `of=`."""
     forms: Forms
     _stored: dict[int, Fields] = Factory(dict[int, Fields])
-    """By `id`, the attributes of each object before its first upcaster."""
+    """The attributes of each object before its first upcaster, by the object's `id`."""
 
     @cached_property
     def _adaptations(self) -> dict[int, Adaptation]:
-        """By the `id` of each of their objects."""
+        """The adaptation of each object, by the object's `id`."""
         return {identity: each for each in self.loading.adaptations for identity in each.objects}
 
     @cached_property
@@ -58,7 +59,8 @@ class Upcasting:
         return adaptation and adaptation.objects[id(value)][1]
 
     def run_counting_places(self) -> None:
-        """As `run_following_sharing`, unless it raises SharingAtRisk."""
+        """Run the upcasters and finish the loading. Raises SharingAtRisk if a shared object may
+        have lost a reference."""
         homeless = (value for each in self.loading.adaptations for value in each.homeless_values())
         before = self._census_of([self.instance, *homeless])
         self._upcast(before.has)
@@ -67,7 +69,8 @@ class Upcasting:
         self._finish()
 
     def run_following_sharing(self) -> None:
-        """Also finish the loading. Raises UpcastFailed or Unreadable."""
+        """Run the upcasters, reunite shared objects, and finish the loading. Raises UpcastFailed or
+        Unreadable."""
         sharing = Sharing(self.instance, self._anatomy)
         self._upcast(sharing.had)
         sharing.restore(self._reinterpreted(), self._set_attribute)
@@ -103,7 +106,9 @@ class Upcasting:
             self._raise(self.plain, fields, is_stored)
 
     def _check_order(self) -> None:
-        """The actor's upcasters would get the records without the work of `of=`, or undo it."""
+        """Refuse a release that combines an upcaster of the actor with one for a declared class.
+        The actor's upcaster would get the records without the other's work, or would undo that
+        work."""
         classes = [*map(self.versions.class_upcast_from, self.steps)]
         declared = self.loading.shapes.classes
         for step, cls in zip(self.steps, classes, strict=True):
@@ -133,7 +138,8 @@ class Upcasting:
     # The actor
 
     def _lowered(self, plain: PlainFields) -> Fields:
-        """As in a tree, the fields still have the names under which they were stored."""
+        """Lower the actor's fields. As in a tree, they still have the names under which they were
+        stored."""
         adaptation = self._adaptations[id(self.instance)]
         attributes = self._stored[id(self.instance)] = adaptation.objects[id(self.instance)][1]
         return plain.lowered(dict(zip(adaptation.stored_names, attributes.values(), strict=True)))
@@ -161,8 +167,9 @@ class Upcasting:
         self.loading.replaced, self.loading.decoded = plain.replaced, plain.decoded
 
     def _forget_replaced_records(self) -> None:
-        """They were judged as plain values, and need not fit their classes. The walk is long, and
-        the actor itself is never replaced."""
+        """Stop adapting the records that the actor no longer holds. They were checked as plain
+        values, and need not fit their classes. The actor itself is never replaced, so the long walk
+        is skipped if no other record is adapted."""
         actor = type(self.instance)
         records = [
             each for each in self.loading.adaptations if each.is_declared and each.cls is not actor

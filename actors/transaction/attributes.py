@@ -1,6 +1,7 @@
-"""The attributes of stored objects that are not fields, which no snapshot keeps.
+"""Refuses the attributes of stored objects that are not fields, since no snapshot keeps them.
 
-A command that sets one fails, as it does for a class with slots. instance_dicts.c calls these functions.
+A command that sets one fails, as it would if the class had slots. instance_dicts.c calls these
+functions.
 """
 
 from collections.abc import Callable
@@ -19,12 +20,14 @@ ABSENT = object()
 
 
 def is_undeclared(instance: object, name: str) -> bool:
-    """Whether a handler is assigning to such an attribute. Raises AttributeError if it may not."""
+    """Return whether `name` is neither a field nor a data descriptor of the instance's class.
+    Raises AttributeError if the running handler may not assign to such an attribute."""
     cls, runs = type(instance), _native.hook_runs()
     member = cast(object, getattr_static(cls, name, None))
     if hasattr(type(member), "__set__") or name in field_names(cls):
         return False
-    # A query stores nothing, and the hook of an attrs class computes it again after a restore.
+    # Two writes are harmless: a query stores nothing, and an object's hook runs again after a
+    # restore.
     is_harmless = runs is None or id(instance) in runs.running
     if RUNNING_ENTRY.rules.values_unchanged and not is_harmless:
         raise AttributeError(_not_a_field(cls, name))
@@ -32,7 +35,8 @@ def is_undeclared(instance: object, name: str) -> bool:
 
 
 def watch_own_setter(cls: type) -> None:
-    """A class's own `__setattr__` writes past the one of instance_dicts.c, so check what it adds."""
+    """Wrap a class's handwritten `__setattr__`, so that the attributes which it adds are checked.
+    Its writes bypass the setter of instance_dicts.c."""
     setter: Callable[[object, str, object], None] = cast(Any, cls).__setattr__
     if hasattr(setter, "__refuses__"):
         return
@@ -41,7 +45,8 @@ def watch_own_setter(cls: type) -> None:
     def set_attribute(instance: object, name: str, value: object) -> None:
         if not RUNNING_ENTRY.rules.values_unchanged:
             return setter(instance, name, value)
-        attributes = vars(instance)  # This logs them, for a rollback and for the commit's check.
+        # `vars` logs the attributes, for a rollback and for the commit's check.
+        attributes = vars(instance)
         before = {*attributes}
         setter(instance, name, value)
         for added in sorted(attributes.keys() - before):
@@ -52,7 +57,8 @@ def watch_own_setter(cls: type) -> None:
 
 
 def check_attributes(instance: object, attributes: dict[str, Any], before: dict[str, Any]) -> None:
-    """Check the `__dict__` of an object, which a command has got hold of when it held `before`."""
+    """Raise WrongValue if a command has set an attribute that is not a field through an object's
+    `__dict__`. `before` is the content of that dict when the command first obtained it."""
     cls = type(instance)
     for name in sorted(attributes.keys() - field_names(cls)):
         if attributes[name] is not before.get(name, ABSENT) and not attrs.has(cls):

@@ -1,7 +1,9 @@
-"""The values that have a `__dict__`, and are stored without it: no restart may lose an attribute.
+"""Guards *bare* values, which have a `__dict__` but are stored without it.
 
-A command fails if it stores one with an attribute that its class has not given it. From then on, each
-write to its `__dict__` fails too (`keep_bare` in graph.h).
+Functions and subclasses of `str` are examples. A restart would lose any attribute that a handler
+has added to one. So a command fails if it stores a bare value with an attribute that the value's
+class has not set. Once the value is stored, each write to its `__dict__` fails too (`keep_bare` in
+graph.h).
 """
 
 from collections.abc import Iterable
@@ -26,7 +28,7 @@ def refuse_attributes(value: object, names: Iterable[str]) -> None:
 
 
 def check_new_function(function: FunctionType) -> None:
-    """Raise TypeError if it has an attribute that its definition has not given it."""
+    """Raise TypeError if a function has an attribute that its definition has not given it."""
     refuse_attributes(function, vars(function))
     restored = FunctionType(function.__code__, function.__globals__, closure=function.__closure__)
     changed = (name for name in LABELS if getattr(function, name) != getattr(restored, name))
@@ -34,13 +36,15 @@ def check_new_function(function: FunctionType) -> None:
 
 
 def copy_of_subclass(leaf: Leaf, value: object) -> object:
-    """What the state holds for an instance of the app's subclass of a leaf. Raises TypeError."""
+    """Return the copy to store for an instance of the app's subclass of a leaf (graphs/leaves.py).
+    Raises TypeError if the instance has attributes."""
     refuse_attributes(value, vars(value))
     return leaf.build(type(value), leaf.parts(value))
 
 
 def copy_of_library_value(leaf: Leaf, value: object) -> object:
-    """The same for a value whose class gives it attributes of its own, such as an IP network."""
+    """Return the copy to store for a value whose class sets attributes itself, such as an IP
+    network. Raises TypeError if the value has any other attribute."""
     copy = leaf.build(type(value), leaf.parts(value))
     _complete(copy)
     refuse_attributes(value, (name for name in vars(value) if name not in vars(copy)))
@@ -48,7 +52,8 @@ def copy_of_library_value(leaf: Leaf, value: object) -> object:
 
 
 def _complete(value: object) -> None:
-    """Fill its cached properties now, since that would fail a handler later."""
+    """Fill a value's cached properties now, since a later write to its `__dict__` would fail the
+    handler that reads them."""
     for name in _cached_names(type(value)):
         getattr(value, name)
     for part in vars(value).values():

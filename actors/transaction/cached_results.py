@@ -1,11 +1,15 @@
-"""Drops what a cache of `functools` or cachetools has kept for an object that can change.
+"""Drops the results that a cache of `functools` or cachetools holds for a mutable object.
 
-Such a result would outlast a change or a rollback, but not a restart. So no transaction begins with one, on
-any replica. The results for other arguments stay, except in a cache that can evict, which is emptied.
+    @cache
+    def total(order): ...  # Returns a stale total after the order has changed.
 
-Both libraries call `update_wrapper` for each cache that they make, and `sys.monitoring` reports that. So a
-cache is found wherever it is kept, without a search. Neither a key that raises nor another thread
-can fail a sweep.
+A stale result would outlast a change or a rollback, but not a restart, so replicas would disagree.
+Therefore a *sweep* drops these results before a transaction begins, on every replica. Results for
+other arguments stay, except in a cache that can evict, which is emptied.
+
+Both libraries call `update_wrapper` for each cache that they make, and `sys.monitoring` reports
+that call. So a cache is found wherever it is kept, without a search. Neither a key that raises nor
+another thread can make a sweep fail.
 """
 
 import gc
@@ -32,35 +36,37 @@ FIXED: tuple[type, ...] = (
     BuiltinFunctionType,
     MethodWrapperType,
 )
-"""Their parts cannot be replaced."""
+"""The built-in classes whose instances cannot have their parts replaced."""
 TOOL_IDS = (5, 4, 3, 2, 1, 0)
-"""Of `sys.monitoring`, the least wanted first. Hypothesis needs 3, and profilers, coverage and debuggers
-have the lower ones."""
+"""The tool ids of `sys.monitoring`, least contested first. Hypothesis needs 3, and profilers,
+coverage and debuggers have the lower ones."""
 
 type Entries = dict[object, object]
 type Lock = AbstractContextManager[object]
 
 _listeners: dict[CodeType, Callable[[object], None]] = {}
 _apps = WeakSet[Shapes]()
-"""A sweep judges keys for all of these, since the last transaction may have been another App's."""
+"""The shapes of every App in the process. A sweep considers them all, since the last transaction
+may have been another App's."""
 _unwatched: set[ref[Any]] = set()
 """The cached functions that no sweep has seen yet."""
 _held: list[object] = []
-"""The cachetools functions that the last transaction has made. Only they lead to their mappings, which
-may outlive them."""
+"""The cachetools functions that the last transaction has made. They are kept alive until the next
+sweep, which can find their mappings only through them."""
 _keepers: dict[int, tuple[ref[Any], Lock | None]] = {}
-"""The caches that must be emptied whole, since they keep track of their entries, as for eviction. Each is
-under the `id` of its entries, with its lock."""
+"""The caches that must be emptied whole, since they keep track of their entries, as for eviction.
+Maps the `id` of a cache's dict of entries to the cache and its lock."""
 
 
 def sweep_for(app: Shapes) -> Callable[[], None]:
-    """From now on, a sweep drops the results for this App's state too."""
+    """Include this App's state in all later sweeps, and return the function that sweeps."""
     _apps.add(app)
     return sweep
 
 
 def sweep() -> None:
-    """transaction.c calls it before a transaction, if there is a new cache, or a cache has a suspect key."""
+    """Drop the stale results of all caches. transaction.c calls this before a transaction if there
+    is a new cache, or if a cache has a new key that may be mutable."""
     if _unwatched:
         _watch_new_caches()
     for entries, keys in _native.take_new_keys():
@@ -72,12 +78,13 @@ def sweep() -> None:
 
 
 def _is_stored(entries: Entries) -> bool:
-    """A dict in the state is replicated, even as a cache. It has a tracked class, or an owner."""
+    """Return whether a cache's dict is a part of the state, which is replicated and must not be
+    swept. A stored dict has a tracked class or an owner."""
     return type(entries) is not entries.__class__ or _native.has_owner(entries)
 
 
 def _drop(entries: Entries, stale: set[int]) -> None:
-    """`stale`: the `id` of each key."""
+    """Remove the entries whose keys have their `id` in `stale`."""
     if id(entries) in _keepers:
         _empty(*_keepers[id(entries)])
         return
@@ -106,7 +113,7 @@ def _empty(keeper: ref[Any], lock: Lock | None) -> None:
 def _can_change(key: object) -> bool:
     """Whether a later transaction could find this key after something in it has changed."""
     waiting, seen = [key], {id(key)}
-    for value in waiting:  # It grows.
+    for value in waiting:  # The list grows during the loop.
         try:
             parts = _fixed_parts_of(value)
             if parts is None and _may_be_state(value):
@@ -142,7 +149,9 @@ def _can_store(app: Shapes, value: object) -> bool:
 
 
 def _compared_parts_of(value: object) -> list[object]:
-    """A key that is never stored may wrap a stored object. An equal wrapper would then find its result."""
+    """Return the attributes of a key whose class is the app's and defines `__eq__`. Although such a
+    key is not stored, it may wrap a stored object, and an equal wrapper would then find a stale
+    result."""
     cls = type(value)
     if not _has_own_equality(cls) or not any(app.names.is_own(cls) for app in _apps):
         return []
@@ -151,9 +160,10 @@ def _compared_parts_of(value: object) -> list[object]:
 
 
 def _fixed_parts_of(value: Any) -> list[object] | None:
-    """None unless it consists only of parts that cannot be replaced."""
+    """Return the parts of a value, or None if any of them could be replaced."""
     cls: Any = type(cast(object, value))
-    if issubclass(cls, ref):  # A cache for methods may take one, so as not to keep `self` alive.
+    # A cache for methods may take a weak reference, so as not to keep `self` alive.
+    if issubclass(cls, ref):
         return [value()]
     is_built_in = issubclass(cls, FIXED)
     if not is_built_in and not _is_frozen_value(cls):
@@ -176,7 +186,7 @@ def _is_frozen_value(cls: Any) -> bool:
 
 
 def _list_class(cls: type, classes: dict[int, object]) -> None:
-    """From now on, cache_keys.c judges its instances, which is many times faster."""
+    """Add a class to a table of cache_keys.c, which then judges its instances many times faster."""
     forget = partial(classes.pop, id(cls))
     classes[id(cls)] = ref(cls, forget)
 
@@ -200,7 +210,8 @@ def _watch_new_caches() -> None:
 
 
 def _watch_functools(function: Any) -> None:
-    """Only the garbage collector sees its dict of entries: the last dict, apart from its `__dict__`."""
+    """Watch the keys of a `functools` cache. Only the garbage collector exposes its dict of
+    entries, which is the last dict that it refers to, apart from its `__dict__`."""
     referents = reversed(gc.get_referents(function))
     entries = next(each for each in _dicts_among(referents) if each is not vars(function))
     if kinds.CACHE.cache_info(function).maxsize is not None:  # An attribute may hide the method.
@@ -209,7 +220,8 @@ def _watch_functools(function: Any) -> None:
 
 
 def _watch_cachetools(mapping: Any, lock: Lock | None) -> None:
-    """Any mapping will do as a cache. One that is no dict has its keys in a dict among its attributes."""
+    """Watch the keys of a cachetools cache, which may be any mapping. A mapping that is not a dict
+    keeps its keys in a dict among its attributes."""
     if isinstance(mapping, dict):
         _native.watch_keys(cast(Entries, mapping))
         return

@@ -1,4 +1,4 @@
-"""Gives a value its declared type, if it has another, unless a later command could tell.
+"""Converts a value to its declared type, but only if no later command could tell the difference.
 
 An `int` in a `float` field still equals itself. A `str` in a `UUID` field would never be found again,
 and an instance of a subclass would lose its fields and methods, so these are wrong values. The one
@@ -34,22 +34,25 @@ PLAIN_CONTAINERS = (list, tuple, *SETS, *MAPPINGS)
 
 
 class Creation:
-    """An actor's defaults are adopted outside of the undo log, and yet within its command."""
+    """The actor class whose instance is being created, if any. Its defaults are adopted outside of
+    the undo log, but still within a command, which a wrong default must fail."""
 
     actor: type | None = None
 
 
 creation = Creation()
-"""An instance, since each write to a class would empty the interpreter's caches for it."""
+"""The only instance. The class is not used directly, since each write to a class would empty the
+interpreter's caches for it."""
 
 
 def takes_moments(hint: Any) -> bool:
-    """Whether a place of this type keeps a datetime in UTC as it is, unless it has `fold=1`."""
+    """Return whether this type accepts a datetime in UTC unchanged, unless it has `fold=1`."""
     return hint is MOMENT or (get_origin(hint) is Union and MOMENT in get_args(hint))
 
 
 def zones_needed(info: inspect.Type) -> tuple[bool, ...]:
-    """For each datetime in a type, outside of its records, whether it must have a zone."""
+    """Return one flag for each datetime in a type, which says whether it must have a time zone.
+    Datetimes inside of records are left out."""
     match info:
         case inspect.DateTimeType():
             return (bool(info.tz),)
@@ -66,7 +69,8 @@ def zones_needed(info: inspect.Type) -> tuple[bool, ...]:
 
 
 def _bounded_integers(hint: Any) -> range:
-    """If the type is an `int` with bounds: those of its values that fit into 64 bits. Else empty."""
+    """Return the values of a bounded `int` type that fit into 64 bits. The range is empty for any
+    other type."""
     match get_args(hint) if get_origin(hint) is Annotated else ():
         case [cls, msgspec.Meta(multiple_of=None) as meta] if cls is int:
             bounds: Any = meta
@@ -89,11 +93,14 @@ def converter(
     needs_zone: bool = False,
     place: _native.Shape | None = None,
 ) -> Callable[[Any], Any]:
-    """Returns a value as a snapshot would restore it: the value itself, if the two are the same.
-    `makes_floats`: the place takes an integer of any size as a float. `needs_zone`: it takes no
-    naive datetime, even in an app that keeps zones. The shape of the `place` spares most values
-    the search for a mistaken one."""
-    decode = cache(lambda: decoder(hint))  # Most types never need one.
+    """Make a function that returns a value as a snapshot would restore it, or raises TypeError. The
+    function returns the value itself if a snapshot would not change it.
+
+    With `makes_floats`, an integer of any size becomes a float. With `needs_zone`, a naive datetime
+    is refused, even in an app that keeps zones. `place` is the shape of the location, which lets
+    most values skip the search for a mistaken enum or record (`mistake_of`).
+    """
+    decode = cache(lambda: decoder(hint))  # Most types never need a decoder.
     moment, is_for_moments = cast(type[datetime], MOMENT), takes_moments(hint)
     integers = _bounded_integers(hint)
 
@@ -163,7 +170,7 @@ def _check_lossless(value: Any, stored: Any) -> None:
 
 
 def check_unchanged(value: Any, stored: Any, *, is_field: bool) -> None:
-    """Raise TypeError, with the remedy, if a later command could tell the two apart."""
+    """Raise TypeError, with the remedy, if a later command could tell `value` from `stored`."""
     for before, after, is_whole_field in _pairs(value, stored, is_field):
         if before.__class__ is after.__class__:
             if before.__class__ is MOMENT and RUNNING_ENTRY.keeps_zones:
@@ -185,7 +192,8 @@ def check_unchanged(value: Any, stored: Any, *, is_field: bool) -> None:
 
 
 def _is_local(value: datetime) -> bool:
-    """Whether its zone ever differs from UTC. One with rules has no offset unless it is given a date."""
+    """Return whether a datetime's zone ever differs from UTC. A zone with rules reports no offset
+    without a date, and so counts as local."""
     try:
         return value.tzinfo is not None and value.tzinfo.utcoffset(None) != timedelta(0)
     except AttributeError, TypeError:
@@ -193,7 +201,8 @@ def _is_local(value: datetime) -> bool:
 
 
 def _stands_for(before: Any, after: Any, is_whole_field: bool) -> bool:
-    """For two values of different classes, whose parts are compared on their own."""
+    """Return whether a value may be stored as `after`, which has another class. The caller compares
+    the parts of containers separately."""
     kinds = (SEQUENCES if is_whole_field else tuple, SETS, MAPPINGS)
     old, new = before.__class__, after.__class__
     if any(issubclass(old, kind) and issubclass(new, kind) for kind in kinds):
@@ -204,14 +213,14 @@ def _stands_for(before: Any, after: Any, is_whole_field: bool) -> bool:
 
 
 def changes(value: Any, decoded: Any) -> Iterator[tuple[Any, Any]]:
-    """The parts of a value that decoding has given another class, each with what it has become."""
+    """Yield each part of a value whose class decoding has changed, with its decoded form."""
     for before, after, _ in _pairs(value, decoded, True):
         if before.__class__ is not after.__class__:
             yield before, after
 
 
 def _pairs(value: Any, decoded: Any, is_field: bool) -> Iterator[tuple[Any, Any, bool]]:
-    """Each part of a value, what decoding has made of it, and whether it is a whole field."""
+    """Yield each part of a value, its decoded form, and whether the part is a whole field."""
     waiting: list[tuple[Any, Any, bool]] = [(value, decoded, is_field)]
     while waiting:
         yield (pair := waiting.pop())
@@ -238,7 +247,8 @@ def _named_parts(value: Any) -> Any:
 
 
 def loss_of(before: Any, after: Any) -> str | None:
-    """What a value has lost in becoming one of another class, and the remedy; None if nothing."""
+    """Describe what a value has lost by conversion to another class, with the remedy. Returns None
+    if it has lost nothing."""
     old, new = before.__class__, after.__class__
     stored = f"is a {old.__name__}, and would be stored as a {new.__name__}"
     if is_record(new) and (parts := _named_parts(before)):
@@ -252,8 +262,9 @@ def loss_of(before: Any, after: Any) -> str | None:
 
 
 def mistake_of(before: object, after: object) -> str | None:
-    """How a value has become an unrelated one of another class, and the remedy; None if it has not.
-    A namesake is no mistake, and neither is a record that keeps only a part of another's fields."""
+    """Describe how an enum member or a record has become an unrelated one, with the remedy, or
+    return None. A class or a member of the same name is no mistake, and neither is a record that
+    keeps only some of another's fields."""
     old, new = type(before), type(after)
     if isinstance(before, Enum) and isinstance(after, Enum) and not is_namesake(before, after):
         members = f"{old.__name__}.{before.name} would become {new.__name__}.{after.name}"
@@ -275,6 +286,6 @@ def is_namesake(member: Enum, other: Enum) -> bool:
 
 
 def has_own_behavior(value: object) -> bool:
-    """Whether it is a container of another class than the plain ones, such as a Counter."""
+    """Return whether a value is a container of a special class, such as a Counter."""
     is_plain = value.__class__ in PLAIN_CONTAINERS
     return not is_plain and isinstance(value, (*SEQUENCES, *SETS, *MAPPINGS))

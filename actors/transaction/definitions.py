@@ -1,4 +1,5 @@
-"""Defines one shape (shape.h). shapes.py does that for declared types, and open_shapes.py for others."""
+"""Defines one shape, which describes a type to C (shape.h). shapes.py uses this for declared types,
+and open_shapes.py for undeclared ones."""
 
 from collections import Counter, defaultdict, deque
 from enum import IntEnum, IntFlag
@@ -34,7 +35,7 @@ CONTAINERS: dict[type, Kind] = {
 }
 
 Part = tuple[Shape, str, type | None]
-"""What is inside of a shape; for a field also its name, and the class that has its slot."""
+"""A shape inside of another. A field also has its name, and the class that has its slot."""
 
 
 def define(
@@ -46,7 +47,7 @@ def define(
     function: object = None,
     lengths: tuple[int, int | None] = (0, None),
 ) -> type | None:
-    """Returns the class that its containers have in the state, if there is one."""
+    """Define a shape. For a container, return the tracked class that it has in the state."""
     least, most = lengths
     defined = shape.define(
         kind, holds, cls, function, least, maxsize if most is None else most, parts

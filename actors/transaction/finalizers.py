@@ -22,7 +22,8 @@ def release_locals(error: BaseException, is_debugged: bool) -> None:
 
 
 def _may_finalize(frame: object) -> bool:
-    """Whether the variables of a frame lead to a finalizer. The state holds none."""
+    """Return whether a frame's variables may lead to a finalizer. The search skips the state, which
+    holds none."""
     reached, seen = gc.get_referents(frame), set[int]()
     for value in reached:
         cls = cast(type[object], type(value))

@@ -1,11 +1,18 @@
 """Runs validators and `__post_init__` again on the objects that a command has changed.
 
-Plain Python runs a hook once, so a rerun may only check: if it changes a value, the command fails. The
-exception is an `init=False` field that a handler has given another value than the hook would. The hook
-only initializes that, and it is kept. This can be seen from the object alone, so a restored replica
-decides the same. For that, each object with a hook gets a baseline when the command first touches it.
+Decoding a snapshot runs these *hooks*. If a handler could leave an object that its hook refuses or
+changes, a restored replica would fail, or differ from the others:
 
-Before `values_unchanged`, what a rerun changed was stored, and inner objects went first.
+    def __post_init__(self): self.name = self.name.strip()
+    user.name = " Ann "  # In a handler. A restore would make this "Ann".
+
+Plain Python runs a hook only once, so the rerun may only check: if it changes a value, the command
+fails. The exception is an `init=False` field to which a handler has given another value than the
+hook would. The hook only initializes that field, so the handler's value is kept. This can be seen
+from the object alone, so a restored replica decides the same. To see it, each object with a hook
+gets a `Baseline` when the command first touches it.
+
+Before the rule `values_unchanged`, a rerun's changes were stored, and inner objects ran first.
 """
 
 from collections.abc import Callable
@@ -26,7 +33,8 @@ from ..protocol.plain_text import shown
 from .conversion import MAPPINGS, SEQUENCES
 
 PASSES_MAX = 8
-"""Hooks that depend on each other in another order than that of nesting need more than one."""
+"""The most passes over all hooks. More than one is needed if hooks depend on each other in another
+order than that of nesting."""
 UNENCODABLE = object()
 HANDLER_REMEDY = (
     "If that is meant, make the change in the handler too; otherwise move it to where the object "
@@ -41,13 +49,14 @@ class Baseline:
     def __init__(self, hook: Hook, instance: object) -> None:
         self.hook, self.instance = hook, instance
         self.noted: dict[str, object] = {}
-        """By field: its value if that is plain, and otherwise its encoding."""
+        """Maps each `init=False` field to its value if that is a scalar, and otherwise to its
+        encoding."""
         self.body = _fingerprint(instance) if hook.computed else None
         self.is_settled = False
         self.rebase([*hook.computed])
 
     def rebase(self, names: list[str]) -> None:
-        """Note these fields as they are, if they have `init=False`."""
+        """Record the current values of the `init=False` fields among `names`."""
         for name in filter(self.hook.computed.__contains__, names):
             value = getattr(self.instance, name, None)
             if type(value) in KINDS:
@@ -90,12 +99,14 @@ class HookRuns:
 
     def __init__(self) -> None:
         self.baselines: dict[int, Baseline] = {}
-        """By the `id` of their objects. shared_objects.c discounts these references."""
+        """The baseline of each touched object, by its `id`. shared_objects.c does not count these
+        references."""
         self.running: set[int] = set()
         """The objects whose hooks are running."""
 
     def touch(self, instance: object) -> None:
-        """The object, or something inside it, may be about to change."""
+        """Take an object's baseline, if it has none, because it or something inside it may be about
+        to change."""
         identity = id(instance)
         if identity not in self.baselines and identity not in self.running:
             self._note(instance)
@@ -111,7 +122,7 @@ class HookRuns:
         self.baselines.pop(identity, None)
 
     def construct(self, instance: object, hook: Callable[[], object]) -> object:
-        """Run the hook for `__init__`. What it leaves is the object's baseline."""
+        """Run the hook on behalf of `__init__`, and take the object's baseline afterwards."""
         if id(instance) in self.running:
             return hook()
         self.running.add(id(instance))
@@ -157,7 +168,8 @@ class HookRuns:
 
 
 def _check_rerun(hook: Hook, instance: object, baseline: Baseline | None) -> None:
-    """Run a hook. If that fails or changes a value, undo it, so that the next run fails alike."""
+    """Run a hook, and raise if it fails or changes a value. Its writes are then undone, so that the
+    next run fails in the same way."""
     mark = _native.mark_log()
     try:
         changed = _run_once(hook, instance, baseline)
@@ -166,7 +178,8 @@ def _check_rerun(hook: Hook, instance: object, baseline: Baseline | None) -> Non
             after = _native.unlogged(_fingerprints, inner)
             _native.undo_since(mark)
             changed = _changes_in_place(instance, inner, after)
-            _run_once(hook, instance, baseline)  # It may compute attributes that are not fields.
+            # The hook may compute attributes that are not fields.
+            _run_once(hook, instance, baseline)
         if changed:
             raise TypeError(
                 f"{hook.function.__qualname__} runs again after each command, and would change "
@@ -178,7 +191,8 @@ def _check_rerun(hook: Hook, instance: object, baseline: Baseline | None) -> Non
 
 
 def _run_once(hook: Hook, instance: object, baseline: Baseline | None) -> str:
-    """Describes the first field to which the hook has assigned another value, if there is one."""
+    """Run a hook, and describe the first field to which it has assigned another value, or return
+    ""."""
     before = hook.values(instance)
     hook.function(instance)
     changed = hook.changes(instance, before, partial(_is_kept, baseline, before))
@@ -191,7 +205,8 @@ def _run_once(hook: Hook, instance: object, baseline: Baseline | None) -> str:
 
 
 def _is_same(old: object, new: object) -> bool:
-    """For unequal values, such as two NaNs, or records that do not compare their fields."""
+    """Return whether two unequal values would be stored alike, such as two NaNs, or records that do
+    not compare their fields."""
     is_alike = old.__class__ is new.__class__ or all(isinstance(v, SEQUENCES) for v in (old, new))
     return is_alike and _fingerprint(old) == _fingerprint(new)
 
@@ -203,7 +218,8 @@ def _fingerprints(objects: dict[int, object]) -> dict[int, bytes | None]:
 def _changes_in_place(
     instance: object, inner: dict[int, object], after: dict[int, bytes | None]
 ) -> str:
-    """Names the first field that differs, now that the hook's writes to `inner` are undone."""
+    """Name the first field that the hook has changed in place, or return "". The hook's writes to
+    the `inner` objects have been undone, and `after` has their encodings from before that."""
     before = _native.unlogged(_fingerprints, inner)
     differing = {identity for identity in inner if before[identity] != after[identity]}
     for name in field_names(type(instance)) if differing else ():
@@ -213,7 +229,7 @@ def _changes_in_place(
         return "an actor"
     if any(_native.is_in_state(inner[identity]) for identity in differing):
         return "another part of the state"
-    return ""  # It has written only to objects of its own.
+    return ""  # The hook has written only to objects of its own.
 
 
 def _holds_any(identities: set[int], value: Any) -> bool:
@@ -250,7 +266,7 @@ def _is_kept(baseline: Baseline | None, before: dict[str, Any], name: str) -> bo
 
 
 def _sizes(values: dict[str, Any]) -> dict[str, int]:
-    """Shows whether a hook has added to a container in place, or removed from it."""
+    """Return the length of each container, which shows whether a hook has resized it in place."""
     sizes: dict[str, int] = {}
     for name, value in values.items():
         if type(value) not in KINDS and hasattr(value.__class__, "__len__"):
@@ -301,8 +317,8 @@ def _is_own_code(validator: Any) -> bool:
 
 
 def validator(cls: type, is_state: bool) -> Callable[[Any], None] | None:
-    """Runs the code that decoding an instance would run. A reply is sent as it is, so its hook
-    gets a copy."""
+    """Make a function that runs the validators and the hook that decoding an instance would run, or
+    return None if there are none. A reply is sent unchanged, so its hook runs on a copy."""
     if not any(is_validated(cls, name) for name in field_names(cls)):
         return None
     hook = hook_of(cls)

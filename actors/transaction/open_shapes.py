@@ -1,7 +1,9 @@
-"""The shapes of the values in open places (graph.h), which are made when their class first turns up.
+"""Makes the shapes of undeclared values (graph.h), each when its class first turns up.
 
-A class that some field declares keeps its declared shape wherever it is. The instances of any other hold
-only open places, so its annotations are not checked.
+A location without a declared type, such as a field of type `Any`, can hold a value of any storable
+class, so its shapes cannot be prepared in advance. A class that some field declares keeps its
+declared shape wherever it appears. The attributes of any other class are all undeclared, so its
+annotations are not checked.
 """
 
 # pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
@@ -52,17 +54,19 @@ READING_METHODS = frozenset(
         "values",
     )
 )
-"""The built-in methods that can be stored. A stored one that writes would get past the undo log."""
+"""The methods of built-in containers that can be stored as bound methods. A stored method that
+writes would bypass the undo log."""
 
 
 class OpenShapes(dict[type, Shape | None]):
-    """By class. None: `check` has to look at each value."""
+    """Maps each class to the shape of its undeclared values, or to None if `check` has to inspect
+    each value."""
 
     def __init__(self, names: Names, declared: Mapping[type, Shape]) -> None:
         self.names = names
         self._declared = declared
         self.tracked: set[type] = set()
-        """The classes that containers have in open places."""
+        """The tracked classes of the containers in undeclared locations."""
         self._storable_leaves: dict[type, Leaf | None] = {}
         self.place = self.new_place()
         _native.set_stand_ins(ALL_STAND_INS)
@@ -87,7 +91,7 @@ class OpenShapes(dict[type, Shape | None]):
             self[cls] = self._new(Kind.METHOD, cls, (self._item,), method_parts)
 
     def new_place(self) -> Shape:
-        """An open place, which may be given a constraint."""
+        """Make the shape of an undeclared location, to which the caller may add a constraint."""
         place = Shape()
         define(place, Kind.PLACE, MOMENT, (), sum(KINDS.values()), self.check)
         place.set_flags(OPEN_FLAGS)
@@ -136,7 +140,7 @@ class OpenShapes(dict[type, Shape | None]):
         return self.object_shape(cls)
 
     def object_shape(self, cls: type) -> Shape:
-        """For a plain class. From now on, the writes to its stored instances are logged."""
+        """Make the shape of a plain class, and log all later writes to its stored instances."""
         slots = kinds.slot_owners(cls)
         for name, owner in slots.items():
             if type(slot := vars(owner)[name]) is MemberDescriptorType:
@@ -154,18 +158,20 @@ class OpenShapes(dict[type, Shape | None]):
         return self._new(Kind.OBJECT, cls, parts, traits=traits)
 
     def keep_constant(self, constant: object) -> None:
-        """From now on, a command that changes this object of a module fails."""
+        """Mark an object of a module as a constant, so that a command which changes it fails."""
         cls = type(constant)
         if cls is partial or (cls not in SENTINELS and self[cls] is not None):
             _native.mark_constant(constant)
 
     def keep_functions(self) -> None:
-        """From now on, the lambdas and inner functions that the modules keep are stored by name."""
+        """Mark the lambdas and inner functions that the modules keep, so that they are stored by
+        name."""
         for function in self.names.kept_functions:
             _native.keep_bare(function)
 
     def refusal_of(self, cls: type) -> str:
-        """Why no instance of a class can be stored as an object or a leaf; empty if they can."""
+        """Explain why instances of a class cannot be stored as objects or leaves, or return "" if
+        they can."""
         if "__actor__" in vars(cls):
             return f"store its key, and get it with {cls.__qualname__}.at(key)"
         if cls in self._declared or has_own_row(cls) or cls in kinds.STANDARD_CLASSES:
@@ -193,7 +199,8 @@ class OpenShapes(dict[type, Shape | None]):
         return "" if issubclass(cls, tuple) else kinds.why_not_plain(cls)
 
     def check(self, value: Any) -> Any:
-        """The function of an open place, for the values without a shape. Raises TypeError."""
+        """Check an undeclared value whose class has no shape, and return what to store for it.
+        Raises TypeError if it cannot be stored."""
         cls = value.__class__
         if _is_later_kind(value):
             return self._check_later_kind(value)
@@ -235,7 +242,8 @@ class OpenShapes(dict[type, Shape | None]):
         return value
 
     def _storable_leaf_of(self, cls: type) -> Leaf | None:
-        """It is asked for each enum member and each datetime that a command stores."""
+        """Return how a storable class is written as a leaf, or None. The answer is cached, since it
+        is needed for each enum member and each datetime that a command stores."""
         if cls not in self._storable_leaves:
             self._storable_leaves[cls] = None if self.refusal_of(cls) else leaf_of(cls)
         return self._storable_leaves[cls]
@@ -270,7 +278,8 @@ def _is_later_kind(value: object) -> bool:
 
 
 def _check_seeded(value: object) -> None:
-    """The position of any other generator depends on the history of the process."""
+    """Raise TypeError for a Random that the running command has not seeded. Its position would
+    depend on the history of the process."""
     if type(value) is random.Random and _native.runs_open_app() and id(value) not in SEEDED:
         raise TypeError(
             "a Random can be stored only by the command that has seeded it: store a new one, such "
@@ -289,7 +298,8 @@ def _remedy_for_library(cls: type) -> str:
 
 
 def _has_compiled_modules(package: str) -> bool:
-    """The log keeps only sources, so it could not keep such a package."""
+    """Return whether a package has extension modules. The log stores only sources, so it could not
+    store such a package."""
     modules = (
         each for name, each in sys.modules.copy().items() if name.partition(".")[0] == package
     )
@@ -298,7 +308,8 @@ def _has_compiled_modules(package: str) -> bool:
 
 
 def method_parts(method: Any) -> tuple[object, str]:
-    """The object of a bound method, and the name that finds it again. Raises TypeError if none does."""
+    """Return a bound method's object, and the name under which the method is found again. Raises
+    TypeError if the method cannot be stored."""
     owner, name = method.__self__, method.__name__
     is_built_in = type(method) is BuiltinFunctionType
     is_of_container = owner.__class__ in (*CONTAINERS, OrderedDict, bytearray, *STAND_INS, *LOCKS)
@@ -324,7 +335,8 @@ def method_parts(method: Any) -> tuple[object, str]:
 
 
 def bound(owner: object, name: str) -> object:
-    """A method of an object's class, whatever the object itself has under that name; or None."""
+    """Bind the method `name` of an object's class, or return None. An attribute of the object
+    itself with that name is ignored."""
     is_class = isinstance(owner, type)
     cls = owner if is_class else type(owner)
     member = _member_of(cls, name)
@@ -342,9 +354,10 @@ def _member_of(cls: type, name: str) -> Any:
 
 
 def _check_frozen(members: frozenset[Any]) -> None:
-    """Its order is that of its members' values, so those must not change."""
+    """Raise TypeError if a frozenset holds anything mutable. It is ordered by its members' values,
+    so they must not change."""
     found = member_order.ordered(members)
-    for member in found:  # It grows.
+    for member in found:  # The list grows during the loop.
         cls = Closure if _native.is_closure(member) else member.__class__
         if isinstance(member, tuple):
             found += tuple.__iter__(member)
@@ -357,8 +370,9 @@ def _check_frozen(members: frozenset[Any]) -> None:
 
 
 def _log_fields_set(model: Any) -> None:
-    """With `validate_assignment`, pydantic adds to `model_fields_set` past the undo log. So it gets
-    a new set each time."""
+    """Make the changes of a pydantic model's `model_fields_set` undoable. With
+    `validate_assignment`, pydantic adds to that set past the undo log, so the model gets a new set
+    before each addition."""
     setter = model.__setattr__
     if not model.model_config.get("validate_assignment") or hasattr(setter, "__logs__"):
         return

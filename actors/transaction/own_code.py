@@ -1,7 +1,9 @@
-"""Prepares the app's own modules and classes for graphs, in the same way in each process.
+"""Prepares the app's own modules and classes for actors that are graphs (graph.h).
 
-It changes nothing of Python's. Each step may be repeated, for another App or for classes that a module
-has defined since.
+An object's address differs between replicas, so a handler must not learn it from `repr`, `id` or
+`hash`. And keys that could become equal must be found. Both need changes to the app's classes,
+which are the same in each process. Python's own classes are left alone. Each step may be repeated,
+for another App or for classes that a module has defined since.
 """
 
 # pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
@@ -17,11 +19,12 @@ from ..graphs.kinds import is_compiled
 from ..graphs.names import Names
 
 MARK = "__refuses_id__"
-"""addresses.c looks for it in the globals of the running code."""
+"""The global that marks a module as the app's own. addresses.c looks for it in the running code."""
 
 
 def admit_probes(names: Names) -> None:
-    """Let twin_keys.c find the keys that could become equal."""
+    """Prepare the classes with an `__eq__` in Python for twin_keys.c, which finds colliding
+    keys."""
     for cls in _own_classes(names):
         if issubclass(cls, Hashable) and type(cls.__eq__) is FunctionType:
             _native.admit_probes(cls)
@@ -57,7 +60,7 @@ def _hide_in_repr(cls: Any) -> None:
     if hasattr(own, "__hides_address__"):
         return
     if cls.__repr__ is object.__repr__:
-        # A subclass may put another base with a `__repr__` behind this class.
+        # In a subclass, a base with its own `__repr__` may follow this class in the MRO.
         cls.__repr__ = _without_address(lambda self: super(cls, self).__repr__())
     elif type(own) is FunctionType and "__repr__" in own.__code__.co_names:
         cls.__repr__ = wraps(own)(_without_address(own))
@@ -72,7 +75,8 @@ def _without_address(method: Callable[[Any], str]) -> Callable[[Any], str]:
 
 
 def _check_generated_hash(cls: Any) -> None:
-    """attrs and pydantic write a `__hash__` that has other globals than its class's module."""
+    """Make a `__hash__` from attrs or pydantic use the checked `hash`. These generated methods have
+    other globals than their class's module."""
     method = vars(cls).get("__hash__")
     is_generated = "__attrs_attrs__" in vars(cls) or "__pydantic_fields__" in vars(cls)
     if is_generated and type(method) is FunctionType and MARK not in method.__globals__:

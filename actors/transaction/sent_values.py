@@ -1,8 +1,9 @@
-"""Refuses a message whose receiver would take one of its values for another.
+"""Refuses a message whose receiver would mistake one of its values for another.
 
-Only an enum's value and a record's fields travel, and the receiver gives them the declared class. So
-two swapped arguments would arrive as two other members, without an error. Clients and handlers check
-what C has not encoded, since C takes only the declared classes.
+Only an enum's value and a record's fields travel, and the receiver gives them the declared class.
+So two swapped arguments would arrive as two other members, without an error. The encoder in C
+accepts only the declared classes, so clients and handlers check only the messages that it has
+declined.
 """
 
 from collections.abc import Callable
@@ -47,13 +48,14 @@ def may_be_mistaken(cls: type) -> bool:
 
 
 def encode_request(message: object) -> bytes:
-    """Encode a client's command or query. Raises TypeError if an argument would not stay itself."""
+    """Encode a client's command or query. Raises TypeError if an argument would arrive as something
+    else."""
     return request_encoder(type(message))(message)
 
 
 @lru_cache(CLASSES_MAX)
 def request_encoder(cls: type) -> Encode:
-    """`encode_request` for the messages of one class."""
+    """Return a function that does what `encode_request` does, for the messages of one class."""
     if may_lose_attributes(cls):
         return _encode_without_losses
     if "__record_types__" in vars(cls) or may_be_mistaken(cls):
@@ -75,8 +77,9 @@ def _encode_checked_request(message: object) -> bytes:
 
 
 def unless_exact(cls: type, encode_unchecked: Encode, encode_checked: Encode) -> Encode:
-    """Most messages hold only the declared classes, which spares them the checks. Most have no local
-    datetime either, which spares them the search for one."""
+    """Make an encoder that uses `encode_checked` only for a message that holds other classes than
+    the declared ones. Most messages do not. Most have no local datetime either, and skip the search
+    for one."""
     if not (shape := _shape_of(cls)):
         return encode_checked
     deviations_of = shape.deviations
@@ -123,7 +126,8 @@ def refuse_unreadable(box: object) -> None:
 
 
 def _loss_of_member(sent: object, received: object) -> str | None:
-    """As when a member and a quantity are swapped, since a number may stand for a member."""
+    """Describe an enum member that would arrive as a number, or return None. That happens when a
+    member and a quantity are swapped."""
     if isinstance(sent, Enum) and not isinstance(sent, Number) and isinstance(received, Number):
         member = f"{type(sent).__name__}.{sent.name}"
         return f"{member} would arrive as the number {shown(received)}: pass its `value`"

@@ -1,4 +1,5 @@
-"""`pop` of a set in the state: it takes the least member, without sorting a large set each time.
+"""Implements `pop` for a set in the state. It takes the least member, so that all replicas take the
+same one, but does not sort a large set each time.
 
 A set that has been popped keeps a sorted list beside it. The list is not state, and changes no
 result. It may hold members that have left the set, which are skipped. tracked_set.c notes each member
@@ -26,14 +27,14 @@ class _Order:
     """A weak reference to the set, which drops this order with it."""
     members: list[Any]
     entered: dict[Any, Any]
-    """The members that were added since the sort. An equal one that has left, such as 1 for True,
-    may still be listed."""
+    """The members that were added since the sort. `members` may still list an equal value that has
+    left the set, such as 1 for True."""
     start: int = 0
     """The members before this position have been popped."""
 
 
 def least(members: set[Any]) -> Any:
-    """The first in sorted order of a set that is not empty. The caller must remove it."""
+    """Return the least member of a set that is not empty. The caller must remove it."""
     if (
         len(members) <= SMALL_SET
         or _may_hold_objects(members)
@@ -52,7 +53,8 @@ def least(members: set[Any]) -> Any:
 
 
 def _may_hold_objects(members: set[Any]) -> bool:
-    """Their order may change while they are in the set (codec/member_order.py)."""
+    """Return whether a set may hold objects, whose order can change while they are in the set
+    (codec/member_order.py)."""
     return (
         _native.runs_open_app()
         and type(next(set[Any].__iter__(members))) not in set_order.SELF_ORDERED

@@ -1,5 +1,8 @@
-"""Converts a container into the kind that its place declares, as a list into a deque, and leaves its items
-as they are. conversion.py would make new ones, which other places of the actor would not see."""
+"""Converts a container to its declared class, such as a list to a deque, and keeps its items.
+
+conversion.py would copy the items, and the actor's other references to them would still lead to the
+originals.
+"""
 
 # pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
 # pyright: reportUnknownVariableType=false
@@ -21,7 +24,7 @@ SEQUENCES, SETS, MAPPINGS = (list, tuple), (set, frozenset), (dict, Table, Field
 
 
 class Target(NamedTuple):
-    """One kind of container that a place takes."""
+    """One kind of container that a declared type accepts."""
 
     sources: tuple[type, ...]
     build: Callable[[Any], Any]
@@ -33,7 +36,7 @@ class Target(NamedTuple):
 def target_for(
     info: inspect.Type, is_field: bool, holds_objects: Callable[[], bool]
 ) -> Target | None:
-    """None if the type is no container."""
+    """Describe the conversion to a container type, or return None if there is none."""
     cls: Any = class_of_values(info)
     build = info.collection.build if isinstance(info, DequeType | MappingType) else cls
     lengths = range(1 << 62)
@@ -56,7 +59,7 @@ def target_for(
 def shallow_first(
     convert: Callable[[Any], Any], targets: Sequence[Target], is_on: Callable[[], bool]
 ) -> Callable[[Any], Any]:
-    """`convert`, for whatever is not such a container."""
+    """Wrap `convert`, so that a container which fits one of the targets keeps its items."""
 
     def convert_shallowly(value: Any) -> Any:
         cls = value.__class__

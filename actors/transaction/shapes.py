@@ -1,7 +1,9 @@
 """Describes an app's declared types to C (shape.h), and makes the fields of its classes tracked.
 
-msgspec defines what a snapshot can hold. A shape lists the values that are known to survive
-unchanged. Any other value is encoded and decoded, which converts it or says what is wrong with it.
+A commit must know that a snapshot would restore each written value, and msgspec defines what a
+snapshot can hold. Encoding each value would be too slow, so a *shape* lists the values that are
+known to survive unchanged, such as any `str` in a `str` field. Any other value is encoded and
+decoded, which converts it or says what is wrong with it.
 """
 
 from collections import Counter, deque
@@ -86,7 +88,7 @@ class Shapes:
         *,
         admits_subclasses: bool = False,
     ) -> None:
-        """`names`: those of the App, if the classes are its actors."""
+        """Make the shapes. If the classes are an App's actors, `names` are that App's names."""
         self.classes: dict[type, Shape] = {}
         self.has_constraints = self.has_open_places = self.has_undeclared_sets = False
         self._names = names
@@ -103,7 +105,7 @@ class Shapes:
         self._fields: dict[type, list[Part]] = {}
         self._class_flags: dict[type, int] = {}
         self._keys: list[Shape] = []
-        """The places of the keys of dicts."""
+        """The shapes of the keys of dicts."""
         self._collections: dict[Shape, type[Collection]] = {}
         classes = list(classes)
         self._is_state = not any("__boxed__" in vars(cls) for cls in classes)
@@ -120,12 +122,12 @@ class Shapes:
         return self  # Old logs hold the error that a handler got from copying its context.
 
     def is_recursive(self, cls: type) -> bool:
-        """Whether its instances can be nested to any depth."""
+        """Return whether instances of a class can be nested to any depth."""
         return bool(self._flags[self.classes[cls]] & IS_RECURSIVE)
 
     @property
     def names(self) -> Names:
-        """Those of the App."""
+        """The names under which the App's classes, functions and constants are stored."""
         assert self._names is not None
         return self._names
 
@@ -135,15 +137,16 @@ class Shapes:
         return OpenShapes(self.names, self.classes)
 
     def needs_owner(self, actor: type) -> bool:
-        """Whether its actors are always graphs (graph.h)."""
+        """Return whether the actors of a class are always graphs (graph.h)."""
         return bool(self._flags[self.classes[actor]] & NEEDS_OWNER)
 
     def may_hold_undeclared(self, actor: type) -> bool:
-        """Whether it has an open place, or one that admits a subclass."""
+        """Return whether an actor class has an undeclared location, or one that admits a
+        subclass."""
         return bool(self._flags[self.classes[actor]] & HAS_UNDECLARED)
 
     def is_open(self, actor: type, field: str) -> bool:
-        """Whether a field has an open place, at any depth."""
+        """Return whether a field has an undeclared location, at any depth."""
         place = next(place for place, name, _ in self._fields[actor] if name == field)
         return holds_undeclared(actor) and any(
             self._flags[each] == OPEN_FLAGS and not self._inside[each]
@@ -151,7 +154,8 @@ class Shapes:
         )
 
     def has_identity(self, cls: type) -> bool:
-        """Whether an instance of a declared class stays itself in all its places."""
+        """Return whether an instance of a declared class is stored once, however many references it
+        has."""
         return bool(self._flags[self.classes[cls]] & (IS_MUTABLE | IS_RECURSIVE))
 
     def may_decode_inexactly(self, actor: type) -> bool:
@@ -194,7 +198,7 @@ class Shapes:
                     raise DefinitionError(
                         f"{actor.__qualname__}.{name}: the default {_problem_of_default(error)}"
                     ) from error
-                if type(value) in self.classes:  # The mistake may be inside of it.
+                if type(value) in self.classes:  # The mistake may be inside of the default.
                     kind += f" ({error})"
                 remedy = "give it a default of its declared type, or declare `| None`"
                 raise DefinitionError(
@@ -235,9 +239,13 @@ class Shapes:
                     watch_own_setter(cls)
 
     def _settle_collections(self) -> None:
-        """A copy of a declared defaultdict may reach an open place, where its factory is stored. So it
-        gets that of its field at once, as it would at a restart. A Counter's attributes are watched,
-        which only an app with open places can do."""
+        """Give declared defaultdicts and Counters the traits that an app with undeclared values
+        needs.
+
+        A copy of a declared defaultdict may reach an undeclared location, where its factory is
+        stored. So the defaultdict gets its field's factory at once, as it would at a restart. A
+        Counter's attributes are watched, which only such an app can do.
+        """
         for shape, collection in self._collections.items():
             if collection.factory is not None:
                 shape.extend(factory=collection.factory)
@@ -326,7 +334,8 @@ class Shapes:
         return shape
 
     def _subclasses(self, choices: list[Member]) -> list[Shape]:
-        """The shapes of the app's subclasses of a place's records, which it does not name itself."""
+        """Return the shapes of the app's subclasses of the record classes among `choices`, apart
+        from the subclasses that are choices themselves."""
         if not self._admits_subclasses:
             return []
         records = [each.info for each in choices if type(each.info) is inspect.DataclassType]
@@ -415,7 +424,7 @@ class Shapes:
         return shape
 
     def _typed_dict(self, shape: Shape, info: TypedDictType) -> Shape:
-        """See `value_place` in shape.h."""
+        """Define the shape of a TypedDict, whose parts `value_place` in shape.h explains."""
         names = tuple(field.name for field in info.fields)
         required = [field.name for field in info.fields if field.required]
 
@@ -455,7 +464,7 @@ class Shapes:
         return shape
 
     def _spread_flags(self) -> None:
-        """A shape has the flags of everything inside it, except HAS_OPEN_DICT and IS_FROZEN."""
+        """Give each shape the flags of everything inside it, except HAS_OPEN_DICT and IS_FROZEN."""
         below = {shape: self._below(shape) for shape in self._inside}
         own = {
             shape: flags | (IS_RECURSIVE if shape in below[shape] else 0)
@@ -474,7 +483,8 @@ class Shapes:
             shape.set_flags(self._flags[shape])
 
     def _guard_fields(self) -> None:
-        """Mark what a record's hook has to see. That of an actor is passed on each way into it."""
+        """Mark the mutable fields whose changes a record's hook or validator has to see. Actors
+        need no marks, since every way into an actor passes its hook."""
         for cls, fields in self._fields.items():
             for number, (place, name, _) in enumerate(fields):
                 is_seen = is_validated(cls, name) or may_be_validated_by_others(cls)
@@ -485,7 +495,7 @@ class Shapes:
                 if any(
                     self._flags[each] == OPEN_FLAGS and not self._inside[each] for each in inside
                 ):
-                    inside.add(self.open.dict)  # It stands for all undeclared values.
+                    inside.add(self.open.dict)  # This shape stands for all undeclared values.
                 for shape in inside:
                     shape.extend(traits=Trait.IS_GUARDED)
 
@@ -500,7 +510,8 @@ class Shapes:
 
 @lru_cache(CLASSES_MAX)
 def message_shape(cls: type) -> Shape | None:
-    """For `Shape.fits` and `Shape.deviations`, which spare most messages the checks in Python."""
+    """Return the shape of a message class, or None if it can have none. `Shape.fits` and
+    `Shape.deviations` let most messages skip the checks in Python."""
     if holds_models(cls) or holds_any(cls):
         return None
     try:
@@ -511,14 +522,15 @@ def message_shape(cls: type) -> Shape | None:
 
 @cache
 def prepare_process() -> None:
-    """What all transactions of a process share."""
+    """Set up what all transactions of a process share."""
     tracked.intercept_libraries()
     _prepare_graphs()
 
 
 @cache
 def _prepare_graphs() -> None:
-    """A heap may be read before any transaction runs."""
+    """Give C its callbacks and provisional shapes for graphs. This is separate from
+    `prepare_process`, since a serialized graph may be read before any transaction runs."""
     _native.prepare_graphs(member_order.ordered)
     _native.judge_keys_with(member_order.cannot_change)
     _native.describe_conflicts_with(conflicts.error_for)
@@ -567,20 +579,22 @@ def _has_declared_type(cls: type, field: str, value: object) -> bool:
 
 
 def _is_of_declared_class(cls: type, field: str, value: object) -> bool:
-    """Whether only what it holds can be wrong with the value."""
+    """Return whether the field declares the value's class, so that only its contents can be
+    wrong."""
     hint = get_type_hints(cls)[field]
     choices = get_args(hint) if get_origin(hint) in (Union, UnionType) else (hint,)
     return any((get_origin(choice) or choice) is type(value) for choice in choices)
 
 
 def _problem_of_default(error: Exception) -> str:
-    """A default cannot use the context, which the error of a command recommends."""
+    """Reword a command's error for a default, which cannot use the context that the error
+    recommends."""
     problem = str(error).replace("use context.now, or add tzinfo", "add tzinfo=UTC, or use None")
     return f"holds a wrong value: {problem}"
 
 
 def hint_of(info: inspect.Type) -> Any:
-    """The type hint that msgspec describes in this way."""
+    """Turn msgspec's description of a type back into a type hint."""
     if note := note_on(info):
         return Annotated[Any, msgspec.Meta(extra={NOTE: note})]
     if isinstance(info, inspect.AnyType):

@@ -1,8 +1,9 @@
 """The methods of tracked lists, dicts and sets that are not performance-critical, built from those
 that C logs. Also replaces the standard library functions that would bypass the undo log.
 
-Each method reads its arguments when the built-in one does, and keeps what that keeps if it fails halfway.
-tests/actors/transaction/test_builtin_methods.py compares them."""
+Each method reads its arguments when the built-in one does, and if it fails halfway, leaves the same
+partial result. tests/actors/transaction/test_builtin_methods.py compares them.
+"""
 
 # pyright: reportUnknownArgumentType=false, reportUnknownVariableType=false
 
@@ -141,7 +142,8 @@ class _Set(set[Any]):
             is_set = isinstance(other, set | frozenset)
             for member in _native.unsorted_members(other) if is_set else other:
                 if isinstance(member, set):
-                    hash(member)  # Only `discard` itself takes a set for a frozenset.
+                    # Raise as the built-in does. Only `discard` itself takes a set for a frozenset.
+                    hash(member)
                 self.discard(member)
 
     def intersection_update(self, *others: Iterable[Any]) -> None:
@@ -156,13 +158,15 @@ class _Set(set[Any]):
 
 
 def _to_add(other: Iterable[Any]) -> Iterable[Any]:
-    """Sorting a set is needed only where the receiver may keep the order of insertion."""
+    """Return the members to add to a set. Another set is sorted only if the receiver may keep the
+    order of insertion."""
     is_set = isinstance(other, set | frozenset)
     return _native.unsorted_members(other) if is_set and not _native.runs_open_app() else other
 
 
 def _members_of(others: Iterable[Iterable[Any]]) -> Iterable[Any]:
-    """Each once. A set in an open place keeps the order in which they come."""
+    """Return the members of all iterables, each once. An app with undeclared values gets them in
+    their order, which its sets may keep."""
     return dict.fromkeys(chain(*others)) if _native.runs_open_app() else set[Any]().union(*others)
 
 
@@ -206,7 +210,8 @@ def _deep_copy(self: set[Any], memo: dict[int, Any]) -> set[Any]:
 
 
 def keep_order_in_copies(tracked: type) -> None:
-    """Complete the class of the sets in open places, which keep the order of insertion."""
+    """Complete the class of undeclared sets, so that their copies keep the order of insertion
+    too."""
     operators = "__or__", "__and__", "__sub__", "__xor__"
     for name in "copy", "union", "intersection", "difference", "symmetric_difference", *operators:
         setattr(tracked, name, _keeping_order(name))
@@ -241,7 +246,8 @@ def complete(tracked: type, plain: type) -> None:
 
 @cache
 def intercept_libraries() -> None:
-    """Outside transactions, these functions behave as before."""
+    """Replace the functions of heapq and `decimal` that would bypass the undo log. Outside of
+    transactions, they behave as before."""
     for name in HEAP_FUNCTIONS:
         for variant in (name, f"{name}_max", f"_{name}_max"):
             _intercept(getattr(heapq, variant, None), _native.call_heapq)

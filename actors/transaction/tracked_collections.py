@@ -16,7 +16,8 @@ NEW_COUNTERS: set[type | None] = {Counter}
 
 
 def reduced(self: Any, protocol: int) -> Any:
-    """`__reduce_ex__`: a copy is not tracked, and keeps the maxlen or the factory."""
+    """Implement `__reduce_ex__` so that a copy is not tracked, but keeps the maxlen or the
+    factory."""
     return self.copy().__reduce_ex__(protocol)
 
 
@@ -27,14 +28,15 @@ def _is_read_lazily(items: object, receiver: object) -> bool:
 
 
 class Deque(deque[Any]):
-    """Each method makes at most two splices, or as many for each item of an iterator."""
+    """The methods of a tracked deque. Each makes at most two splices, or two for each item of an
+    iterator."""
 
     if TYPE_CHECKING:
 
         def _splice(self, at: int, removed: int, items: list[Any], /) -> None: ...
 
     def _position(self, at: SupportsIndex) -> int:
-        self[at]  # It raises what a deque raises.
+        self[at]  # This raises what a deque raises for a bad index.
         return index(at) % len(self)
 
     def _excess(self, added: int) -> int:
@@ -128,7 +130,7 @@ def _refuse_attribute(self: Any, name: str, _value: object) -> None:
 
 
 class DefaultDict(defaultdict[Any, Any]):
-    """The original `__missing__` may write to the dict directly."""
+    """The methods of a tracked defaultdict. The original `__missing__` may bypass the undo log."""
 
     __setattr__ = _refuse_attribute
 
@@ -149,8 +151,9 @@ class DefaultDict(defaultdict[Any, Any]):
 
 
 def check_counter(counter: Counter[Any]) -> None:
-    """Raise TypeError if a restart would lose an attribute. A stored one is not asked, since only the
-    replicas that have not restarted would have what older rules let in."""
+    """Raise TypeError if a restart would lose an attribute of a new Counter. A stored Counter is
+    not checked: an attribute that older rules let in exists only on the replicas that have not
+    restarted, so their answers would differ."""
     if type(counter) not in NEW_COUNTERS or not RUNNING_ENTRY.rules.collections_stay_bare:
         return
     # `Counter[str]()` sets `__orig_class__`, which the commit removes.
@@ -158,7 +161,8 @@ def check_counter(counter: Counter[Any]) -> None:
 
 
 class Counts(Counter[Any]):
-    """The original `update` writes to an empty Counter directly."""
+    """The methods of a tracked Counter. The original `update` bypasses the undo log if the Counter
+    is empty."""
 
     __setattr__ = _refuse_attribute
 
