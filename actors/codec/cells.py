@@ -1,8 +1,10 @@
-"""Shows the *cells* of one column of a table, whose values may lead to each other.
+"""Unfolds the *cells* of one column of a table for display, where their values may lead to each
+other.
 
-Unfolded one by one, each cell of a linked list would hold all of it. So the value of another cell is only
-a `$ref`, and so is an object that an earlier cell has shown, once this one has repeated enough. The column
-then grows with the graph, and not with its square. Paths begin at the actor, as in `leftfold state`.
+If each cell of a linked list were unfolded alone, it would show all of the list, and the column
+would grow with the square of the graph. So a cell shows the value of another cell only as a `$ref`.
+It repeats the objects that earlier cells have shown only up to REPEATED_MAX, and then uses a `$ref`
+for them too. Paths begin at the actor, as in `leftfold state`.
 """
 
 from collections.abc import Callable, Sequence
@@ -16,11 +18,11 @@ from .unfolding import MUTABLE, Info, Members, Spot, Unfolding, may_be_in_graph,
 PlaceOf = Callable[[int], str]
 """Given the position of a cell, it returns the path of its value."""
 REPEATED_MAX = 64
-"""In objects and items. It is enough for the customer of each order."""
+"""How many objects and items one cell may repeat. That is enough for the customer of each order."""
 
 
 def unfolded_cells(values: Sequence[Any], info: Info, place_of: PlaceOf) -> list[Any]:
-    """Like `unfolded` for each value. None stays None."""
+    """Unfold each value of a column, as `unfolded` does. None stays None."""
     if not _native.count_owned():
         return [unfolded(value, info) for value in values]
     column = _Column(place_of)
@@ -31,7 +33,7 @@ def unfolded_cells(values: Sequence[Any], info: Info, place_of: PlaceOf) -> list
 
 
 def within(place_of: PlaceOf, name: str) -> PlaceOf:
-    """The places of one field of these values."""
+    """Return the function that gives the paths of one field of the cells' values."""
     return lambda position: f"{place_of(position)}.{name}".removeprefix(".")
 
 
@@ -39,7 +41,7 @@ def within(place_of: PlaceOf, name: str) -> PlaceOf:
 class _Column:
     place_of: PlaceOf
     positions: dict[int, int] = Factory(dict[int, int])
-    """By `id`, the first cell of each value."""
+    """The position of the first cell of each value, by the value's `id`."""
     _shown: dict[int, Spot] = Factory(dict[int, Spot])
     _members: Members = Factory(Members)
     _room: int = 0

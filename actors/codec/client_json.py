@@ -1,6 +1,7 @@
 """The JSON of replies and events, for HTTP clients and for the consumers of exports.
 
-These may have been written for any build, so a renamed field appears under each of its names.
+Those readers may have been written for any build, so a renamed field appears under each of its
+names.
 """
 
 import msgspec
@@ -10,7 +11,7 @@ from .json_values import encode_json, to_plain
 from .records import may_hold_open_records
 
 SCALARS = frozenset((type(None), bool, int, float, str))
-"""They have no fields to rename or to hide."""
+"""The classes that have no fields to rename or to hide."""
 
 
 def encode_part(value: object, message: type | None, *, is_finite: bool = False) -> bytes:

@@ -31,7 +31,8 @@ def coerced(value: object, members: list[inspect.Type], *, prefers_text: bool = 
     if lenient is _REFUSED and exact is _REFUSED and _is_wrong_constant(value, members):
         lenient = _converted(value, int, strict=False)  # The error then names the wrong constant.
     if lenient is _REFUSED and exact is _REFUSED and bool in map(type, constants(members)):
-        lenient = _converted(value, bool, strict=False)  # msgspec does not for a Literal.
+        # msgspec does not coerce to a bool for a Literal.
+        lenient = _converted(value, bool, strict=False)
     if lenient is _REFUSED or type(lenient) is type(exact):
         return value
     return lenient.value if isinstance(lenient, Enum) else lenient

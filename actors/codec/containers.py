@@ -22,7 +22,8 @@ from .records import GIVEN
 
 COLLECTIONS = (deque, defaultdict, Counter)
 FACTORY_LEVELS_MAX = 8
-"""How far two factories are compared. That of a tree makes defaultdicts without end."""
+"""How many levels of two nested factories are compared. A tree's factory makes defaultdicts without
+end."""
 
 
 class _AcceptsValues(type):
@@ -35,11 +36,12 @@ class Collection(metaclass=_AcceptsValues):
 
     cls: ClassVar[type]
     plain: ClassVar[Any]
-    """The list or dict type as which it is encoded."""
+    """The list or dict type as which the collection is encoded."""
     maxlen: ClassVar[int | None] = None
     factory: ClassVar[Any] = None
     is_state: ClassVar[bool] = True
-    """A message holds only the items, so it takes any `maxlen` and any factory."""
+    """Whether the collection is in the state. A message holds only the items, so it takes any
+    `maxlen` and any factory."""
 
     @classmethod
     def build(cls, items: Any = ()) -> Any:
@@ -83,7 +85,8 @@ def _is_alike(given: Any, declared: Any, levels: int = FACTORY_LEVELS_MAX) -> bo
 
 
 def _is_same_function(given: Any, declared: Any) -> bool:
-    """Each run of a `lambda` expression makes another object, and so does a restore."""
+    """Compare two functions by their code, since each run of a `lambda` expression makes another
+    object, and so does a restore."""
     return (
         type(given) is type(declared) is FunctionType
         and given.__code__ == declared.__code__
@@ -140,7 +143,7 @@ class ZoneType(inspect.StrType):
 
 
 def described(info: inspect.Type) -> inspect.Type:
-    """One of the descriptions above, if msgspec's is of such a type; otherwise msgspec's."""
+    """Return this file's description of a type if it has one, and otherwise msgspec's."""
     if isinstance(info, inspect.NamedTupleType):
         return NamedTupleType(tuple(field.type for field in info.fields), info.cls, info.fields)
     if isinstance(info, inspect.TypedDictType):

@@ -1,7 +1,7 @@
 """Datetimes that keep their hour and their date, which a timestamp of msgpack does not.
 
-One in UTC is a timestamp, and a naive one is text, as msgspec writes them. Any other is *local*, and has
-one of three *forms*, depending on who reads it:
+A datetime in UTC is a timestamp, and a naive one is text, as msgspec writes them. Any other
+datetime is *local*, and has one of three *forms*, depending on who reads it:
 
 `exactly`, in the state, in timers and between actors
     An extension of type 2, with the wall clock, `fold` and the zone's name. So stored bytes do not depend
@@ -34,7 +34,7 @@ Form = Callable[[datetime], bytes]
 """Encodes a local datetime."""
 
 MOMENTS: tuple[type[datetime]] = (datetime,)
-"""In a tuple, because freezegun patches module-level names."""
+"""The class is kept in a tuple, because freezegun patches module-level names."""
 EXTENSION = 2
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 MICROSECOND = timedelta(microseconds=1)
@@ -45,7 +45,8 @@ MARKED = Struct(">4sIq")
 """The mark, the nanoseconds and the seconds."""
 OFFSET_STEP = timedelta(minutes=5)
 OFFSET_STEPS = range(-250, 250)
-"""Their positions are the spare nanoseconds. With more, a decoder would round the microseconds up."""
+"""The offsets that a marked timestamp can hold, in steps. An offset's position in this range is
+added to the nanoseconds. With more positions, a decoder would round the microseconds up."""
 
 BEYOND_RFC_3339 = re.compile(
     r"(?P<time>[^\[]{10,50})\[(?P<zone>.{1,80})\]|.{19,26}[+-]\d\d:\d\d:[\d.]{2,9}"
@@ -63,7 +64,7 @@ _decode_parts = msgspec.msgpack.Decoder(_Parts).decode
 
 
 def zone_names() -> frozenset[str]:
-    """Those that every replica knows."""
+    """Return the names of the time zones that every replica knows."""
     return (RUNNING_ENTRY.zone_files or INSTALLED_ZONES).names
 
 
@@ -95,7 +96,8 @@ def zone_from(parts: Any) -> tzinfo | None:
 
 
 def zone_named(name: object) -> ZoneInfo:
-    """Raises ValueError for a name that some replica may not know."""
+    """Return the zone with this name. Raises ValueError for a name that some replica may not
+    know."""
     if type(name) is not str or name not in zone_names():
         raise ValueError('Expected the name of a time zone, such as "Europe/Berlin"')
     return ZoneInfo(name)
@@ -112,7 +114,8 @@ def check_zone_is_kept(zone: tzinfo) -> None:
 
 
 def is_restored_as_it_is(moment: datetime) -> bool:
-    """For one that is not in UTC. Zones are compared by identity, so that counts too."""
+    """Tell whether a restore gives back a datetime that is not in UTC unchanged. Zones are compared
+    by identity, so the zone must be the very same object."""
     zone = moment.tzinfo
     if type(zone) is ZoneInfo:
         return zone.key in zone_names() and zone is ZoneInfo(zone.key or "")
@@ -120,13 +123,14 @@ def is_restored_as_it_is(moment: datetime) -> bool:
 
 
 def at_fixed_offset(moment: datetime) -> datetime:
-    """The same instant, which compares as one. In a zone, the two times of a repeated hour are equal,
-    and neither equals any time in another zone. A naive one is in UTC, as a replica's local time is."""
+    """Return the same instant with a fixed offset, so that it compares as an instant. In a zone,
+    the two times of a repeated hour are equal, and neither equals any time in another zone. A naive
+    datetime is taken as UTC, which is a replica's local time."""
     return moment.replace(tzinfo=timezone(moment.utcoffset() or timedelta(0)), fold=0)
 
 
 def rank_in_set(moment: datetime) -> tuple[Any, ...]:
-    """Orders any two that are not equal."""
+    """Return a sort key that orders any two datetimes that are not equal."""
     if moment.tzinfo is UTC:
         return "datetime", moment
     if moment.tzinfo is None:
@@ -135,7 +139,7 @@ def rank_in_set(moment: datetime) -> tuple[Any, ...]:
 
 
 def text_with_zone(moment: datetime) -> str:
-    """As RFC 9557 writes it: 2030-07-01T10:00:00+02:00[Europe/Berlin]."""
+    """Write a datetime as RFC 9557 does: 2030-07-01T10:00:00+02:00[Europe/Berlin]."""
     name = getattr(moment.tzinfo, "key", None)
     text = moment.isoformat() if is_local(moment) else rfc_3339(moment)
     return f"{text}[{name}]" if name else text
@@ -163,12 +167,13 @@ def read_text_with_zone(text: str) -> datetime | None:
 
 
 def is_local(moment: datetime) -> bool:
-    """Whether it needs one of the forms."""
+    """Return whether a datetime is neither naive nor in UTC, and so needs one of the forms."""
     return moment.tzinfo is not UTC and moment.utcoffset() is not None
 
 
 def exactly(moment: datetime) -> bytes:
-    """A zone of another library leaves only its offset."""
+    """Encode a datetime with its wall clock and its zone. Of another library's zone, only the
+    offset is kept."""
     try:
         zone = zone_parts(moment.tzinfo)
     except TypeError:
@@ -182,13 +187,13 @@ def exactly(moment: datetime) -> bytes:
 
 
 def with_offset(moment: datetime) -> bytes:
-    """It keeps the instant."""
+    """Encode a datetime as RFC 3339 text, which keeps the instant but not the zone's name."""
     return _encode(rfc_3339(moment))
 
 
 def rfc_3339(moment: datetime) -> str:
-    """The format has no seconds in an offset, as zones had before they were standardized. Such an offset
-    is rounded up, so that midnight keeps its date."""
+    """Write a datetime as RFC 3339 text. That format has no seconds in an offset, which zones had
+    before they were standardized. Such an offset is rounded up, so that midnight keeps its date."""
     offset = moment.utcoffset()
     if offset is not None and (excess := -offset % MINUTE):
         moment = (moment + excess).replace(tzinfo=timezone(offset + excess))
@@ -196,7 +201,8 @@ def rfc_3339(moment: datetime) -> str:
 
 
 def as_marked_timestamp(moment: datetime) -> bytes:
-    """An offset that no zone has today needs the extension, which older cluster versions refuse."""
+    """Encode a datetime as a timestamp with its offset in the nanoseconds. An offset that no zone
+    has today needs the extension instead, which older cluster versions refuse."""
     steps, rest = divmod(moment.utcoffset() or timedelta(0), OFFSET_STEP)
     if rest or steps not in OFFSET_STEPS or not steps:
         return exactly(at_fixed_offset(moment))
@@ -208,7 +214,7 @@ def as_marked_timestamp(moment: datetime) -> bytes:
 
 
 def read_exactly(data: memoryview) -> datetime:
-    """The content of the extension, which anybody may have sent."""
+    """Read the content of the extension, which is untrusted input."""
     try:
         *numbers, zone, fold = _decode_parts(data)
         return cast(Any, MOMENTS[0])(*numbers, zone_from(zone), fold=fold)
@@ -217,7 +223,8 @@ def read_exactly(data: memoryview) -> datetime:
 
 
 def unmarked(body: bytes, starts: list[int], form: Form) -> bytes:
-    """The body with another form in the place of the marked timestamps that start there."""
+    """Return the body with the marked timestamps at the offsets `starts` rewritten in another
+    form."""
     result = bytearray()
     end = 0
     for start in starts:

@@ -34,7 +34,8 @@ def parts_of(info: inspect.Type) -> list[inspect.Type]:
 
 @lru_cache(CLASSES_MAX)
 def may_hold_datetimes(message: type) -> bool:
-    """False if no right value of this message class has one. A type that is not defined yet may."""
+    """Return False if no valid message of this class holds a datetime. A type that is not defined
+    yet may hold one."""
     if has_only_scalars(message):  # msgspec takes long to describe a class.
         return any(field.type is MOMENT for field in attrs.fields(message))
     try:
@@ -44,7 +45,8 @@ def may_hold_datetimes(message: type) -> bool:
 
 
 def leads_to_datetime(info: inspect.Type, seen: set[object] | None = None) -> bool:
-    """Whether a value of this type may be or hold one. The classes in `seen` are skipped."""
+    """Return whether a value of this type may be or hold a datetime. The classes in `seen` are
+    skipped."""
     seen = set() if seen is None else seen
     for member in alternatives(info):
         if type(member) not in BY_INFO or isinstance(member, _MAY_BE_DATETIMES):

@@ -23,7 +23,8 @@ KINDS: Final = {cast(type, BY_NAME[name].cls): name for name in (*COLLECTIONS, *
 
 
 class Extension:
-    """It is no record, so an encoder asks its hook for it. Its `repr` shows no content."""
+    """The base of these values. It is not a record, so an encoder passes it to its hook. Its `repr`
+    shows no content."""
 
     __slots__ = ("content",)
     code: ClassVar[int]
@@ -67,7 +68,7 @@ BY_CODE: Final = {cls.code: cls for cls in (Secret, Given, Typed)}
 
 
 def is_secret(value: object) -> bool:
-    """Whether it is a `SecretStr`, or stands for one."""
+    """Return whether a value is a `SecretStr`, or stands for one."""
     return isinstance(value, (Secret, getattr(sys.modules.get("pydantic.types"), "SecretStr", ())))
 
 
@@ -77,7 +78,8 @@ def is_url(cls: type) -> bool:
 
 
 def encodable(value: Any, encode: Callable[[object], bytes]) -> object:
-    """What msgspec writes for such a value, for a `SecretStr` or for a URL; None for any other."""
+    """Return what msgspec is to write for an `Extension`, a `SecretStr` or a URL, or None for any
+    other value."""
     if isinstance(value, Extension):
         return msgspec.msgpack.Ext(value.code, encode(value.content))
     if is_secret(value):

@@ -24,13 +24,14 @@ IRREGULAR = False
 
 
 def outline_of(message: type) -> object:
-    """Raises NameError if one of its types is not defined yet."""
+    """Return the outline of a message class. Raises NameError if one of its types is not defined
+    yet."""
     return _outline(type_info(message), {})
 
 
 def _outline(info: inspect.Type, records: dict[object, list[object]]) -> object:
-    """A member of a union that holds no record needs no outline. Where C takes it for one that does,
-    it can only miss the promise."""
+    """Return the outline of a type. A member of a union that holds no record needs none. If C
+    mistakes it for a member that does, C only declines to vouch for the body."""
     outlines = ((member, _outline_of_member(member, records)) for member in alternatives(info))
     holding = [(member, outline) for member, outline in outlines if outline is not None]
     if len(holding) <= 1:

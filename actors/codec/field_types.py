@@ -26,7 +26,7 @@ class FieldType:
     """A supported type, or a family of them, such as all enums."""
 
     name: str
-    """The word for it in a schema, which describes a Table and the types of containers.py by
+    """The type's name in a schema. A schema describes a Table and the types of containers.py by
     their encoding."""
     info: type[inspect.Type]
     """The class of msgspec's description."""
@@ -99,7 +99,7 @@ def has_only_scalars(cls: type) -> bool:
 
 
 def limits_of(limited: object) -> dict[str, Any]:
-    """Those that a `msgspec.Meta` sets, or that msgspec's description of a type has."""
+    """Return the limits that a `msgspec.Meta` sets, or that msgspec's description of a type has."""
     limits = {name: getattr(limited, name, None) for name in LIMITS}
     return {name: limit for name, limit in limits.items() if limit is not None}
 
@@ -118,7 +118,8 @@ def constants(members: list[inspect.Type]) -> Iterable[object]:
 
 
 def class_of_values(info: inspect.Type) -> Any:
-    """The class of a type's values, or their classes. It takes no union."""
+    """Return the class of a type's values, or their classes for a Literal. The type must not be a
+    union."""
     if table_hint(info):
         return Table
     if isinstance(info, DequeType | MappingType):

@@ -88,7 +88,8 @@ def _with_choice(naming: Naming, owner: type, name: str) -> Naming:
 
 @define(eq=False)
 class _Record:
-    """A class, with the names and the place of each field. Each of its names leads to a field."""
+    """A class, with all names and the contents of each field. Each of a field's names is a key of
+    `fields`."""
 
     cls: type
     fields: dict[str, tuple[tuple[str, ...], _Place]]
@@ -115,7 +116,8 @@ class Renamer:
         self.encoded_names: set[bytes] = set()
         """The former names as msgpack. Bytes that hold none of them need no renaming."""
         self._marked_names: set[bytes] = set()
-        """The same, as a sender that knows of no rename may mark them (default_marks.h)."""
+        """The former names with a mark, as a sender that knows of no rename may write them
+        (default_marks.h)."""
         self._records: dict[type, _Record] = {}
         self._root = self._place_for(inspect.type_info(hint))
 
@@ -158,7 +160,7 @@ class Renamer:
     def _record_for(self, info: inspect.DataclassType) -> _Record:
         cls = cast(type, getattr(info.cls, "__origin__", info.cls))
         if cls not in self._records:
-            # It is noted first, since a class may contain itself.
+            # The record is entered first, since a class may contain itself.
             record = self._records[cls] = _Record(cls, {})
             former = former_names_of(cls)
             for field in info.fields:
@@ -187,7 +189,8 @@ def _cached_renamer(hint: Any) -> Renamer | None:
 
 
 def _renamed(value: Any, place: _Place, naming: Naming) -> Any:
-    kind: type[Any] = value.__class__  # It is kept, since the key of a dict must stay hashable.
+    # The class is kept, since the key of a dict must stay hashable.
+    kind: type[Any] = value.__class__
     if issubclass(kind, list | tuple):
         return value.__class__(_renamed_items(value, place, naming))
     if not issubclass(kind, dict):

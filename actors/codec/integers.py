@@ -40,7 +40,7 @@ T = TypeVar("T")
 EXTENSION = 1
 LEAST, MOST = -(1 << 63), (1 << 64) - 1
 NUMPY_KINDS = "biufU"
-"""Booleans, integers, floats and text."""
+"""The kinds of NumPy's dtypes for booleans, integers, floats and text."""
 NATIVE = (bytes, datetime, msgspec.msgpack.Ext)
 """Types that msgpack has and JSON lacks."""
 NAIVE_REFUSED = 'Expected `datetime` with a time zone, since the App has `datetimes="utc"`'
@@ -73,11 +73,11 @@ def _from_table(value: Any) -> object:
         and (extension := encodable(value, _encode_exactly)) is not None
     ):
         return extension
-    return msgspec.msgpack.encode(value)  # It raises, with the text that replies have always had.
+    return msgspec.msgpack.encode(value)  # This raises, with the text that replies have always had.
 
 
 def _equal_plain_value(value: Any) -> object:
-    """For a range and for a scalar of NumPy's; otherwise None."""
+    """Return the plain equivalent of a range or of a NumPy scalar, or None for any other value."""
     cls = value.__class__
     if cls is range:
         return list(value)
@@ -88,7 +88,8 @@ def _equal_plain_value(value: Any) -> object:
 
 
 def _real_date(fake: date) -> date:
-    """A test's frozen clock makes subclasses of `date` and `datetime`, which msgspec refuses."""
+    """Return the real date or datetime for one from a test's frozen clock, whose subclasses msgspec
+    refuses."""
     real: Any = next(cls for cls in type(fake).__mro__ if cls.__module__ == "datetime")
     return real.fromisoformat(fake.isoformat())
 
@@ -116,19 +117,21 @@ Encode = Callable[[object], bytes]
 
 
 def usual_form(cls: type) -> datetimes.Form | None:
-    """A message counts as a request, since every decoder reads that form."""
+    """Choose the default form of local datetimes. A message gets the form of requests, since every
+    decoder reads that."""
     if not RUNNING_ENTRY.keeps_zones:
         return None
     return datetimes.as_marked_timestamp if hasattr(cls, "__message_id__") else datetimes.exactly
 
 
 def output_form(_: type) -> datetimes.Form | None:
-    """For what goes to clients and pages."""
+    """Choose the form of local datetimes in what goes to clients and web pages."""
     return datetimes.with_offset if RUNNING_ENTRY.keeps_zones else None
 
 
 def request_form(_: type) -> datetimes.Form:
-    """For what a client sends, whatever machine may have run in its process."""
+    """Choose the form of local datetimes in what a client sends. It ignores the rules of any
+    machine that has run in the client's process."""
     return datetimes.as_marked_timestamp
 
 
@@ -156,8 +159,9 @@ def encode(value: object, form_of: FormOf = usual_form) -> bytes:
 
 
 def encode_zoneless(value: object) -> bytes:
-    """As `encode`, for a value without `Any` whose datetimes are all in UTC. It saves the search for
-    others, and repeats the steps between since a call would cost as much."""
+    """Encode a value that has no `Any`, and whose datetimes are all in UTC. This saves the search
+    for other datetimes. It repeats steps of `encode`, since a call would cost as much as it
+    saves."""
     if Renamer.is_needed:
         value = _with_oldest_names(value, _encode_exactly)
     try:
@@ -169,7 +173,7 @@ def encode_zoneless(value: object) -> bytes:
 
 
 def encoder(message: type, form_of: FormOf) -> Encode:
-    """`encode` for the messages of one class."""
+    """Return a function that does what `encode` does, for the messages of one class."""
     if not may_hold_datetimes(message):
         return encoding_in_c(message, form_of, encode_zoneless)
     return encoding_in_c(message, form_of, lambda value: encode(value, form_of))
@@ -182,12 +186,13 @@ def sender_encoder(message: type) -> Encode:
 
 
 def encode_sorted(value: object, form_of: FormOf = usual_form) -> bytes:
-    """As `encode`, with sets in the order that a replica gives them."""
+    """Encode a value as `encode` does, with sets in the order that a replica gives them."""
     return _native.with_sorted_sets(partial(encode, form_of=form_of), value)
 
 
 def encode_only_fields(value: object, form_of: FormOf = output_form) -> bytes:
-    """As `encode_sorted`, without the other attributes of open records (records.py). It is slower."""
+    """Encode a value as `encode_sorted` does, but leave out the attributes of records that are not
+    fields (`is_open` in records.py). This is slower."""
     value = _lowered(value)
     form = form_of(type(value))
     plain = _with_oldest_names(value, partial(_encode_by_field, form=form and datetimes.exactly))
@@ -212,8 +217,9 @@ def _encode_exactly(value: object) -> bytes:
 
 
 def _with_zones(value: object, form: datetimes.Form) -> bytes | None:
-    """None if it has no local datetime after all. C also looks at attributes that are not encoded,
-    which may differ between replicas, and so must not decide how the rest is written."""
+    """Encode a value with its local datetimes in this form, or return None if it has none after
+    all. The search in C also sees attributes that are not encoded. Those may differ between
+    replicas, and so must not decide how the rest is written."""
     local: list[datetime] = []
 
     def write_local(moment: datetime) -> bytes:
@@ -314,7 +320,8 @@ def decoder(cls: type[T]) -> Callable[[bytes], T]:
 
 
 def _decode_extended(body: bytes, cls: type[T], error: msgspec.ValidationError) -> T:
-    """msgspec takes no extension in the place of a declared type. Any other error is raised again."""
+    """Decode a body without types and convert it, if `error` is about an extension, which msgspec
+    never accepts for a declared type. Any other error is raised again."""
     if "`ext`" not in str(error):
         raise error
     return _from_plain(decode_any(body), cls)
@@ -325,7 +332,7 @@ def _from_plain(plain: object, cls: type[T]) -> T:
 
 
 def decode_any(body: bytes) -> Any:
-    """Like `decode_untyped`, but the key of a dict may be an object."""
+    """Decode a body as `decode_untyped` does, but allow the key of a dict to be an object."""
     if _marked_timestamps(body):
         body = with_offsets(body)
     try:
@@ -337,7 +344,8 @@ def decode_any(body: bytes) -> Any:
 
 
 def with_offsets(body: bytes, form: datetimes.Form = datetimes.exactly) -> bytes:
-    """A request whose marked timestamps msgspec reads as they were sent, if the app takes them so."""
+    """Rewrite a request's marked timestamps so that msgspec reads them with their offsets, if the
+    app keeps zones."""
     starts = _marked_timestamps(body) if RUNNING_ENTRY.keeps_zones else None
     return datetimes.unmarked(body, starts, form) if starts else body
 

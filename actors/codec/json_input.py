@@ -35,12 +35,13 @@ NON_FINITE = ("nan", "inf", "-inf")
 HEXADECIMAL = re.compile(r"-?0x[0-9a-f]+")
 FRACTIONAL = re.compile(r"-?\d+(\.\d+|(\.\d+)?[eE][-+]?\d{1,9})")
 NEGATIVE_ZERO = re.compile(b'"-0"')
-"""As a dict's key, msgspec reads it as the integer 0, even for a Decimal."""
+"""Finds "-0", which msgspec reads as the integer 0 in a dict's key, even for a Decimal."""
 WITHOUT_SECONDS = re.compile(r"^((?:\d{4}-\d\d-\d\d[Tt ])?\d\d:\d\d)(?=$|[Zz+-])")
-"""A browser's form sends a time in this way."""
+"""Finds a time without seconds, as a browser's form sends it."""
 BEYOND_MICROSECONDS = re.compile(r"(?<=:\d\d\.\d{6})\d+")
 FINE_TIME = re.compile(rb"\.(?<=:\d\d\.)\d{7}")
-"""This finds those digits in JSON. msgspec would round them, perhaps into the next day."""
+"""Finds a time with digits beyond microseconds. msgspec would round them, perhaps into the next
+day."""
 BOOLEAN_KEYS = {"True": True, "False": False, "true": True, "false": False}
 BASE64_GROUP = 4
 MEMBERS_LISTED_MAX = 32
@@ -78,7 +79,8 @@ def _decode_union(hint: Any, value: object) -> object:
 
 
 def _refuse_untyped_float(text: str) -> NoReturn:
-    """A union of classes is first read without types, where a float would round a Decimal."""
+    """Force the exact way of reading. A union of classes is first read without types, where a float
+    would round a Decimal."""
     raise msgspec.ValidationError("it is read in the exact way")
 
 
@@ -89,9 +91,10 @@ class _Reading(NamedTuple):
 
 
 def from_plain(data: object, cls: type[T], *, strict: bool = True, is_typed: bool = False) -> T:
-    """The message in parsed JSON. Unless `strict`, a scalar that fits none of its types is coerced,
-    so numbers and the like may be strings. What `is_typed` by an operator is in the format STATE,
-    and may name the members of enums. Raises msgspec's errors."""
+    """Build a message from parsed JSON. Unless `strict`, a scalar that fits none of its types is
+    coerced, so numbers and the like may be strings. `is_typed` says that an operator has typed the
+    data, which is then in the format STATE, and may name the members of enums. Raises msgspec's
+    errors."""
     return _convert(translated(data, cls, strict=strict, is_typed=is_typed), cls)
 
 
@@ -147,7 +150,7 @@ def _decode_custom(hint: Any, value: object) -> object:
 
 
 def _convert(value: object, hint: Any) -> Any:
-    # With str_keys, msgspec would make a number of the text in a pair, too.
+    # `str_keys` is not used, since msgspec would then make a number of the text in a pair too.
     return msgspec.convert(value, hint, dec_hook=_decode_custom)
 
 
@@ -170,7 +173,8 @@ def alternatives(info: inspect.Type) -> list[inspect.Type]:
 
 @lru_cache(CLASSES_MAX)
 def _expanded_class(cls: type) -> inspect.Type:
-    """Expanding a union inspects all its members, which is too slow for each item of a list."""
+    """Expand a custom type, with a cache. Expanding a union inspects all its members, which is too
+    slow for each item of a list."""
     return expanded(inspect.CustomType(cls))
 
 
@@ -208,7 +212,7 @@ def _translated(data: Any, info: inspect.Type, how: _Reading, *, is_key: bool = 
 
 
 def _with_floats(data: Any) -> Any:
-    """Nothing under `Any` is guessed at, so its numbers are those of any parser."""
+    """Turn the Decimals in a value under `Any` into floats, as any JSON parser would read them."""
     if type(data) is list:
         return [*map(_with_floats, cast(list[Any], data))]
     if type(data) is dict:
@@ -217,7 +221,8 @@ def _with_floats(data: Any) -> Any:
 
 
 def _stands_for_integer(number: float, sent: object, members: list[inspect.Type]) -> bool:
-    """In JSON Schema, 1.0 is an integer too. A number that became whole by rounding is not."""
+    """Tell whether a float stands for a declared integer, as 1.0 does in JSON Schema. A number that
+    became whole by rounding does not."""
     if _find(members, inspect.FloatType) or not number.is_integer() or number != sent:
         return False
     return bool(_find(members, inspect.IntType)) or int in map(type, constants(members))
@@ -271,7 +276,8 @@ def _from_scalar(data: object, members: list[inspect.Type]) -> object:
 
 
 def _types_that_write(text: str) -> tuple[type, ...]:
-    """The types of text that this may be a value of. Beside the others, it is a number."""
+    """Return the textual types that this text may be a value of. For any other textual type in a
+    union, the text stands for a number."""
     if text in NON_FINITE:
         return _FREE_TEXTS
     if len(text) > HUGE_CHARACTERS_MIN and HEXADECIMAL.fullmatch(text):
@@ -294,7 +300,8 @@ def _from_text(text: str, members: list[inspect.Type]) -> object:
 
 
 def _not_rounded(number: Decimal, members: list[inspect.Type]) -> Decimal:
-    """Coercion makes an integer of 1.5e1, by way of a float."""
+    """Refuse a number that coercion to an integer would round. Coercion goes through a float, so as
+    to accept 1.5e1."""
     is_integer = _find(members, inspect.IntType) and not _find(members, inspect.FloatType)
     if is_integer and (rounded := float(number)).is_integer() and rounded != number:
         raise msgspec.ValidationError(f"Expected `int`, got {number!s:.40}, which would be rounded")
@@ -397,7 +404,8 @@ def _from_name(name: str, members: list[inspect.Type], how: _Reading) -> object:
 
 
 def _is_flag(info: inspect.Type) -> bool:
-    """Its combinations, and 0, are not among its members."""
+    """Tell whether a type is a Flag, whose combinations and 0 are valid but are not among its
+    members."""
     return isinstance(info, inspect.EnumType) and issubclass(info.cls, Flag)
 
 

@@ -63,8 +63,8 @@ class JsonFormat:
     """State is shown with its fields in declaration order. A quarantined actor may hold anything,
     so cycles are cut off and a foreign value is only named.
 
-    Otherwise a value is as msgspec writes it. Until then, tuples and numeric keys stay what they are,
-    for the tools that print Python's notation.
+    Otherwise a value is as msgspec writes it. Tuples and numeric keys stay what they are in the
+    plain values, for the tools that print Python's notation.
     """
     as_pairs: frozenset[int] = frozenset()
     """The ids of further dicts to write as pairs (state_json.py)."""
@@ -83,8 +83,9 @@ def encode_json(
     is_untyped: bool = False,
     is_finite: bool = False,
 ) -> bytes:
-    """The JSON of a value, or of dicts and lists that hold values. One that `is_untyped` holds no
-    sets and no records, and one that `is_finite` no NaN or infinity. Each saves a search."""
+    """Return the JSON of a value, or of dicts and lists that hold values. `is_untyped` promises
+    that it holds no sets and no records, and `is_finite` that it holds no NaN or infinity. Each
+    saves a search."""
     if format is MESSAGES:
         try:  # msgspec writes the common case many times faster, with the same result.
             text = _encode(value) if is_untyped else _native.with_sorted_sets(_with_tags, value)
@@ -127,7 +128,8 @@ def to_plain(value: object, format: JsonFormat = MESSAGES) -> Any:
 
 
 def _is_message(value: object) -> bool:
-    """A message has no tag of its own, but what a plain method returns may be in a union."""
+    """Tell whether a value is a message, which has no tag. What a plain method returns may be in a
+    union, and then needs one."""
     return hasattr(type(value), "__message_id__")
 
 
@@ -193,7 +195,8 @@ def _plain_record(value: Any, format: JsonFormat, may_have_tag: bool, depth: int
 
 @lru_cache(CLASSES_MAX)
 def _encoded_order(cls: type) -> list[str]:
-    """msgspec writes an attrs instance's `__dict__`, and then the slots of each class by name."""
+    """Return a record's fields in the order in which msgspec writes them. For an attrs instance,
+    that is its `__dict__`, and then the slots of each class by name."""
     names = field_names(cls)
     if not attrs.has(cls) or "__dataclass_fields__" in vars(cls):
         return names
@@ -228,5 +231,6 @@ def _plain_dict(mapping: Any, format: JsonFormat, may_have_tag: bool, depth: int
 
 
 def _has_names(mapping: Iterable[object]) -> bool:
-    """Whether its keys stay as they are, as those of nearly all dicts in an unfolded graph do."""
+    """Return whether a dict's keys are all ASCII text, which needs no conversion. That holds for
+    nearly all dicts in an unfolded graph."""
     return all(type(key) is str and key.isascii() for key in mapping)

@@ -26,10 +26,10 @@ Entry = tuple[member_order.Key, int, Any]
 
 @define(eq=False)
 class LocalOrder:
-    """The order of one set. C reads `queue`, `heap` and `added`."""
+    """The order of one set. Its `heap` is a priority queue. C reads `queue`, `heap` and `added`."""
 
     owner: object
-    """A weak reference to the set, which drops this order with it."""
+    """A weak reference to the set, which drops this order when the set is freed."""
     inherited: list[Any] = Factory(list[Any])
     queue: list[Any] = Factory(list[Any])
     """The members at the first `pop`, last first. Those that have left the set are skipped."""
@@ -38,7 +38,8 @@ class LocalOrder:
     heap: list[Entry] = Factory(list[Entry])
     """The replacement of the queue, once a member has entered."""
     _present: dict[Any, Any] = Factory(dict[Any, Any])
-    """The last to have entered of each group of equal members in the heap, such as 1 and True."""
+    """The latest to enter the set, for each group of equal members in the heap, such as 1 and
+    True."""
     _ranks: dict[Any, int] = Factory(dict[Any, int])
     _numbers: count[int] = Factory(count)
 

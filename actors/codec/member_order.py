@@ -1,9 +1,10 @@
 """Sorts the members of a set in an app that stores undeclared values, where they may be any objects.
 
-For the members that a declared set can hold, it is the order of set_order.py. A stored object that is hashed
-by its address counts by its serial (transaction/serials.c), and comes before the others. Any other object
-counts by those of its own attributes that are plain values, and then by its serial. If two members are
-alike in all that, nothing but their addresses could decide, so that is an error.
+For the members that a declared set can hold, it is the order of set_order.py. A stored object that
+is hashed by its address is sorted by its serial number (transaction/serials.c), and comes before
+the others. Any other object is sorted by those of its own attributes that are plain values, and
+then by its serial. If two members are alike in all that, nothing but their addresses could decide,
+so that is an error.
 """
 
 # pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
@@ -35,7 +36,7 @@ Key = tuple[Any, ...]
 
 
 def ordered(members: set[Any] | frozenset[Any]) -> list[Any]:
-    """The members of any set, without a method of its class."""
+    """Return the members of any set in order, without calling a method of its class."""
     order, listed = _native.LOCAL_ORDERS.get(id(members)), _native.unsorted_members(members)
     return in_total_order(listed) if order is None else order.arranged(listed)
 
@@ -137,7 +138,7 @@ def _key(value: Any) -> Key:
 
 
 def _bare(value: Any) -> Any:
-    """A subclass may compare in another way."""
+    """Return a str or a float as its base class, since a subclass may compare in another way."""
     if isinstance(value, str):
         return str.__str__(value)
     return float.__float__(value) if isinstance(value, float) else value
@@ -175,7 +176,7 @@ def _is_written_as_text(cls: type) -> bool:
 
 
 def _attributes(value: Any) -> list[tuple[str, Any]]:
-    """In the order of the fields of a record, and otherwise by name."""
+    """Return a value's attributes: a record's in the order of its fields, and otherwise by name."""
     cls = type(value)
     if _has_fields(cls):
         return [(name, getattr(value, name, None)) for name in field_names(cls)]
@@ -199,7 +200,8 @@ def cannot_change(key: object, is_whole: bool) -> bool:
 
 
 def _is_plain(value: object) -> bool:
-    """Whether it leads to no object that could lead back."""
+    """Return whether a value is a scalar, or a tuple or a frozen record of plain values. It then
+    cannot be a part of a cycle."""
     cls = value.__class__
     if value is None or isinstance(value, (int, Enum, time, *COMPARABLE)):
         return True

@@ -1,10 +1,10 @@
 """Finds the messages that C can read and write itself (message_codec.h), which is faster than
 msgspec.
 
-Their fields hold int, bool, float, str, bytes or None; or a Decimal, an enum, a literal, a date, a UUID
-`Any`, or a record or a model of such fields; or lists, tuples and dicts of these. No code of the app runs when a message
-is decoded. msgspec still defines the bytes: the order of the fields is taken from what it writes, and
-it gets every message that is unusual in any way.
+Their fields hold int, bool, float, str, bytes or None; or a Decimal, an enum, a literal, a date, a
+UUID, `Any`, or a record or a model of such fields; or lists, tuples and dicts of these. No code of
+the app runs when a message is decoded. msgspec still defines the bytes: the order of the fields is
+taken from what it writes, and it gets every message that is unusual in any way.
 """
 
 from decimal import Decimal
@@ -41,7 +41,8 @@ NAME_BYTES_MAX = 31
 HOOKS = ("__attrs_pre_init__", "__attrs_post_init__")
 OWN = ("__new__", "__setattr__", "__getattribute__")
 CONSTRAINTS_KEY = "constraints"
-"""In the `extra` of a `msgspec.Meta`, which carries them to msgspec's description of a type."""
+"""The key of the constraints in the `extra` of a `msgspec.Meta`, which carries them into msgspec's
+description of a type."""
 CONSTRAINT_LIBRARIES = ("annotated_types", "pydantic")
 MOMENT: Any = BY_NAME["datetime"].cls  # freezegun replaces the name `datetime`.
 MOMENTS = (MOMENT, Annotated[MOMENT, msgspec.Meta(tz=True)])
@@ -55,12 +56,14 @@ Form = IntEnum("Form", "DECIMAL ENUM TEXT MOMENT ANY RECORD MODEL DICT TUPLE SEQ
 Typed = tuple[int, type, object, object]
 """A form, and the rest of a `struct typed_field`: the class, what reads it and what writes it."""
 Places = tuple[dict[str, tuple[Any, ...]], dict[str, Typed]]
-"""By name: what each field or part holds, as in `_described`, and the forms of those that have one."""
+"""Two dicts by the name of a field or a part: what each holds, as in `_described`, and the form of
+each that has one."""
 
 
 @lru_cache(CLASSES_MAX)
 def codec_for(cls: type) -> _native.MessageCodec | None:
-    """The codec for the messages of this class; None: msgspec must read and write them."""
+    """Return the codec for the messages of this class, or None if msgspec must read and write
+    them."""
     if cls is NoneType or is_model(cls) or not is_bare(cls):
         return None
     return _codec(cls, get_type_hints(cls, include_extras=True))
@@ -76,7 +79,8 @@ def model_codec(cls: type) -> _native.MessageCodec | None:
 def _codec(
     cls: type, hints: dict[str, Any], outer: tuple[type, ...] = (), *, is_row: bool = False
 ) -> _native.MessageCodec | None:
-    """`outer`: the classes in which this one is nested. A row is state, which has the newest names."""
+    """Make a class's codec, or return None. `outer` has the classes in which this one is nested.
+    `is_row` says that the instances are state, which is written with the newest names."""
     names, is_in_dict = field_names(cls), cls.__dictoffset__ != 0
     defaults = {} if outer else {field.name: field.default for field in attrs.fields(cls)}
     hints = {name: _without_constraints(hints[name]) for name in names}
@@ -106,7 +110,7 @@ def _codec(
 def _places(
     hints: dict[str, Any], defaults: dict[str, object], outer: tuple[type, ...]
 ) -> Places | None:
-    """None if one of these types is left to msgspec."""
+    """Describe the fields or parts with these types, or return None if any is left to msgspec."""
     holds = {name: _described(defaults.get(name, attrs.NOTHING), hints[name]) for name in hints}
     forms: dict[str, Typed] = {}
     for name in [name for name in hints if not holds[name]]:
@@ -126,7 +130,8 @@ def _places(
 
 
 def _without_constraints(hint: Any) -> Any:
-    """No decoder applies those of fields/constraints.py, so the codec's users must check them."""
+    """Remove the constraints of fields/constraints.py from a hint. No decoder applies them, so the
+    codec's users must check them."""
     origin, parts = get_origin(hint), get_args(hint)
     if origin not in (Annotated, Union, UnionType, list, tuple, dict):
         return hint
@@ -154,7 +159,7 @@ def _oldest_names(cls: type) -> dict[str, str]:
 
 
 def _without_lists(hint: Any) -> tuple[Any, int]:
-    """X and 2 for `list[list[X]]`."""
+    """Return the item type and the depth of nested lists: X and 2 for `list[list[X]]`."""
     lists = 0
     while get_origin(hint) is list and len(get_args(hint)) == 1:
         hint, lists = get_args(hint)[0], lists + 1
@@ -162,14 +167,14 @@ def _without_lists(hint: Any) -> tuple[Any, int]:
 
 
 def _without_none(hint: Any) -> tuple[Any, bool]:
-    """X and True for `X | None`."""
+    """Return a type without None, and whether it was optional: X and True for `X | None`."""
     parts = get_args(hint) if get_origin(hint) in (Union, UnionType) else ()
     others = [part for part in parts if part is not NoneType]
     return (others[0], True) if len(others) == 1 else (hint, False)
 
 
 def _form_of(hint: Any, outer: tuple[type, ...]) -> Typed | None:
-    """None if the values of this type are left to msgspec."""
+    """Describe how C reads and writes a type, or return None if its values are left to msgspec."""
     if hint is Decimal:
         return Form.DECIMAL, hint, None, None
     if hint in UNTYPED and holds_any(outer[0]):
@@ -230,14 +235,15 @@ def _model_form(cls: Any, outer: tuple[type, ...]) -> Typed | None:
 
 
 def _container_form(cls: Any, parts: tuple[Any, ...], outer: tuple[type, ...]) -> Typed | None:
-    """A container has a codec whose fields are its parts, such as a dict's key and value."""
+    """Describe a container. It has a codec whose fields are its parts, such as a dict's key and
+    value."""
     if cls is dict and len(parts) == 2 and _is_simple_key(parts[0], outer):
         form = Form.DICT
     elif cls is tuple and parts[1:] == (...,):
         form, parts = Form.SEQUENCE, parts[:1]
     elif cls is tuple and 0 < len(parts) <= FIELDS_MAX:
         form = Form.TUPLE
-    elif cls is list and len(parts) == 1:  # It is optional. Other lists need no form.
+    elif cls is list and len(parts) == 1:  # The list is optional. Other lists need no form.
         form = Form.LIST
     else:
         return None
@@ -260,7 +266,8 @@ def _is_simple_key(hint: Any, outer: tuple[type, ...]) -> bool:
 
 
 def _is_passive_record(cls: Any) -> bool:
-    """Whether it is a record that msgspec reads and writes as its fields, and runs no code of."""
+    """Return whether a class is a record that msgspec reads and writes as its fields, without
+    running any of its code."""
     if not is_record(cls) or _native.ActorBase in cls.__mro__:
         return False
     # msgspec writes whatever is in the __dict__ or the slots of an attrs instance.
@@ -306,7 +313,8 @@ def row_codec(cls: type) -> _native.MessageCodec | None:
 
 
 def _has_own_slot(cls: type, name: str) -> bool:
-    """This does not hold for an inherited field, even if the class redeclares it."""
+    """Tell whether the class itself defines a field's slot. It does not for an inherited field,
+    even if it redeclares the field."""
     slot = vars(cls).get(name)
     return isinstance(slot, MemberDescriptorType) and slot.__objclass__ is cls
 

@@ -12,7 +12,8 @@ def outside_bytes_max(rules: Rules) -> int:
 
 
 def arguments_too_large(size: int, limit: int = MESSAGE_BYTES_MAX) -> str:
-    """The machine replies with this text, so rewording it needs a rule."""
+    """Word the refusal of large arguments. The machine replies with this text, so rewording it
+    needs a rule."""
     return f"the arguments have {size} bytes, and {limit} are allowed: {REQUEST_REMEDY}"
 
 

@@ -24,7 +24,7 @@ class UrlType(inspect.StrType):
 
 
 class ModelText(metaclass=_AcceptsTexts):
-    """Stands for one of those classes. It has no instances."""
+    """Stands for `SecretStr`, a URL class or an enum of tuples. It has no instances."""
 
     cls: ClassVar[type]
     info: ClassVar[inspect.Type]
@@ -33,7 +33,7 @@ class ModelText(metaclass=_AcceptsTexts):
 
 
 def is_model_text(hint: object) -> bool:
-    """Whether a type hint stands for such a class."""
+    """Return whether a type hint is a `ModelText`."""
     return type(hint) is _AcceptsTexts
 
 

@@ -39,7 +39,8 @@ class _Key(dict[Any, Any]):
 def decode_with_object_keys(
     body: bytes, decode: Callable[[bytes], Any], is_key: bool = False
 ) -> Any:
-    """`decode` reads the values that are not maps or arrays."""
+    """Decode msgpack whose keys may be maps. `decode` reads the values that are not maps or
+    arrays."""
     if body[0] in ARRAY_STARTS:
         items = split_array(body)
         return tuple(decode_with_object_keys(bytes(item), decode, is_key) for item in items)

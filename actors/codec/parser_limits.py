@@ -28,8 +28,9 @@ def with_digit_limit(error: str) -> str:
 
 
 def describe_with_limit(error: BaseException) -> str:
-    """As `describe_error`, with the number of a limit that has caused the error or cut its text.
-    It is for requests and handlers, since it asks the rules of the running entry."""
+    """Describe an error as `describe_error` does, and add the number of a limit that has caused the
+    error or cut its text. Use this only for requests and handlers, since it asks the rules of the
+    running entry."""
     text = describe_error(error)
     if not RUNNING_ENTRY.rules.limits_named:
         return text

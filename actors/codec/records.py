@@ -38,12 +38,13 @@ def written_names(cls: Any) -> list[str]:
 
 
 def holds_undeclared(root: type) -> bool:
-    """Whether a class that was checked as state, such as an actor, has an open place at any depth."""
+    """Return whether a class that was checked as state, such as an actor, has an undeclared type at
+    any depth."""
     return "__holds_undeclared__" in vars(root)
 
 
 def is_model(cls: object) -> bool:
-    """Whether it is a subclass of pydantic's BaseModel."""
+    """Return whether this is a subclass of pydantic's BaseModel."""
     base = getattr(sys.modules.get("pydantic.main"), "BaseModel", None)
     return base is not None and isinstance(cls, type) and issubclass(cls, base)
 
@@ -147,8 +148,8 @@ def store_defaults_in_instances(cls: type) -> None:
 
 
 def _has_pydantic_default(cls: type, field: dataclasses.Field[Any]) -> bool:
-    """Whether it has a `Field(default=...)`, whose value pydantic has put on the class. A decoder would
-    share a mutable one among all instances."""
+    """Return whether a field has a `Field(default=...)` whose value pydantic has put on the class.
+    A mutable value does not count, since a decoder would share it among all instances."""
     given: Any = field.default
     if not Definitions.rules.field_defaults_read or not is_pydantic_field(given):
         return False
@@ -170,7 +171,8 @@ class _EncodedFields:
 
 
 def encode_private_fields(cls: Any) -> None:
-    """msgspec leaves out an attrs class's fields with a leading underscore, but not a dataclass's."""
+    """Make msgspec encode the fields of an attrs class that have a leading underscore. It leaves
+    those out, but not a dataclass's."""
     names = field_names(cls)
     if attrs.has(cls) and any(name.startswith("_") for name in names):
         twin: Any = dataclasses.make_dataclass("Twin", names, init=False, repr=False, eq=False)

@@ -50,7 +50,8 @@ def install() -> None:
 
 
 def in_order(members: list[Any]) -> list[Any]:
-    """Sorted. Members that no field could hold have no order, and stay as they are."""
+    """Sort a set's members. Members that no field could hold have no order, and stay as they
+    are."""
     if _native.runs_open_app():
         return in_total_order(members)
     try:
@@ -60,7 +61,7 @@ def in_order(members: list[Any]) -> list[Any]:
 
 
 def strictly_in_order(members: list[Any]) -> list[Any]:
-    """Sorted; raises TypeError if they have no order."""
+    """Sort a set's members. Raises TypeError if they have no order."""
     kinds = {*map(type, members)}
     if len(kinds) <= 1 and kinds <= SELF_ORDERED:
         return sorted(members)
@@ -116,7 +117,8 @@ def convert_sorted(convert: Callable[[Any], Any], value: Any) -> Any:
 
 
 def iterate(self: set[Any]) -> Iterator[Any]:
-    """`__iter__` for the sets in the state, in any mode. One in an open place keeps its own order."""
+    """Implement `__iter__` for the sets in the state, in any mode. An undeclared set keeps its
+    order of insertion."""
     order = _native.known_order(self)
     if order is None and id(self) in _native.LOCAL_ORDERS:  # This command has stored it.
         order = _native.sorted_members(self)

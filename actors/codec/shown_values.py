@@ -32,11 +32,11 @@ WITH_TEXT = (
 )
 """The modules of the leaves (graphs/leaves.py)."""
 SECOND = "#2"
-"""It follows the later of two equal times, as when the clocks go back."""
+"""The suffix of the later of two equal times, as when the clocks go back."""
 
 
 def text_of_leaf(value: Any) -> str | None:
-    """None if it is no leaf. No code of a subclass runs."""
+    """Return the text of a leaf, or None for any other value. No code of a subclass runs."""
     if isinstance(value, Enum):
         return value._name_ or str(value._value_)
     if isinstance(value, datetime | time):

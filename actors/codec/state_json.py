@@ -32,7 +32,8 @@ def to_state(value: object, info: inspect.Type) -> Any:
 
 
 def to_argument(value: object, info: inspect.Type) -> Any:
-    """The same in the format MESSAGES, where each dict that may be pairs is."""
+    """Convert a value of this declared type to the format MESSAGES. Each dict that may need pairs
+    is written as pairs."""
     as_pairs = frozenset(id(items) for items, _ in _possible_pairs(value, info, 0))
     return to_plain(value, evolve(MESSAGES, as_pairs=as_pairs))
 

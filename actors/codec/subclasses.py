@@ -1,7 +1,7 @@
 """Finds instances of subclasses in a message, which its receiver would decode as the declared class.
 
-For a reply or an event that is meant: it keeps the subclass's fields private. But a method that is
-passed one would lose its fields and its behavior, so arguments are refused.
+In a reply or an event, that is intended, since it keeps the subclass's fields private. But an
+argument of a method would lose its fields and its behavior, so arguments are refused.
 """
 
 from collections import deque
@@ -74,7 +74,8 @@ def _base_in(cls: type, members: list[inspect.Type]) -> type | None:
 
 
 def _records_and_dicts(message: object) -> Iterator[tuple[Any, list[inspect.Type]]]:
-    """List those in a message that can be encoded, each with the types that its field declares."""
+    """Yield the records and dicts in a message that can be encoded, each with the types that its
+    field declares."""
     waiting: list[tuple[Any, inspect.Type]] = [(message, type_info(type(message)))]
     while waiting:
         value, info = waiting.pop()
@@ -105,7 +106,8 @@ def _has_hook(cls: object) -> bool:
 def _refuse_unconstructed(
     message: type, members: list[inspect.Type], error: type[TypeError]
 ) -> None:
-    """For a dict in the place of a record. A decoder would not let the hook change anything."""
+    """Refuse a dict that stands for a record with a hook. The hook has never run on it, and a
+    decoder would not let the hook change anything."""
     for member in members:
         if isinstance(member, inspect.DataclassType) and _has_hook(member.cls):
             name = member.cls.__name__

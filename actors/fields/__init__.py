@@ -3,11 +3,11 @@
 field_places.py     the line that declares a field, for a refusal
 field_rules.py      the field types that messages and actors may have
 annotations.py      rewrites annotations into types that msgspec decodes
-collection_hints.py the same for a deque, a defaultdict and a Counter
+collection_hints.py rewrites those of a deque, a defaultdict and a Counter
 open_hints.py       the annotations that leave a stored value undeclared
 subclasses.py       how a subclass of a declared record is stored
 constraints.py      the constraints of annotated_types and pydantic
-wrapped_constraints.py  finds those inside a NewType
+wrapped_constraints.py  finds the constraints inside a NewType
 aliases.py          what the alias of a `type` statement stands for
 models.py           lets messages hold pydantic's models
 untyped_values.py   what a message may hold under `Any`
@@ -15,7 +15,7 @@ default_values.py   gives each object its own copy of a default value
 required_fields.py  actors' fields without a default
 hooks.py            what `__post_init__` may change when an object is decoded
 constructors.py     how to call a class with its fields
-arguments.py        builds a request's arguments with those constructors
+arguments.py        builds a request's arguments by calling their classes
 tuple_enums.py      lets messages hold an enum whose values are tuples
 validators.py       lets pydantic validate its part of a request
 text_keys.py        tuples and enums as the keys of actors

@@ -14,7 +14,7 @@ ALIAS = getattr(typing, "TypeAliasType", ())
 
 
 def alias_in(hint: Any) -> Any:
-    """`Pair`, for `Pair` and for `Pair[int]`; None if the hint is not an alias."""
+    """Return the alias in a hint, such as `Pair` for `Pair` and for `Pair[int]`, or None."""
     alias = get_origin(hint) or hint
     return alias if isinstance(alias, ALIAS) else None
 
@@ -28,7 +28,8 @@ def value_of(alias: Any, arguments: tuple[Any, ...]) -> Any:
         value = evaluated(alias.__value__, module, parameters)
     except ImportError as error:  # A lazy import, from a module that is still being imported.
         raise NameError(str(error)) from error
-    # Older releases left it to msgspec, which takes a parameter without an argument for its bound.
+    # Older releases left this to msgspec, which replaces a parameter without an argument by its
+    # bound.
     is_left_open = not (arguments or Definitions.are_checked)
     if not parameters or (is_left_open and not all(map(has_default, parameters.values()))):
         return value

@@ -1,12 +1,13 @@
 """Rewrites the annotations of a class, and of the classes inside it, into types that msgspec decodes.
 
 A union of classes becomes a `TaggedUnion` (codec/unions.py), a deque, a defaultdict or a Counter
-becomes a `Collection` (codec/containers.py), and constraints get a note for msgspec (constraints.py).
-A `time` must have no time zone. Under older rules, and in leftfold's own classes, a `datetime` must have one.
-An alias is replaced by what it stands for, and `Was` moves to the class (codec/former_names.py).
-In the state, what no encoder could follow becomes an open place (open_hints.py). Every other annotation
-is left as it was written. In a message, recursive aliases and most generic classes are refused here,
-since msgspec would fail on them without naming the field.
+becomes a `Collection` (codec/containers.py), and constraints get a note for msgspec
+(constraints.py). A `time` must have no time zone. Under older rules, and in leftfold's own classes,
+a `datetime` must have one. An alias is replaced by what it stands for, and `Was` moves to the class
+(codec/former_names.py). In the state, what no encoder could follow becomes an undeclared type
+(open_hints.py). Every other annotation is left as it was written. In a message, recursive aliases
+and most generic classes are refused here, since msgspec would fail on them without naming the
+field.
 """
 
 import builtins
@@ -75,7 +76,7 @@ from .wrapped_constraints import WrappedConstraints
 
 AWARE, NAIVE = msgspec.Meta(tz=True), msgspec.Meta(tz=False)
 DATETIME = (datetime,)
-"""In a tuple, because freezegun patches module-level names."""
+"""The class is kept in a tuple, because freezegun patches module-level names."""
 PLAIN = (int, str, bytes, bool, float)
 """The most common types. They need no work, and looking for some would slow every start."""
 GENERIC = "generic classes and methods are not supported; write one for each type"
@@ -95,11 +96,11 @@ class Contents:
     is_state: bool = True
     may_be_naive: bool = False
     may_be_open: bool = False
-    """Whether it is a part of the state, in a build that can store undeclared values."""
+    """Whether the field is a part of the state, in a build that can store undeclared values."""
     has_open_place: bool = False
     has_tuple_enum: bool = False
     is_sent: bool = False
-    """Whether it is a part of a message that `takes_models`."""
+    """Whether the field is a part of a message that `takes_models`."""
 
 
 @frozen
@@ -110,8 +111,9 @@ class _RecordedWas:
 
 
 def takes_models(root: type) -> bool:
-    """Whether a class is a message that may hold models and `Any`. A rejection's field of such a type
-    stays out of the reply, so that no page gets to see what its author took for private."""
+    """Whether a class is a message that may hold models and `Any`. A rejection may not: a field of
+    such a type stays out of its reply, so that no web page sees what the author took for
+    private."""
     is_message = "__message_id__" in vars(root) and "__of_rejection__" not in vars(root)
     return is_message and Definitions.rules.models_sent
 
@@ -194,7 +196,7 @@ def _prepare(cls: type, may_be_open: bool, is_sent: bool) -> dict[str, Contents]
             is_state="__message_id__" not in vars(cls), may_be_open=may_be_open, is_sent=is_sent
         )
         contents.may_be_naive = _may_be_naive(owner)
-        contents.has_union = "__is_parametrized__" in vars(cls)  # An argument may hold one.
+        contents.has_union = "__is_parametrized__" in vars(cls)  # A type argument may be a union.
         where, sample = f"{cls.__qualname__}.{name}", partial(default_of, cls, name)
         rewritten = _without_was(owner, name, hint)
         if may_be_open and has_behavior_of_its_own(cls, name, rewritten, sample):
@@ -216,7 +218,7 @@ def _may_be_naive(owner: type) -> bool:
 
 def _replace(owner: type, name: str, hint: Any, rewritten: Any) -> None:
     replace_annotation(owner, name, rewritten)
-    # For `_shows_set`, the first form is kept.
+    # The first form of each annotation is kept for `_shows_set`.
     cast(Any, owner).__written__ = {name: hint, **vars(owner).get("__written__", {})}
 
 
@@ -227,7 +229,8 @@ def _rewrite_fields(cls: Any, rewrite: Callable[[Any], Any]) -> None:
 
 
 def _without_was(owner: type, name: str, hint: Any) -> Any:
-    """Record a field's former names on its class. Without that note, the field keeps its fast paths."""
+    """Record a field's former names on its class, and return its hint without `Was`, which would
+    keep the field off the fast paths."""
     if get_origin(hint) is not Annotated:
         return hint
     inner, *notes = get_args(hint)
@@ -286,8 +289,8 @@ def _check_former_names(cls: type, taken: set[str]) -> None:
 
 
 def _hints(cls: type) -> Iterator[tuple[str, type, Any]]:
-    """Each field, with the class that annotates it and its type. field_rules.py refuses a field
-    without an annotation."""
+    """Yield each field's name, the class that annotates it, and its type. field_rules.py refuses a
+    field without an annotation."""
     annotated = {base: own_annotations(base) for base in cls.__mro__}
     for name in field_names(cls) if is_record(cls) else getattr(cls, "_fields", annotated[cls]):
         owner = next((base for base, names in annotated.items() if name in names), None)
@@ -301,8 +304,8 @@ def hints_of(cls: type) -> Iterator[Any]:
 
 
 def _evaluated(owner: type, name: str, written: Any) -> Any:
-    """One annotation. If it is a string that a member would mislead, the class keeps the result,
-    since msgspec and `get_type_hints` evaluate it as well."""
+    """Evaluate one annotation. If it is a string with a name that a member of the class hides, the
+    result replaces the annotation, since msgspec and `get_type_hints` would evaluate it wrongly."""
     if written in PLAIN:
         return written
     hint, hiding = written, set[str]()
@@ -328,7 +331,8 @@ def _is_evaluated(hint: Any) -> bool:
 
 
 def _mistakes_for_builtin(hint: Any, name: str) -> bool:
-    """Until a class such as `Warning` is defined, its own name means the built-in exception."""
+    """Tell whether a hint has resolved `name` to a built-in exception. That happens while an app's
+    class such as `Warning` is still being defined."""
     if isinstance(hint, type) and hint is vars(builtins).get(name):
         return issubclass(hint, BaseException)
     return any(_mistakes_for_builtin(part, name) for part in get_args(hint))
@@ -342,8 +346,9 @@ def _rewrite(
     sample: Sample = lambda: None,
     notes: tuple[Any, ...] = (),
 ) -> Any:
-    """Return the same object if nothing changes. `aliases` are those being expanded, `sample` gives
-    the default for this part of the field, and `notes` are the metadata around the hint."""
+    """Rewrite one hint, and return the same object if nothing changes. `aliases` are the aliases
+    being expanded, `sample` gives the default for this part of the field, and `notes` are the
+    metadata around the hint."""
     if hint in PLAIN:
         return hint
     if contents.is_sent and is_model(hint):
@@ -416,9 +421,10 @@ def _rewrite(
 
 
 def _untyped(hint: Any, contents: Contents, aliases: tuple[Any, ...]) -> Any:
-    """What stands for a hint whose values have no declared type; None for any other hint."""
+    """Return the replacement for a hint whose values have no declared type, or None for any other
+    hint."""
     if (contents.is_sent or contents.may_be_open) and (hint is object or is_json_alias(hint)):
-        return Any  # It is the same for both, since a class may be in the state and in a message.
+        return Any  # A class may be in both the state and a message, so both get `Any`.
     if contents.is_sent and (enum := tuple_enum_hint(hint)) is not None:
         contents.has_tuple_enum = True
         return enum
@@ -426,7 +432,7 @@ def _untyped(hint: Any, contents: Contents, aliases: tuple[Any, ...]) -> Any:
 
 
 def _opened(hint: Any, aliases: tuple[Any, ...]) -> Any:
-    """What stands for a hint in the state, if its place is open; otherwise None."""
+    """Return the replacement for a hint in the state that leaves its values undeclared, or None."""
     if is_any(hint):
         return hint
     wrapped = getattr(hint, "__supertype__", None)
@@ -457,7 +463,8 @@ def _with_parts(hint: Any, parts: tuple[Any, ...]) -> Any:
 def _rewrite_union(
     hint: Any, where: str, contents: Contents, aliases: tuple[Any, ...], sample: Sample
 ) -> Any:
-    """In the state, one whose members could not be told apart by their bytes is open."""
+    """Rewrite a union. In the state, a union becomes undeclared if its members could not be told
+    apart by their bytes."""
     count = len(contents.classes)
     parts = _rewrite_parts(hint, where, contents, aliases, sample)
     if any(map(_is_fixed_tuple, parts)):
@@ -497,7 +504,7 @@ def _can_be_declared(parts: tuple[Any, ...]) -> bool:
 
 
 def _outline(hint: Any) -> Any:
-    """A type that is encoded as this one is, without what is inside."""
+    """Return a type that is encoded as this one is, but says nothing about its contents."""
     if _count_classes(hint) or is_typed_dict(hint) or dict_hint(hint):
         return dict
     if is_named_tuple(hint):
@@ -509,13 +516,14 @@ def _outline(hint: Any) -> Any:
 
 
 def is_generic_dataclass(hint: Any) -> bool:
-    """Whether it is a dataclass with type arguments, such as `Page[Order]`."""
+    """Return whether a hint is a dataclass with type arguments, such as `Page[Order]`."""
     cls = get_origin(hint)
     return isinstance(cls, type) and is_record(cls) and not attrs.has(cls)
 
 
 def _rewrite_generic(hint: Any, where: str, contents: Contents, aliases: tuple[Any, ...]) -> Any:
-    """Only a message's own field may have such a type: a record may be a part of the state too."""
+    """Rewrite a generic dataclass. Only a message's own field may have one, since a nested record
+    may be a part of the state too."""
     if contents.is_state:
         raise DefinitionError(f"{where}: {GENERIC}")
     cls: Any = get_origin(hint)
@@ -544,7 +552,8 @@ def _rewrite_annotated(
         return hint
     if dict_hint(inner) and get_origin(rewritten) is Annotated:
         return rewritten
-    if is_collection(rewritten):  # It has taken over the limits, which msgspec would refuse here.
+    # The Collection has taken over the limits, which msgspec would refuse here.
+    if is_collection(rewritten):
         notes = [note for note in notes if not isinstance(note, msgspec.Meta)]
     return cast(Any, Annotated)[(rewritten, *notes)] if notes else rewritten
 

@@ -12,7 +12,8 @@ This happens before a request is logged. A replica's decoder calls no constructo
 need not be deterministic, and may change between builds.
 
 A wrong value raises `msgspec.ValidationError`, as does a constructor's ValueError or TypeError. Any
-other exception of a constructor, such as `Rejected`, passes through. Callers ask `unknown_argument`.
+other exception of a constructor, such as `Rejected`, passes through. Unknown fields are not refused
+here; callers find them with `unknown_argument`.
 """
 
 from collections.abc import Callable
@@ -62,7 +63,7 @@ from .validators import HIDDEN, Request, validated
 T = TypeVar("T")
 ROOT = "$"
 AT = " - at `"
-"""In msgspec's errors, the path of the value follows this."""
+"""The text that precedes the path of the value in msgspec's errors."""
 _decoder_of: Callable[[type], Callable[[bytes], object]] = lru_cache(CLASSES_MAX)(decoder)
 
 
@@ -89,8 +90,8 @@ def built_from_plain(
     is_typed: bool = False,
     uses_aliases: bool = False,
 ) -> T:
-    """The value in parsed JSON. With `uses_aliases`, a key that is both an alias and the name of
-    another field means the alias. The other options are those of `from_plain`."""
+    """Build a value from parsed JSON. With `uses_aliases`, a key that is both an alias and the name
+    of another field means the alias. The other options are those of `from_plain`."""
     if not needs_constructors(cls):
         return from_plain(data, cls, strict=strict, is_typed=is_typed)
     has_pydantic = bool(pydantic_classes(cls))
@@ -160,7 +161,8 @@ class _Builder:
         return self.value(data, type_info(cls), cls, ROOT)
 
     def _with_instances(self, data: Any, info: inspect.Type, path: str) -> Any:
-        """Data that does not fit is left for msgspec to refuse."""
+        """Replace the data of each class with an instance. Data that does not fit is left for
+        msgspec to refuse."""
         if self.has_pydantic and (classes := validating_classes(data, alternatives(info))):
             return _located(path, validated, data, classes, self.request())
         cls = data.__class__
@@ -209,7 +211,8 @@ class _Builder:
             fields = self._fields(data, info.fields, path)
             plain = [*fields.values()] if isinstance(info, NamedTupleType) else fields
             instance = _located(path, self._convert, plain, info.cls)
-            if hook := hook_of(class_of(info)):  # Decoding lets it change nothing.
+            # Decoding has undone the hook's changes, so run it again.
+            if hook := hook_of(class_of(info)):
                 _located(path, hook.function, instance)
             return instance
         hints, values = field_hints(info.cls), dict[str, Any]()

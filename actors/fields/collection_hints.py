@@ -41,7 +41,8 @@ WITH_EMPTY_VALUE = (
     Table,
 )
 _makers = WeakValueDictionary[tuple[type, int | None, int], Callable[[], object]]()
-"""By the fields of an `EmptyCollection`, with the `id` of its factory, which may have no hash."""
+"""The factory of each `EmptyCollection`, by its fields. The inner factory is represented by its
+`id`, since it may have no hash."""
 
 
 def default_of(cls: Any, name: str) -> Any:
@@ -79,7 +80,8 @@ def item_of(sample: Sample) -> Any:
 def collection_hint(
     cls: type, parts: tuple[Any, ...], notes: Iterable[Any], default: Any, is_state: bool
 ) -> type[Collection]:
-    """`parts`: the rewritten arguments of the type. `notes`: its `Annotated` metadata."""
+    """Make the `Collection` for one annotation. `parts` are the rewritten arguments of the type,
+    and `notes` are its `Annotated` metadata."""
     limits = {
         name: limit
         for note in notes
@@ -109,8 +111,8 @@ def _new_collection(body: dict[str, Any]) -> type[Collection]:
 
 
 class EmptyCollection(NamedTuple):
-    """What the factory of a declared defaultdict of collections makes. That factory has no name, so a
-    heap stores this instead."""
+    """The description of what the factory of a declared defaultdict of collections makes. That
+    factory has no name, so a serialized graph stores this description instead."""
 
     cls: type
     maxlen: int | None
@@ -118,7 +120,8 @@ class EmptyCollection(NamedTuple):
 
     @classmethod
     def made_by(cls, factory: object) -> EmptyCollection | None:
-        """None for any other factory."""
+        """Describe a factory that `Collection.build` provides, or return None for any other
+        factory."""
         hint: Any = factory.__self__ if type(factory) is MethodType else None
         return cls(hint.cls, hint.maxlen, hint.factory) if is_collection(hint) else None
 

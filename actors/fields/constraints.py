@@ -5,6 +5,9 @@ sees these constraints, so stored data that violates one still decodes, and only
 checked: arguments and outgoing messages by `checker`, and writes to the state by `StateCheck`.
 
 A *nested* constraint is one that older cluster versions overlook (`nested_constraints_checked`).
+
+In this file, a *note* is an item of `Annotated` metadata. The constraints of an annotation are
+gathered in one `msgspec.Meta` note, which carries them into msgspec's description of the type.
 """
 
 import math
@@ -64,7 +67,8 @@ def _compiled(pattern: Any) -> re.Pattern[str]:
 
 
 def _digits(number: Decimal) -> tuple[int, int]:
-    """How many it has in all, and how many after the point, without trailing zeros."""
+    """Return the number of a decimal's digits in all, and after the point, without trailing
+    zeros."""
     whole, _, fraction = f"{number.copy_abs():f}".partition(".")
     places = len(fraction.rstrip("0"))
     return len(whole.lstrip("0")) + places, places
@@ -128,9 +132,11 @@ class Constraints:
 
 
 def note_for(notes: tuple[Any, ...]) -> msgspec.Meta | None:
-    """The metadata to add to these; None if they have no constraints, or have it already."""
+    """Make the note that holds the constraints among these notes. Returns None if they have no
+    constraints, or have that note already."""
     start, before = 0, Constraints((), ())
-    for at, note in enumerate(notes, 1):  # msgspec keeps only the last, so that holds them all.
+    # msgspec keeps only the last note, so it must hold all constraints.
+    for at, note in enumerate(notes, 1):
         for constraints in constraints_in(note).values():
             start, before = at, constraints
     options = list(_options(notes[start:]))
@@ -147,7 +153,7 @@ def note_for(notes: tuple[Any, ...]) -> msgspec.Meta | None:
 
 
 def nested_note_for(notes: tuple[Any, ...]) -> msgspec.Meta | None:
-    """As `note_for`, for metadata inside a wrapper."""
+    """Make a note as `note_for` does, but of nested constraints, for metadata inside a wrapper."""
     noted = (at for at, note in enumerate(notes, 1) if constraints_in(note))
     note = note_for(notes[max(noted, default=0) :])
     return note and _nested(constraints_in(note)[KEY])
@@ -178,7 +184,8 @@ def _limits(limited: object) -> list[Constraint]:
 
 
 def _nested(constraints: Constraints) -> msgspec.Meta:
-    """Its key is unique, so that msgspec keeps it beside the other notes of a type."""
+    """Make a note of nested constraints. Its key is unique, so that msgspec keeps it beside the
+    other notes of a type."""
     key = f"{KEY} {next(_note_numbers)}"
     return msgspec.Meta(extra={key: attrs.evolve(constraints, is_nested=True)})
 
@@ -278,7 +285,7 @@ def _all_of(constraints: list[Constraint], check_parts: Check | None = None) -> 
                 if test(value, bound):
                     continue
             except TypeError, ValueError, AttributeError, ArithmeticError:
-                pass  # It is NaN, or of another type.
+                pass  # The value is NaN, or of another type.
             return constraint.complaint(value)
         return check_parts and check_parts(value)
 
@@ -351,8 +358,9 @@ def _by_first_class(choices: list[Member], checks: list[Check | None]) -> Check:
 
 @lru_cache(CLASSES_MAX)
 def checker(cls: type, with_limits: bool = False) -> Check | None:
-    """Checks an instance, at any depth; None if its class has no constraints. `with_limits`: also
-    those of `msgspec.Meta`, for values that have not been decoded."""
+    """Make a function that checks an instance at any depth, or return None if its class has no
+    constraints. `with_limits` adds the limits of `msgspec.Meta`, for values that have not been
+    decoded."""
     return _checkers(cls, with_limits)[0]
 
 
@@ -366,7 +374,8 @@ def checker_under(rules: Rules, cls: type, with_limits: bool = False) -> Check |
 
 @lru_cache(CLASSES_MAX)
 def _checkers(cls: type, with_limits: bool) -> tuple[Check | None, Check | None]:
-    """With and without the nested constraints. Both are compiled at once, so that no handler has to."""
+    """Return the checkers with and without the nested constraints. Both are compiled at once, so
+    that no handler has to."""
     if has_only_scalars(cls):
         return None, None
     info = inspect.type_info(cls)
@@ -421,7 +430,8 @@ def _for_fields(fields: FieldChecks, dict_test: Callable[[object], bool] | None)
 
 
 def _for_items(info: inspect.Type, checks: list[Check | None]) -> Check:
-    """A value of the wrong type has no items: that is for others to refuse."""
+    """Make the check of a container's items. A value of the wrong type passes, since the type
+    checks refuse it."""
     check_key, check_value = checks[0], checks[-1]
     in_turn = checks if isinstance(info, inspect.TupleType) else repeat(checks[0])
 
@@ -443,7 +453,8 @@ def _for_items(info: inspect.Type, checks: list[Check | None]) -> Check:
 
 
 class StateCheck:
-    """The constraints on one place in the state, which check_value.c calls for each value written.
+    """The constraints on one field or item in the state, which check_value.c calls for each value
+    written.
 
     After a wrong write, whole actors are checked to find its path. They may hold older values that
     violate a constraint, so such a check applies only the constraints that `searching` names.
@@ -479,7 +490,7 @@ class StateCheck:
     @staticmethod
     @contextmanager
     def searching(sought: Callable[[StateCheck], bool]) -> Generator[None]:
-        """Apply these constraints in checks of whole actors."""
+        """Apply the constraints for which `sought` is true in checks of whole actors."""
         StateCheck._sought = sought
         try:
             yield

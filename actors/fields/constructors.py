@@ -39,7 +39,7 @@ class Constructor:
 
     cls: type
     parameters: dict[str, str]
-    """By field, the parameter that takes it. The class sets its other fields itself."""
+    """The parameter that takes each field. The class sets its other fields itself."""
     optional: frozenset[str] = frozenset()
     """The parameters that have a default, even if their fields have none."""
     positional: tuple[str, ...] = ()
@@ -73,7 +73,8 @@ def field_hints(hint: Any) -> dict[str, Any]:
 
 @lru_cache(CLASSES_MAX)
 def constructor_of(cls: Any) -> Constructor | None:
-    """None if the class cannot be called with its fields."""
+    """Describe a class's constructor, or return None if the class cannot be called with its
+    fields."""
     if is_pydantic(cls):
         return _pydantic_constructor(cls)
     if is_named_tuple(cls):
@@ -88,8 +89,9 @@ def constructor_of(cls: Any) -> Constructor | None:
 
 
 def _matched(cls: type, function: Any, wanted: dict[str, str]) -> Constructor | None:
-    """Match fields to parameters by name. A parameter with another name may stand for a field that
-    is left over, and nothing says how."""
+    """Match fields to parameters by name. Returns None if a required parameter has no field, or if
+    both a field and a parameter are left over, since nothing says whether or how they belong
+    together."""
     _, *declared = signature_of(function).parameters.values()
     named = {each.name: each for each in declared if each.kind not in VARIADIC}
     takes_any = any(each.kind is Parameter.VAR_KEYWORD for each in declared)
@@ -113,7 +115,7 @@ def _pydantic_constructor(cls: Any) -> Constructor:
 
 
 def pydantic_config(cls: Any) -> dict[str, Any]:
-    """That of a pydantic dataclass, or of a model."""
+    """Return the configuration of a pydantic dataclass or model."""
     return getattr(cls, "__pydantic_config__", None) or getattr(cls, "model_config", {})
 
 
@@ -198,7 +200,8 @@ def is_handwritten(method: object) -> bool:
 
 
 def _may_vary(factory: object) -> bool:
-    """A default such as a random UUID must be drawn once, and not by each replica."""
+    """Tell whether a factory may give different results. A default such as a random UUID must be
+    drawn once, and not by each replica."""
     if factory is dataclasses.MISSING or isinstance(factory, DefaultValue):
         return False
     return (get_origin(factory) or factory) not in EMPTY_FACTORIES

@@ -75,7 +75,8 @@ def _new_record(cls: type[object], fields: dict[str, object]) -> object:
 
 
 def _is_tree(value: Any, seen: dict[int, object]) -> bool:
-    """Whether all that can change in it are lists, dicts and ordinary records, each in one place."""
+    """Return whether a value's mutable parts are all lists, dicts and ordinary records, none of
+    which is referred to twice."""
     cls = value.__class__
     if not can_change(value):
         return True
@@ -136,7 +137,8 @@ def _from_dataclass_field(field: attrs.Attribute[Any]) -> attrs.Attribute[Any]:
 
 
 def _with_own_name(field: attrs.Attribute[Any]) -> attrs.Attribute[Any]:
-    """attrs would call the argument for `_count` `count`, where a dataclass keeps the name."""
+    """Keep a leading underscore in a field's argument, as a dataclass does. attrs would call the
+    argument for `_count` `count`."""
     return field.evolve(alias=field.name) if field.name.startswith("_") else field
 
 
@@ -154,7 +156,8 @@ def can_change(value: object) -> bool:
 
 
 def defaults_of(cls: Any) -> dict[str, object]:
-    """By field of a record class, the defaults that are known without running the app's code."""
+    """Return the defaults of a record class that are known without running the app's code, by
+    field."""
     written: dict[str, Any]
     if attrs.has(cls):
         written = {f.name: getattr(f.default, "factory", f.default) for f in attrs.fields(cls)}

@@ -77,7 +77,8 @@ NO_MEMBERS = tuple(
 
 
 class _Sent:
-    """Among the classes that a check has seen, it says that models and `Any` are allowed."""
+    """A marker among the classes that a check has seen. It says that models and `Any` are
+    allowed."""
 
 
 def check_body(cls: type, kind: str) -> None:
@@ -110,7 +111,8 @@ def check_body(cls: type, kind: str) -> None:
 
 
 def _check_no_field_is_overridden(cls: type) -> None:
-    """attrs puts an inherited field's slot in the place of any other member with its name."""
+    """Refuse a method or a property with the name of an inherited field. attrs would silently
+    replace it with the field's slot."""
     records = [base for base in cls.__mro__ if "__attrs_attrs__" in vars(base)]
     holders = {field.name: base for base in reversed(records) for field in attrs.fields(base)}
     for name, holder in holders.items():
@@ -141,7 +143,7 @@ def _is_constant(cls: type, name: str) -> bool:
 
 def check_fields(cls: type, owner: str, *, is_ordinary: bool = False) -> None:
     """Refuse attrs fields that do not survive serialization. `owner` is for the error message.
-    `is_ordinary`: attrs alone has made the class, and has written its constructor."""
+    `is_ordinary` says that attrs alone has made the class, and has written its constructor."""
     _check_not_mixed(cls, owner)
     if "_attrs_cached_hash" in getattr(cls, "__slots__", ()):
         refuse(f"{owner}: cache_hash breaks a decoded object; remove it")
@@ -168,7 +170,8 @@ def check_fields(cls: type, owner: str, *, is_ordinary: bool = False) -> None:
 
 
 def _check_default_is_converted(field: Any, where: str) -> None:
-    """Stored objects get the default of a new field as it is written."""
+    """Refuse a default that its converter would change. Stored objects get the default of a new
+    field unconverted."""
     convert: Any = field.converter
     is_value = field.default is not attrs.NOTHING and not hasattr(field.default, "factory")
     if not is_value or not Definitions.are_checked or isinstance(convert, attrs.Converter):
@@ -178,7 +181,8 @@ def _check_default_is_converted(field: Any, where: str) -> None:
 
 
 def _check_not_mixed(cls: type, owner: str) -> None:
-    """Of a class that is both a dataclass and an attrs class, only the dataclass's fields are stored."""
+    """Refuse a class that is both a dataclass and an attrs class with other fields, since only the
+    dataclass's fields would be stored."""
     base = next((base for base in cls.__mro__ if "__dataclass_params__" in vars(base)), None)
     if base is None or not Definitions.are_checked:
         return
@@ -217,7 +221,7 @@ def check_types(cls: type, *, is_last_try: bool = False, is_state: bool = False)
     """Check the types of all fields, recursively. Until the last try, some may be undefined."""
     is_flat_message = "__message_id__" in vars(cls) and has_only_scalars(cls)
     if is_flat_message and is_last_try:
-        return  # Its definition has left nothing open.
+        return  # All its types were checked when it was defined.
     may_be_open = is_state and Definitions.rules.graphs_kept
     seen: set[type] = {Undeclared} if may_be_open else set()
     if takes_models(cls):
@@ -250,7 +254,7 @@ def check_types(cls: type, *, is_last_try: bool = False, is_state: bool = False)
 
 
 def _remedy_for(error: TypeError) -> str:
-    """For a type that msgspec rejects. Only its text tells why."""
+    """Return the remedy for a type that msgspec rejects. Only the error's text tells the cause."""
     remedies = (remedy for word, remedy in UNSUPPORTED.items() if word in str(error))
     return next(remedies, UNION_REMEDY)
 
@@ -276,13 +280,15 @@ def _refuse_by_field(cls: type, seen: set[type]) -> bool:
 
 
 def _refuse_field(cls: type, name: str, problem: str) -> None:
-    """leftfold's own classes have no source, so the place is then that of their method."""
+    """Refuse a field, and point to its line. A class that leftfold has generated has no source, so
+    the error then points to its method."""
     is_written = cls.__name__.isidentifier() and _native.Arguments not in cls.__mro__
     refuse(problem, at=place_of_field(cls, name) if is_written and is_for_an_author() else None)
 
 
 def _admits_any(info: msgspec.inspect.Type, seen: set[type]) -> bool:
-    """Whether it is `Any` where that is allowed. For a message, it notes that in `seen`."""
+    """Return whether a type is `Any`, and `Any` is allowed here. For a message, record that in
+    `seen`."""
     if not isinstance(info, msgspec.inspect.AnyType):
         return False
     if _Sent in seen:
@@ -344,7 +350,7 @@ def _check_type(info: msgspec.inspect.Type, where: str, seen: set[type]) -> None
 
 
 def _refusal_of(info: msgspec.inspect.Type) -> str:
-    """For a type that is neither a leaf nor a container."""
+    """Explain the refusal of a type that is neither a leaf nor a container."""
     name, usual = type(info).__name__, ANY_REMEDY
     if isinstance(info, msgspec.inspect.CustomType):
         cls: Any = get_origin(info.cls) or info.cls
@@ -430,9 +436,9 @@ def _check_member(info: msgspec.inspect.Type, where: str, ancestors: tuple[type,
 
 
 def _is_key(info: msgspec.inspect.Type) -> bool:
-    """Upcasters and large integers need the state as plain values, where an object cannot be a key.
-    attrs classes are still allowed, because existing applications may use them.
-    """
+    """Tell whether a type may be the key of a dict. Upcasters and large integers need the state as
+    plain values, where an object cannot be a key. attrs classes are still allowed, because existing
+    applications may use them."""
     is_custom = isinstance(getattr(info, "type", info), msgspec.inspect.CustomType)
     info = expanded(info)
     if isinstance(info, msgspec.inspect.DataclassType):
@@ -464,8 +470,8 @@ def _has_class(info: msgspec.inspect.Type) -> bool:
 
 
 def _check_plain_keys(info: msgspec.inspect.Type, where: str, seen: set[type]) -> None:
-    """The members of a union and the items of a `Collection` are first decoded without types, where
-    an object cannot be a key."""
+    """Refuse objects as the keys of a dict inside a union of classes or a `Collection`. Those are
+    first decoded without types, where an object cannot be a key."""
     info = described(getattr(info, "type", info))
     if isinstance(info, NamedTupleType) and _holds(info, info.cls):
         return  # `_check_type` refuses it.

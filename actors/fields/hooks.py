@@ -1,10 +1,17 @@
-"""A class's `__post_init__`, which runs again when an instance is decoded or changed.
+"""Controls what a class's `__post_init__`, its *hook*, may change when an instance is decoded.
 
-A decoded object was constructed before it was encoded, so the hook only checks it, and fills in the
-fields that its sender lacked. It has its way with what an operator types, and in an upgrade. There it
-does not undo what a handler wrote to a field that it merely initializes: one with `init=False`, which it
-assigns without reading. It does not run on a snapshot of the same build, whose objects are restored
-exactly. transaction/hook_runs.py says when it runs in a command.
+msgspec runs the hook on each object that it decodes. But the sender has run it already, and a
+second run of `self.price *= 2` would give the receiver another price. So the hook's effect depends
+on where the data comes from:
+
+    a message          The hook only checks it, and fills in the fields that the sender lacked.
+    an operator        Nobody has constructed the object, so the hook may change it.
+    another build      The hook may change it, but does not undo a handler's write to a field that
+                       it only initializes: an `init=False` field that it assigns without reading.
+    the same build     A snapshot is restored exactly, so the hook does not run, unless it may
+                       compute attributes that are not fields.
+
+transaction/hook_runs.py says when a hook runs in a command.
 """
 
 import dataclasses
@@ -43,18 +50,20 @@ _SNAPSHOT = DataOrigin.SNAPSHOT
 
 
 class Decoding:
-    """Class variables are safe: one thread runs all handlers of a process."""
+    """The context of the running decoder. Class variables are safe, since one thread runs all
+    handlers of a process."""
 
     source: ClassVar[DataOrigin] = DataOrigin.OTHER
     stored: ClassVar[Mapping[str, Mapping[str, Collection[str]]]] = {}
-    """By name of class, the fields that another build has written, with their former names."""
+    """The fields that another build has written, with their former names, by the name of their
+    class."""
     body: ClassVar[Any] = b""
     """What `decoding_from` is decoding."""
 
 
 @contextmanager
 def decoding_other_build(schema: Mapping[str, Any]) -> Generator[None]:
-    """The state that is decoded in this block was written by a build with this schema."""
+    """Treat the state that is decoded in this block as written by a build with this schema."""
     before, classes = (Decoding.source, Decoding.stored), schema.get("classes", {})
     Decoding.source = DataOrigin.OTHER_BUILD
     Decoding.stored = {
@@ -68,7 +77,7 @@ def decoding_other_build(schema: Mapping[str, Any]) -> Generator[None]:
 
 
 def decoding_from(source: DataOrigin, decode: Callable[[Any], Any], body: Any) -> Any:
-    """`decode(body)`, for objects from this source."""
+    """Return `decode(body)`, and tell the hooks that the objects come from this source."""
     if Decoding.source is DataOrigin.OTHER_BUILD:
         return decode(body)
     before = Decoding.source, Decoding.body
@@ -108,9 +117,9 @@ class Hook:
         self.computed = {field.name: field.default for field in fields if not field.init}
         """The fields with `init=False`, and their defaults."""
         self.is_needed = (attrs.has(cls) and cls.__dictoffset__ != 0) or _has_other_slots(cls)
-        """Whether it may compute attributes that are not fields, which no snapshot holds."""
+        """Whether the hook may compute attributes that are not fields, which no snapshot holds."""
         self.has_only_fields = cls.__dictoffset__ != 0 and not attrs.has(cls)
-        """Whether an instance's `__dict__` may hold nothing else."""
+        """Whether an instance's `__dict__` may hold nothing but fields."""
 
     @cached_property
     def decode(self) -> Callable[[Any], Any]:
@@ -122,8 +131,8 @@ class Hook:
         return {name: getattr(instance, name, UNSET) for name in self.names}
 
     def run(self, instance: object, is_kept: Callable[[str], bool]) -> dict[str, Any]:
-        """Run it, and undo its initialization of the fields that are to be kept. Returns the former
-        values of the fields that it has changed."""
+        """Run the hook, and undo its initialization of the fields for which `is_kept` is true.
+        Returns the former values of the fields that it has changed."""
         before = self.values(instance)
         self.function(instance)
         return self.changes(instance, before, is_kept)
@@ -131,7 +140,8 @@ class Hook:
     def changes(
         self, instance: object, before: dict[str, Any], is_kept: Callable[[str], bool]
     ) -> dict[str, Any]:
-        """The part of `run` that follows the hook. `before` has the values that it found."""
+        """Do the part of `run` that follows the hook. `before` has the fields' values from before
+        the hook."""
         changed: dict[str, Any] = {}
         for name, now in self.values(instance).items():
             old = before[name]
@@ -162,7 +172,8 @@ class Hook:
                     object.__setattr__(instance, other, value)
 
     def on_decoding(self, instance: object) -> None:
-        """What msgspec calls in its place."""
+        """Run the hook on a decoded object, as far as its source allows. msgspec calls this instead
+        of the hook."""
         source, rules = Decoding.source, RUNNING_ENTRY.rules
         if source is _SNAPSHOT and rules.hooks_keep_writes and not self.is_needed:
             return
@@ -176,11 +187,11 @@ class Hook:
             self.run(instance, self._is_stored)
 
     def check_copy(self, instance: object) -> None:
-        """Run it for what it may raise."""
+        """Run the hook on a copy, only to see whether it raises."""
         self.function(self.decode(encode(instance)))
 
     def _check_decoded(self, instance: object) -> None:
-        """Run it, and undo what it does to the values that were sent, at any depth."""
+        """Run the hook, and undo its changes to the values that were sent, at any depth."""
         values = self.values(instance)
         body = encode(instance) if any(map(can_change, values.values())) else None
         sent = {name: one for name, one in values.items() if not self._is_open(instance, name, one)}
@@ -194,7 +205,8 @@ class Hook:
 
     @cached_property
     def _defaults(self) -> dict[str, Any]:
-        """By field, what a decoder fills in, unless the app's own factory makes that."""
+        """The value that a decoder fills in for each omitted field, unless the app's own factory
+        makes it."""
         defaults: dict[str, Any] = {}
         for field in cast(inspect.DataclassType, inspect.type_info(self.cls)).fields:
             factory: Any = field.default_factory
@@ -231,7 +243,7 @@ def hook_of(cls: type) -> Hook | None:
     if hook := cls.__dict__.get("__hook__"):
         return hook
     name = next((name for name in HOOKS if hasattr(cls, name)), None)
-    if name is None or hasattr(cls, GIVEN):  # That of a model is our own.
+    if name is None or hasattr(cls, GIVEN):  # leftfold has added the hook of a model.
         return None
     function = getattr(cls, name)
     hook = cast(Any, cls).__hook__ = Hook(cls, getattr(function, "written", function))

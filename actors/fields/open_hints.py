@@ -1,8 +1,11 @@
-"""The annotations of the state that no encoder could follow. Each makes its place *open*: what is there is
-stored as what it is (graphs/). annotations.py replaces such a hint with `Any`, and a note of its classes.
+"""Decides which annotations of the state leave their values undeclared. The code calls them *open*.
 
-A record is open as a whole if its fields do not say all that it holds. It is then a plain class: its
-annotations are not checked, and its `__post_init__` runs only once.
+No encoder can follow an annotation such as a Protocol, a plain class or `object`. A value there is
+stored with its own class instead (graphs/). annotations.py replaces the hint with `Any`, and with a
+note of the classes that the value must have.
+
+A record is open as a whole if its fields do not say all that it holds. It is then a plain class:
+its annotations are not checked, and its `__post_init__` runs only once.
 """
 
 # pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
@@ -45,21 +48,21 @@ HintsOf = Callable[[type], Iterator[Any]]
 
 @frozen
 class Undeclared:
-    """The note on an open place."""
+    """The note on an undeclared type."""
 
     classes: tuple[type, ...] = ()
-    """Its value must be an instance of one of these, if there are any."""
+    """The classes of which a value must be an instance; empty if any value is allowed."""
     text: str = attrs.field(default="", eq=False)
     """The annotation, for errors."""
 
     def __call__(self, value: object, _is_whole: bool) -> None:
-        """As the constraint of a shape."""
+        """Raise TypeError for a value of another class. A shape calls this as its constraint."""
         if not isinstance(value, self.classes):
             raise TypeError(f"a {value.__class__.__qualname__} is no {self.text}")
 
 
 def open_hint(*alternatives: Any) -> Any:
-    """What stands for a union of these."""
+    """Make the undeclared type that stands for a union of these hints."""
     classes = [cls for hint in alternatives for cls in _classes_of(hint)]
     is_checked = object not in classes
     text = " | ".join(dict.fromkeys(cls.__name__.replace("NoneType", "None") for cls in classes))
@@ -68,7 +71,7 @@ def open_hint(*alternatives: Any) -> Any:
 
 
 def note_on(info: object) -> Undeclared | None:
-    """Of a hint that `open_hint` has made, or of msgspec's description of one."""
+    """Return the note on a hint that `open_hint` has made, or on msgspec's description of one."""
     notes = get_args(info)[1:] if get_origin(info) is Annotated else (info,)
     extras = (getattr(note, "extra", None) for note in notes)
     return next(
@@ -77,14 +80,15 @@ def note_on(info: object) -> Undeclared | None:
 
 
 def is_any(hint: Any) -> bool:
-    """Whether a rewritten hint is that of an open place."""
+    """Return whether a rewritten hint is an undeclared type."""
     return hint is Any or (
         get_origin(hint) is Annotated and (get_args(hint)[0] is Any or bool(note_on(hint)))
     )
 
 
 def _classes_of(hint: Any) -> Iterator[type]:
-    """`object` stands for whatever `isinstance` cannot tell."""
+    """Yield the classes that a hint admits. `object` stands for whatever `isinstance` cannot
+    test."""
     cls = get_origin(hint) or hint
     if note := note_on(hint):
         yield from note.classes or (object,)
@@ -112,7 +116,8 @@ def _classes_of(hint: Any) -> Iterator[type]:
 
 
 def is_open(hint: Any, hints_of: HintsOf) -> bool:
-    """Whether a place of this type in the state is open. Its arguments may still be, if it is not."""
+    """Return whether a type leaves its values undeclared in the state. If not, its arguments still
+    may."""
     cls = get_origin(hint) or hint
     if isinstance(hint, TypeVar) or hint is object:
         return True
@@ -133,7 +138,8 @@ def is_open(hint: Any, hints_of: HintsOf) -> bool:
 
 
 def is_open_key(hint: Any) -> bool:
-    """Whether a dict's keys of this type are stored as what they are, although values would not be."""
+    """Return whether this type is undeclared as the key of a dict, although it is declared as a
+    value."""
     cls = get_origin(hint) or hint
     if cls in (tuple, UnionType):
         return any(map(is_open_key, get_args(hint)))
@@ -141,8 +147,8 @@ def is_open_key(hint: Any) -> bool:
 
 
 def has_behavior_of_its_own(cls: Any, name: str, hint: Any, sample: Callable[[], Any]) -> bool:
-    """Whether a field of type `dict` has a default such as a defaultdict, which a dict would not keep.
-    A factory runs only if it names such a class."""
+    """Return whether a field of type `dict` has a default such as a defaultdict, whose behavior a
+    dict would lose. The default's factory is run only if its code names such a class."""
     if (get_origin(hint) or hint) is not dict or not is_record(cls):
         return False
     field = attrs.fields_dict(cls)[name] if attrs.has(cls) else cls.__dataclass_fields__[name]
@@ -157,7 +163,8 @@ def has_behavior_of_its_own(cls: Any, name: str, hint: Any, sample: Callable[[],
 
 
 def is_refused_by_msgspec(hint: Any) -> bool:
-    """As a union of two kinds of arrays is, or an enum whose values are tuples."""
+    """Return whether msgspec rejects a type, such as a union of two kinds of arrays, or an enum
+    whose values are tuples."""
     try:
         msgspec.inspect.type_info(hint)
     except TypeError:
@@ -180,7 +187,7 @@ def is_plain_class(cls: object) -> bool:
 
 
 def _may_be_stored(cls: type) -> bool:
-    """Whether its instances, or those of its subclasses, can be."""
+    """Return whether instances of a class, or of its subclasses, can be stored."""
     package = cls.__module__.partition(".")[0]
     if cls is type or inspect.isabstract(cls) or cls.__module__ == "collections.abc":
         return True
@@ -218,11 +225,12 @@ def _is_declared_member(hint: Any, hints_of: HintsOf) -> bool:
     )
 
 
-# Which records are
+# Which records are open
 
 
 def is_open_record(cls: type, hints_of: HintsOf) -> bool:
-    """It is if it holds one that is, since a message may need the annotation that names that one."""
+    """Return whether a record is open as a whole. A record that holds an open record is open too:
+    its annotation of the inner record cannot be replaced, since a message may need it."""
     return any(_has_own_reason(each, hints_of) for each in _records_from(cls, hints_of))
 
 
@@ -257,12 +265,14 @@ def _keeps_more_than_fields(cls: Any) -> bool:
 
 
 def lacks_type(cls: type, field: Any) -> bool:
-    """As `attr.ib()` does. attrs has the same type for a field that is annotated with `None`."""
+    """Return whether a field has no type, as after `attr.ib()`. attrs also reports the type None
+    for a field that is annotated with `None`, so the annotations decide."""
     return field.type is None and all(field.name not in own_annotations(c) for c in cls.__mro__)
 
 
 def other_attributes(cls: type) -> set[str]:
-    """Those that the methods of a record assign, and that are neither fields nor properties."""
+    """Return the attributes that a record's methods assign, and that are neither fields nor
+    properties."""
     assigned = {
         name for base in cls.__mro__ for name in vars(base).get("__static_attributes__", ())
     }
@@ -288,7 +298,7 @@ def _is_open_without_records(hint: Any) -> bool:
 def _records_from(cls: type, hints_of: HintsOf) -> Iterator[type]:
     """The class, and the other classes with fields that its fields lead to."""
     found = [cls]
-    for each in found:  # It grows.
+    for each in found:  # The list grows during the loop.
         yield each
         for hint in () if is_model(each) else hints_of(each):
             inner = filter(_has_fields, _classes_in(hint))

@@ -56,8 +56,10 @@ def without_unset_fields(
     """Make reading a new actor's fields without a default raise AttributeError, since no placeholder
     could refuse a comparison with `is`.
 
-    A field stays if the guard returns it among its `callers`, as in `[doc.owner, "admin"]`. It names
-    nobody there, and the others must still be able to create the actor."""
+    A field stays readable if the guard returns it among its `callers`, as in
+    `[doc.owner, "admin"]`. The placeholder matches no caller, and "admin" must still be able to
+    create the actor.
+    """
     placeholders = {name: Unset() for name in required_fields(type(actor))}
     try:
         for name, placeholder in placeholders.items():

@@ -1,4 +1,4 @@
-"""Decides how a subclass of a declared record is stored, in a place that names only its base."""
+"""Decides how a subclass of a declared record is stored in a field that names only its base."""
 
 from ..checks.notices.refusals import on_trial
 from ..errors import DefinitionError
@@ -9,10 +9,11 @@ from .open_hints import is_open_record, other_attributes
 
 
 def is_declared_subclass(cls: type) -> bool:
-    """Whether its fields are checked as those of a declared record are. If not, it is a plain class.
+    """Return whether a subclass's fields are checked as those of a declared record are. If not, it
+    is a plain class.
 
-    It refuses nothing, since the app may never store an instance. The answer is the same for new code
-    and for that of a log.
+    This raises no error, since the app may never store an instance. The answer is the same for new
+    code and for that of a log.
     """
     try:
         with code_of_a_log(GRAPHS_KEPT), on_trial():

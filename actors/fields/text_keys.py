@@ -46,7 +46,7 @@ class TextKey:
 
     @property
     def name(self) -> str:
-        """As its class declares it."""
+        """The name of the key's type, as the actor class declares it."""
         return str(self.hint) if get_origin(self.hint) else self.hint.__qualname__
 
     @property
@@ -56,7 +56,8 @@ class TextKey:
         return parts if all(part in PARTS for part in parts) else ()
 
     def decode(self, text: str) -> Any:
-        """Raises ValueError unless this is the one spelling of a key."""
+        """Parse the string of a key. Raises ValueError unless it is the key's one canonical
+        spelling."""
         try:
             key = self._parse(text)
         except ValueError:
@@ -67,8 +68,8 @@ class TextKey:
         return key
 
     def from_bytes(self, encoded: bytes) -> Any:
-        """`decode` for a key as it is stored. An actor's `key` calls it at each read."""
-        if self._parse is not self.hint:  # It is a tuple.
+        """Parse a key as it is stored. An actor's `key` calls this at each read."""
+        if self._parse is not self.hint:  # The key is a tuple.
             try:
                 if msgspec.json.encode(key := self._parse(encoded)) == encoded:
                     return key
@@ -87,7 +88,7 @@ class TextKey:
 
 
 def text_key_for(hint: Any, actor: str) -> TextKey | None:
-    """None unless the hint is a tuple or an enum."""
+    """Return the `TextKey` for a tuple or an enum, or None for any other hint."""
     if isinstance(hint, type) and issubclass(hint, Enum):
         if not all(type(member.value) is str for member in hint):
             raise DefinitionError(f"{actor}: an enum as a key needs strings as its values")

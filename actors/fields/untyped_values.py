@@ -54,14 +54,16 @@ def _bare(hint: Any) -> Any:
 
 
 def _is_reference(hint: Any, alias: Any) -> bool:
-    """A quoted name that is still unresolved belongs to the alias that is being expanded."""
+    """Tell whether a hint refers back to the alias. A quoted name that is still unresolved belongs
+    to the alias that is being expanded."""
     return (
         hint is alias or isinstance(hint, str | ForwardRef) or (not alias and is_json_alias(hint))
     )
 
 
 def lowered(message: object) -> object:
-    """What to encode in its place. Raises TypeError for a value that would not arrive."""
+    """Return the copy of a message to encode. Raises TypeError for a value that would not
+    arrive."""
     cls = type(message)
     takes_enums = "__boxed__" in vars(cls) or "__event__" in vars(cls)
     return _Lowering(takes_enums).declared(message, type_info(cls))
@@ -82,7 +84,7 @@ def _untyped_fields(cls: Any) -> dict[str, inspect.Type]:
 
 
 def declares_any(info: inspect.Type) -> bool:
-    """Whether a type has a place for undeclared values, at any depth."""
+    """Return whether a type holds `Any`, at any depth."""
     return any(isinstance(member.info, inspect.AnyType) for member in all_members(info))
 
 
@@ -91,7 +93,8 @@ class _Lowering:
     takes_enums: bool
 
     def declared(self, value: Any, info: inspect.Type) -> Any:
-        """A value that does not fit its type is left for a decoder to refuse."""
+        """Lower a value of a declared type. A value that does not fit is left for a decoder to
+        refuse."""
         cls = value.__class__
         if cls in UNTOUCHED:
             return value

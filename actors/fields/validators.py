@@ -49,7 +49,7 @@ FIELD_LISTS = ("model-fields", "dataclass-args", "typed-dict")
 FUNCTIONS = ("function-before", "function-after", "function-wrap")
 MAPPINGS = ("dict", "counter")
 NOT_IN_JSON = ("list", "tuple", "set", "frozenset", "deque", *MAPPINGS, *CLASSES, "lax-or-strict")
-"""Strict mode would want an instance of each, which no request can hold."""
+"""The kinds of nodes for which strict mode would want an instance, which no request can hold."""
 
 
 @define
@@ -66,7 +66,7 @@ class Request:
     keys: set[object] = Factory(set[object])
     """The keys of all its objects. A validator may add others, which are no mistakes of the sender."""
     numbers: dict[int, tuple[float, str]] = Factory(dict[int, tuple[float, str]])
-    """Each float and its exact text, by the float's id."""
+    """Each float and its exact text, by the float's `id`."""
 
     def as_parsed(self, data: Any) -> Any:
         """Copy plain values into the classes that `json.loads` would give them."""
@@ -111,7 +111,7 @@ class _Context:
     """Whether the node belongs to a class whose keys have been renamed already."""
     is_key: bool = False
     has_rival: bool = False
-    """Whether it is in a union with `str` or `float`, which takes some forms as they are."""
+    """Whether the node is in a union with `str` or `float`, which accepts some forms unchanged."""
 
 
 @define(slots=False)
@@ -294,7 +294,7 @@ class _Keys:
 
     @classmethod
     def of(cls, owner: Schema) -> _Keys:
-        """Collect them from the node of a class."""
+        """Collect the keys from the node of a class."""
         record: type = owner.get("cls", dict)
         config, former = owner.get("config", {}), former_names_of(record)
         constructor = constructor_of(record) if is_record(record) else None
@@ -343,8 +343,8 @@ class _Keys:
 
 @define(slots=False)
 class _OwnInit:
-    """Builds a model that has its own `__init__`. That passes its arguments to `BaseModel.__init__`,
-    which asks the instance for its validator, and finds ours."""
+    """Builds a model that has its own `__init__`. That method passes its arguments to
+    `BaseModel.__init__`, which asks the instance for its validator, and finds ours."""
 
     adapter: _Adapter
     schema: Schema

@@ -17,7 +17,7 @@ from .constraints import annotated, nested_note_for
 
 @define
 class WrappedConstraints:
-    """Goes through one type."""
+    """Adds the notes throughout one type."""
 
     rewrite_fields: Callable[[Any, Callable[[Any], Any]], None]
     """Applies a function to the annotations of a class, if it has fields."""
@@ -25,7 +25,7 @@ class WrappedConstraints:
     """The classes so far, and the aliases that are being expanded. Either may hold itself."""
 
     def noted(self, hint: Any) -> Any:
-        """The type with those notes; the same object if it needs none."""
+        """Return the type with notes of its constraints, or the same object if it needs none."""
         origin, arguments = get_origin(hint), get_args(hint)
         if origin is None and hasattr(hint, "__supertype__"):
             inner = self.noted(hint.__supertype__)

@@ -1,7 +1,9 @@
-"""Describes to effect_calls.c the effects that it may start, lease and finish by itself.
+"""Describes to effect_calls.c the effects that it may start, lease and finish without Python.
 
-These are the effects without constraints whose messages C can read and write. Leaving an effect or
-a result out changes nothing but its speed.
+An effect is work in the outside world that a handler asks for. A worker *leases* it, which reserves
+it for a while, and finishes it with a result. C handles an effect if it can read and write the
+effect's message, and that message has no constraints on its fields. Python handles every effect and
+result that is not described here, with the same outcome but more slowly.
 """
 
 from collections.abc import Mapping
@@ -30,7 +32,8 @@ WEBHOOK_MODULE = __name__.replace("machine.simple_effects", "webhook")
 
 def describe_effects(app: App, index: EffectIndex, numbers: Mapping[Route, int]) -> dict[str, Any]:
     """Describe a `struct effect_calls`. `numbers` has the number by which C knows each route."""
-    # Python asks the rules whether a shared effect may be started.
+    # An effect that the app's functions may start from any actor is left to Python, since the
+    # cluster version decides whether that is allowed.
     own = (route for ids, route in app.results.items() if ids not in app.shared_results)
     routes = filter(_is_simple, own)
     return {
@@ -50,7 +53,8 @@ def describe_effects(app: App, index: EffectIndex, numbers: Mapping[Route, int])
 
 
 def is_unwatched_webhook(route: Route) -> bool:
-    """Whether no @on_result method sees the status of these webhooks, so that Python has to."""
+    """Return whether a route is for webhooks without an @on_result method. Their results are left
+    to Python, which gives the effect up if the receiver has refused the webhook."""
     return route.method.function is ignore_result and route.message.__module__ == WEBHOOK_MODULE
 
 
@@ -63,7 +67,8 @@ def _is_simple(route: Route) -> bool:
 
 
 def _describe(app: App, route: Route, number: int) -> dict[str, Any]:
-    """A `struct simple_effect`."""
+    """Describe one effect as a `struct simple_effect`. Its *patience* is the time after which it is
+    given up. A result is *boxed* if leftfold wraps it in a message class of its own."""
     promised, span_ns = reply_types(route.message), patience_ns(route.message)
     options = options_of(route.message)
     has_plain_lease = options.per_second is None and options.heartbeat_timeout_s is None

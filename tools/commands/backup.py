@@ -3,16 +3,16 @@
 Every file is opened before the first byte is copied, snapshots before segments, so that the running
 replica cannot remove one in the meantime. The log is then read up to where it ended at that moment,
 and every record is checked. The copy holds the identity, the newest intact snapshot (with --from,
-older ones too), and the log from there on. A directory or a tar file is read back from disk and
-verified. The replica is never locked, contacted or changed.
+older ones too), and the log from there on. Unless the target is stdout, the copy is then read back
+from disk and verified. The replica is never locked, contacted or changed.
 
 The layout is in tools/backups/manifest.py. A failed backup is removed, and one without a
 manifest is incomplete.
 
 A backup in a series (tools/backups/) is first written to the temporary directory, and restored and
 replayed there. Only then is it stored, and only after that do older ones expire. If the replay
-differs from what clients received, or finds no memory, the backup fails, but is still stored: its
-data is intact.
+differs from what clients received, or runs out of memory, the backup is still stored, since its
+data is intact. It is marked as not verified, and the command reports a failure.
 
 An encrypted backup is a tar that is verified in the temporary directory too. Only the encrypted bytes
 reach the target.
@@ -133,7 +133,8 @@ def backup(
     if no_encryption and encrypt_to:
         raise OperatorError("Give either --encrypt-to or --no-encryption.")
     directory = choose_replica(directory)
-    if not (encrypt_to or no_encryption or end_with):  # A replica passes its keys to its sidecar.
+    # With `end_with`, this is a replica's backup process, and the replica has passed any keys.
+    if not (encrypt_to or no_encryption or end_with):
         encrypt_to = tuple(configured_backup_keys()) or remembered_keys(directory)
     recipients = parse_recipients(encrypt_to)
     wants_series = (every, keep, max_age) != (None, None, None) or is_series(target)
@@ -184,8 +185,9 @@ def backup(
 
 
 def _holds_single_backup(target: str, directory: Path) -> bool:
-    """Tell whether the target is a folder that an earlier run has filled with a backup of this cluster.
-    The cluster of an encrypted backup is unknown without its secret key."""
+    """Tell whether the target is a folder that an earlier run has filled with a backup of this
+    cluster. Any encrypted backup counts, since its cluster cannot be read without the secret
+    key."""
     if target == STDOUT or not Path(target).is_dir():
         return False
     cluster_id = load_identity(directory).cluster_id.hex()
@@ -273,7 +275,8 @@ def _series(
         added = add_backup(directory, store, retention, recipients)
         fields = {"event": "backup", "target": target, "encrypted_to": keys} | added
         print(msgspec.json.encode(fields).decode() if json else describe_backup(fields), flush=True)
-        if every is None and (count := added["of_other_histories"]):  # A schedule says so sooner.
+        # A schedule gives this warning itself.
+        if every is None and (count := added["of_other_histories"]):
             warn(other_histories_warning(count))
         return int(added["last"])
 
@@ -283,7 +286,8 @@ def _series(
     if every is None:
         take()
         return
-    # A scratch copy is not encrypted, and this replica may take no other backup.
+    # Remove the unencrypted scratch copies of killed runs now, since the schedule may never take
+    # another backup that would remove them.
     remove_abandoned(SCRATCH)
     schedule = Schedule(directory, store, parse_period(every), take, warn, retention)
     if warning := retention.warning(schedule.every_s):
@@ -326,7 +330,9 @@ def add_backup(
         with unpacked(str(tar), scratch / "copy") as (copy, _):
             (scratch / "restored").mkdir()
             copied = open_history(copy)
-            # The acknowledged digest covers the newest commands.
+            # The log does not yet record the digest of the replies to the newest commands. The
+            # replica keeps that digest in a file that is not copied, and the replay needs it to
+            # check those replies.
             copied.acknowledged = history.acknowledged
             restore_history(copied, manifest.last, scratch / "restored")
         failure, state_digest = _verify(scratch / "restored")
@@ -363,7 +369,8 @@ def add_backup(
 
 
 def _verify(restored: Path) -> tuple[str, str]:
-    """Replay a restored backup. Return why it is not verified, if so, and the state's digest."""
+    """Replay a restored backup. Return the reason why the verification has failed, or "", and the
+    digest of the state."""
     try:
         replayed = digest_log(restored)
         difference, state_digest = replayed.difference, replayed.state_digest

@@ -3,6 +3,10 @@
 New code takes effect automatically once all voters have been restarted with it
 (runtime/consensus/upgrades.py). This command shows the progress, rolls the new build back, and
 activates it again. Before a rollout, it checks the new code, Python and libraries against the log.
+
+Before a switch, the replicas *prepare* their state: they convert it for the new build while they go
+on serving clients. In this file, `members` is the leader's whole reply about the cluster and its
+builds, and "rules" in it is the cluster version.
 """
 
 import json as json_module
@@ -262,7 +266,8 @@ def _switch(
                 f"`leftfold upgrade --{operation}{given} --drop-values`."
             )
         advice = "`leftfold upgrade --check` with its code shows more."
-        if operation == "back":  # The reason's remedies are for code that can still be edited.
+        # The refusal advises edits to the code, but the previous build cannot be edited.
+        if operation == "back":
             reason = error_texts.without_advice_to_edit(reason)
             advice = "Otherwise, undo the release with new code that can read what is stored now."
         raise OperatorError(
@@ -290,7 +295,9 @@ def _prepare(
             except OperatorError:
                 leader, members = find_leader(addresses)
                 if members["term"] == before["term"]:
-                    break  # This leader will refuse the switch too, and say why.
+                    # The leader is the same, so the error was a refusal. The switch will be refused
+                    # too, with a reason.
+                    break
             if members.get("is_over"):
                 break
             if members.get("forecast") and not has_consent:
@@ -306,7 +313,8 @@ def _prepare(
 
 
 def _has_other_build(members: dict[str, Any], before: dict[str, Any]) -> bool:
-    """A new leader that is still applying the log may name an earlier build."""
+    """Tell whether another build has become active since `before`. While a switch is pending, the
+    answer is no, since a new leader that is still applying the log may name an earlier build."""
     return _code_and_data(members) != _code_and_data(before) and not members.get("is_switching")
 
 
@@ -351,7 +359,7 @@ def _is_refusal_settled(members: dict[str, Any]) -> bool:
     """Whether all reachable voters have returned from a refused build to the active one.
 
     A build keeps its name when only its data files or its cluster version change, so the offers
-    say nothing about such a refusal.
+    cannot show whether the voters have returned from such a build. The result is then False.
     """
     active = members["build"]
     is_other_build = members["refused_build"] != active
@@ -359,9 +367,9 @@ def _is_refusal_settled(members: dict[str, Any]) -> bool:
 
 
 def _need_earlier_build(leader: Address, members: dict[str, Any]) -> list[int]:
-    """The members whose next start may replay entries of an earlier build.
+    """Return the members whose next start may replay entries of an earlier build.
 
-    They have no snapshot since the upgrade, have not reached it, or do not answer.
+    Such a member has not applied the upgrade yet, has taken no snapshot since, or does not answer.
     """
     reached = statuses(leader, members)
     independent = {

@@ -1,7 +1,7 @@
 """The replicas that the console can see: its own, and others of its cluster in sibling directories.
 
-It says which of them leads, and whether a log is still the cluster's. All of that comes from the
-replicas' files, so it needs no token and costs them nothing.
+This file finds out which replica leads, and whether the log that the console shows is up to date.
+Both come from the replicas' files, so it needs no token and costs them nothing.
 """
 
 import time
@@ -18,12 +18,14 @@ from .live import SAMPLE_S, Live
 from .values import Row
 
 PATIENCE_S = 2.0
-"""A follower hears of a new leader within this time. Leaving it would mean indexing the log again."""
+"""How long the source may lag before the console switches to the leader. A follower hears of a new
+leader within this time, and a needless switch would mean indexing the log again."""
 
 
 @define(eq=False)
 class Replicas:
-    """`sample` runs on the main thread, and the other methods on any."""
+    """The visible replicas, and the choice of the source. `sample` runs on the main thread, and the
+    other methods on any."""
 
     source: Path
     """The replica whose log is shown."""
@@ -34,14 +36,15 @@ class Replicas:
     _cluster_id: object = field(init=False)
     _due_s: float = field(default=0.0, init=False)
     _current_at_s: float = field(factory=time.monotonic, init=False)
-    """When no replica was last known to be ahead of the source."""
+    """The last time at which the source was not known to lag behind a leader."""
 
     def __attrs_post_init__(self) -> None:
         self._cluster_id = load_identity(self.source).cluster_id
         self.sample()
 
     def sample(self) -> None:
-        """Measure all replicas if that is due, and leave a source that the cluster has left behind."""
+        """Measure all replicas if that is due. If the console follows the cluster and the source
+        has lagged for too long, make the leader the source."""
         now_s = time.monotonic()
         if now_s < self._due_s:
             return
@@ -59,8 +62,8 @@ class Replicas:
             self.source = leader.directory
 
     def report(self, replica: str | None = None) -> Row:
-        """The live tab for this replica. The default is the one that the user has named, while it
-        runs, and otherwise the leader."""
+        """Return the data of the console's tab of live metrics for a replica. By default, that is
+        the replica which the user has named, as long as it runs, and otherwise the leader."""
         members = self._members
         default = members[self.source.name]
         if self.follows_cluster or not default.is_alive:
@@ -71,7 +74,11 @@ class Replicas:
 
     def warning(self) -> str:
         """Return a warning if the source's log may lack what the cluster has acknowledged, or else
-        ""."""
+        "".
+
+        There is no warning if the console follows a cluster whose visible replicas have all
+        stopped.
+        """
         if not (reason := self._why_behind()):
             return ""
         if self.follows_cluster and not any(each.is_alive for each in self._members.values()):
@@ -91,13 +98,15 @@ class Replicas:
         return sorted(directories)
 
     def _leader(self) -> Live | None:
-        """A leader that is frozen or cut off still claims the role, in an older term."""
+        """Return the replica that leads in the newest term, if any. A leader that is frozen or cut
+        off still claims the role, but in an older term."""
         members = self._members.values()
         newest = max(member.term for member in members)
         return next((each for each in members if each.is_leader and each.term == newest), None)
 
     def _why_behind(self) -> str:
-        """Why the cluster may be going on without the source; empty if it cannot be."""
+        """Explain why the source may lack entries that the cluster has, or return "". A replica
+        without a peer address runs alone, and so never lags."""
         try:
             health = health_of(self.source)
             if not StartOptions.load(self.source).peer_address:

@@ -1,7 +1,9 @@
-"""Finds out how far the cluster has applied a file of corrections, and registers a new one.
+"""Finds out how far the cluster has applied a file of corrections, and registers a new file.
 
-The cluster tracks such a file as it tracks an importer's source, and the same rules say whether it is
-a known one (runtime/streams/recognition.py). Its messages are the rows, as they were understood.
+`leftfold set` can read its changes to the state from the rows of a file. A run may be interrupted,
+and no row may be applied twice. So the cluster records each file as a *source*, as it does for
+imports: where the file is, how it begins, and how far it has been applied. Checksums of the parsed
+rows decide whether a file is a known one (runtime/streams/recognition.py).
 """
 
 from collections.abc import Iterable
@@ -47,8 +49,10 @@ class KnownFile:
         count: int,
         intent: Intent,
     ) -> Self:
-        """`rows` has the position and the checksum of each of the file's `count` rows, which is at
-        least one. This changes nothing. Raises OperatorError if the file is ambiguous."""
+        """Look a file up in the cluster, without changing anything. `rows` yields the position and
+        the checksum of each row, and `count` is their number, which is at least one. A file that
+        was applied completely counts as new if the `intent` says so. Raises OperatorError if the
+        file is ambiguous."""
         rows = iter(rows)
         first = next(rows)
         location = short_name(f"{path.resolve()} (for set {actor})")

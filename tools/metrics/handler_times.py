@@ -1,7 +1,9 @@
-"""Where logic's time went in a window: to which methods, and to which other activities.
+"""Measures how the logic process, which runs the handlers, has spent a window of time.
 
-The rows add up to the whole (actors/machine/recording/stopwatch.h). The names come from the
-replica's status.
+A `Window` is two readings of a replica's counters. If both are the same reading, it lasts zero
+seconds, and the figures cover the time since the replica started. The counters have a row for each
+of the app's methods and for each other activity, and together the rows account for all of the
+process's time (actors/machine/recording/stopwatch.h). The names come from the replica's status.
 """
 
 from collections.abc import Mapping
@@ -30,7 +32,8 @@ class HandlerTime:
     each_ns: float | None
     """The time of one call, or None if no call was timed yet."""
     share: float
-    """The fraction of the window, or of logic's busy time if there is no window."""
+    """The fraction of the window's time. If the window lasts zero seconds, it is the fraction of
+    the logic process's busy time."""
     calls_per_s: float | None
     max_ns: int = 0
     """The longest call since the replica started."""
@@ -67,7 +70,8 @@ class HandlerNames:
         return [name.method for names in self.by_id.values() for name in names]
 
     def writers(self) -> list[str]:
-        """The methods for commands, timers and results."""
+        """Return the names of the methods that may change the state: those for commands, timers and
+        results."""
         return [name.method for names in self.by_id.values() for name in names if name.writes]
 
     def is_timer(self, id: int) -> bool:
@@ -75,7 +79,8 @@ class HandlerNames:
         return any(name.is_timer for name in self.by_id.get(id, ()))
 
     def of_message(self, id: int) -> tuple[str, str, str]:
-        """(message, actor type, method)."""
+        """Return the names of a row's message, actor type and method. The last two are "-" for a
+        row that is not a known method's."""
         if id in ACTIVITY_NAMES:
             return ACTIVITY_NAMES[id], "-", "-"
         if id not in self.by_id:
@@ -85,8 +90,8 @@ class HandlerNames:
 
 
 def measure_logic(window: Window) -> list[HandlerTime]:
-    """Measure all that logic has done in a window, longest total first. Logic was idle for the
-    rest."""
+    """Measure each method and activity of the logic process in a window, the longest total first.
+    The process was idle for the rest of the time."""
     names = HandlerNames.of(window.after.status)
     rows = _rows_in(window)
     idle_ns = rows.pop(Activity.IDLE.id, TimeRow()).spent_ns
@@ -114,8 +119,8 @@ def measure_logic(window: Window) -> list[HandlerTime]:
 
 
 def measure_handlers(window: Window) -> list[HandlerTime]:
-    """Measure only the app's methods, as `measure_logic` does. Without a window, their shares add
-    up to 1."""
+    """Measure only the app's methods, as `measure_logic` does. If the window lasts zero seconds,
+    their shares add up to 1."""
     times = [time for time in measure_logic(window) if not time.is_activity]
     whole = 1.0 if window.seconds else sum(time.share for time in times) or 1.0
     return [evolve(time, share=time.share / whole) for time in times]
@@ -140,7 +145,11 @@ def _rows_in(window: Window) -> dict[int, TimeRow]:
 
 def _with_running_call(reading: Reading) -> dict[int, TimeRow]:
     """Return the rows with the time of the running call added, so that a stall shows while it
-    lasts, and not all at once when it ends."""
+    lasts, and not all at once when it ends.
+
+    A process that has ended has no CPU time in the reading, and its last call is not counted as
+    running. The added time counts as live if most of the row's time is.
+    """
     rows = time_rows(reading)
     for id, row in rows.items():
         if row.running_since_ns and LOGIC in reading.cpu_ns:

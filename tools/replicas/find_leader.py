@@ -1,4 +1,10 @@
-"""Which replica an operator's request goes to: one that answers, or the leader."""
+"""Finds the replica to which an operator's request goes: any that answers, or the leader.
+
+A *member list* is a replica's whole reply to CONTROL_MEMBERS. Its "id" is the replying replica, and
+its "members" lists the cluster. "serves" and "leader_serves" hold the addresses at which a member
+and the leader serve clients, and are empty if those are unknown. A *pinned* address remembers which
+member is expected there (member_address.py).
+"""
 
 import json
 import time
@@ -25,7 +31,8 @@ REPLY_TIMEOUT_S = 5.0
 def statuses(
     leader: Address, members: dict[str, Any], given: Sequence[Address] = ()
 ) -> dict[int, tuple[Address, dict[str, Any]]]:
-    """Address and status of each member that answers, by id. `members` is the leader's list."""
+    """Return the address and the status of each member that answers, by id. `members` is the
+    leader's member list, and `given` has the addresses that the operator has named."""
     reached: dict[int, tuple[Address, dict[str, Any]]] = {}
     for member in members["members"]:
         ways = [leader] if member["id"] == members["id"] else _ways_to(member, members, given)
@@ -41,7 +48,9 @@ def statuses(
 def _ways_to(
     member: dict[str, Any], members: dict[str, Any], given: Sequence[Address]
 ) -> list[Address]:
-    """The member's own address, and then the given ones that may be tunnels or proxies."""
+    """Return the addresses at which to try a member: its own, and then the given ones, which may be
+    tunnels or proxies. If the operator has given the member's own address, that object is used
+    alone, since it may be marked as given by the user."""
     if not member["serves"]:
         return []
     own = advertised(members, member["id"])
@@ -102,7 +111,12 @@ class _Search:
     """The addresses that have timed out, as advertised ones do behind a firewall."""
 
     def ask_each(self, addresses: list[Address]) -> tuple[Address, dict[str, Any]] | None:
-        """Ask these replicas, and then the leaders that they name, until one is the leader."""
+        """Ask these replicas, and then the leaders that they name, until one is the leader.
+
+        A named leader is asked next if it is among the given addresses, and last otherwise, unless
+        it has timed out before. Only the given replicas are trusted to name a leader, so the search
+        ends.
+        """
         waiting = list(addresses)
         while waiting:
             address = waiting.pop(0)
@@ -136,8 +150,9 @@ class _Search:
         return self.replies.get(address)
 
     def failure(self) -> str:
-        """Why no leader was found. The remedy for a lost majority is drastic, so a leader that is
-        only out of reach must not look like one."""
+        """Explain why no leader was found. A leader that is only unreachable from here is reported
+        as such, since an operator who believed the majority lost might take drastic steps to
+        recover."""
         if not self.replies:
             return self.last_error
         for reply in self.replies.values():
@@ -157,8 +172,8 @@ class _Search:
 
 
 def damaged_batch(membership: dict[str, Any], credentials: Credentials | None = None) -> str:
-    """Say which members the cluster waits for because of a damaged batch, if it does. Only the
-    replica with that batch knows, so the peers in this member list are asked too."""
+    """Say which members a cluster without a leader waits for because a batch of log entries is
+    damaged, or return "". Only the replica with that batch knows, so its peers are asked too."""
     if membership["leader"]:
         return ""
     if waiting := membership["damaged_batch"]:
@@ -174,7 +189,8 @@ def damaged_batch(membership: dict[str, Any], credentials: Credentials | None = 
 
 
 def _missing_links(reply: dict[str, Any]) -> str:
-    """A sentence and a space, if that replica has no link to some member."""
+    """Name the members that the replying replica cannot reach, in a sentence with a trailing space.
+    Returns "" if it reaches all."""
     missing = [f"{one['id']} at {one['address']}" for one in reply["members"] if not one["linked"]]
     if not missing:
         return ""
@@ -182,7 +198,8 @@ def _missing_links(reply: dict[str, Any]) -> str:
 
 
 def leader_behind(address: Address) -> Address:
-    """The leader of this replica. Unlike `find_leader`, it fails at once if none answers there."""
+    """Return the address of the leader of the replica at `address`. Unlike `find_leader`, this
+    fails at once if no replica answers there."""
     reply = ask(address, CONTROL_MEMBERS)
     if reply["leader"] == reply["id"]:
         return pinned(address, reply, reply["id"])

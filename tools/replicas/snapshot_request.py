@@ -1,4 +1,8 @@
-"""Ask a running replica for a snapshot, and wait until it is written."""
+"""Asks a running replica for a snapshot, and waits until it is written.
+
+A replica also takes *interim* snapshots by itself, between its regular ones, to keep the replay
+after a crash short. It refuses a request while it writes one, so the request is repeated.
+"""
 
 import time
 from collections.abc import Callable
@@ -25,7 +29,8 @@ def take_snapshot(client: AdminClient, directory: Path | None) -> dict[str, Any]
             while (started := _request(client)) is None:
                 time.sleep(POLL_S)
     index: int = started["index"]
-    if directory is None:  # Only the replica's counters tell how much is written.
+    # The progress can be read only from the counters in the replica's directory.
+    if directory is None:
         with waiting("writing"):
             status = _wait_for(client, index, lambda: None)
     else:
@@ -41,7 +46,8 @@ def take_snapshot(client: AdminClient, directory: Path | None) -> dict[str, Any]
 
 
 def _request(client: AdminClient) -> dict[str, Any] | None:
-    """The replica's answer; None while an interim snapshot is in the way."""
+    """Request a snapshot, and return the replica's answer, or None while it writes an interim
+    snapshot."""
     try:
         return msgspec.json.decode(client.control(CONTROL_SNAPSHOT).body)
     except OperatorError as refusal:
@@ -53,7 +59,9 @@ def _request(client: AdminClient) -> dict[str, Any] | None:
 def _wait_for(client: AdminClient, index: int, show_progress: Callable[[], None]) -> dict[str, Any]:
     """Return the status once the snapshot of this entry is written."""
     status = _status(client)
-    # An interim snapshot may have the same index.
+    # "index" is the entry of the last finished snapshot, and "running" is the entry of the one
+    # being written. The first may be an interim snapshot of the same entry, so it does not prove
+    # that ours is done. If ours is neither finished nor running, it has failed.
     while status["index"] < index or status["running"] == index:
         if status["running"] != index:
             reason = status["failure"] or "the replica was restarted meanwhile"

@@ -1,4 +1,4 @@
-"""A failing history while it shrinks. It is announced at once, and shrinks for a limited time."""
+"""Announces a failing history of a simulation at once, and then shrinks it for a limited time."""
 
 import sys
 import time
@@ -79,7 +79,8 @@ class Finding:
 
 
 def _kind_of(error: Exception) -> object:
-    """What stays the same while a history shrinks, so that it does not turn into another bug."""
+    """Return what must stay the same while a history shrinks, so that it does not turn into another
+    bug. Nondeterminism has two kinds: it depends on the hash seed, or it does not."""
     if isinstance(error, BrokenInvariant):
         return error.name
     if isinstance(error, Nondeterminism):

@@ -184,7 +184,8 @@ def _run(job: Job, output: IO[bytes], limits: SqlLimits, shows_progress: bool) -
     job = evolve(job, progress=progress_of(Path(job.directory)))
     reports, write_end = os.pipe()
     job = evolve(job, output=output.fileno(), reports=write_end, parent=os.getpid())
-    # The job goes through a file: an argument would expose the statement to other users.
+    # The job goes through a file: an argument would expose the statement to other users. The inner
+    # `with` only closes this process's write end of the pipe, once the worker has inherited it.
     with open(reports, "rb", buffering=0) as reader, tempfile.TemporaryFile() as request:
         with open(write_end, "wb"):
             request.write(_encode(job))

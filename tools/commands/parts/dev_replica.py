@@ -1,8 +1,9 @@
 """The replica of `leftfold dev`: `leftfold run`, with only the options that `dev` passes.
 
-It starts at every save, and the time to parse a command line grows with the options that the command
-declares. So tools/forked_command.py registers `dev_replica` in place of `run`. It needs no option for
-the settings under `[run]`, which do not apply to a replica with --end-with.
+This replica restarts whenever a source file is saved, so it must start quickly, and parsing a
+command line takes longer the more options the command declares. So tools/forked_command.py
+registers `dev_replica` in place of `run`. The settings under `[run]` in leftfold.toml need no
+options here: `dev` passes --end-with, and a replica with that option ignores them.
 """
 
 from pathlib import Path
@@ -22,7 +23,8 @@ def dev_replica(
     skip: tuple[str, ...] = (),
     insecure_i_know: bool = False,
 ) -> int:
-    """Run a replica. If the log does not have the old sources, the saved code replays all of it."""
+    """Run a replica. If the log lacks the sources of an earlier build, the current code replays all
+    of the log."""
     return run(
         app,
         directory=directory,
@@ -33,7 +35,7 @@ def dev_replica(
         skip=skip,
         insecure_i_know=insecure_i_know,
         accept_build=True,
-        listed=False,  # `dev` reports the replies that differ.
+        listed=False,  # Do not list the replies that differ, since `dev` reports them.
         lazy_rings=True,
         under_dev=True,
     )

@@ -14,7 +14,7 @@ from ..decoding import Line
 from ..outputs import command_text, output_text
 
 SOURCE = "source"
-"""The key under which a worker adds the line of its app to a command."""
+"""The key under which a worker adds a source location, in the app's code, to a command's JSON."""
 
 
 @frozen
@@ -36,7 +36,8 @@ class Difference:
     old: list[Line] | None
     new: list[Line]
     source: str | None = None
-    """The line of the new code at which it fails, or else that of its handler."""
+    """The source line of the new code at which the command fails, or else the line of its
+    handler."""
 
     def summary(self) -> str:
         """A human-readable line."""
@@ -46,8 +47,9 @@ class Difference:
 
 
 def contrasted(old: list[Line], new: list[Line]) -> tuple[str, str]:
-    """Summaries of two commands' outputs. What differs is added where they would leave it out, such
-    as the actor or the audience of an event."""
+    """Summarize the old and the new outputs of a command. If two summaries would look alike, the
+    fields that differ are appended, such as the actor or the audience of an event. An event's
+    number is appended only if nothing else tells the summaries apart."""
     was, now = outputs_text(old), outputs_text(new)
     for a, b in zip(old, new, strict=False):
         if output_text(a) == output_text(b):
@@ -58,7 +60,7 @@ def contrasted(old: list[Line], new: list[Line]) -> tuple[str, str]:
 
 
 def outputs_text(outputs: list[Line]) -> str:
-    """A short summary of a command's outputs. Next to others, a reply has a label."""
+    """Summarize a command's outputs. If there are several, the reply is prefixed with "reply"."""
     if len(outputs) < 2:
         return output_text(outputs[0] if outputs else None)
     return "; ".join(
@@ -101,9 +103,8 @@ def differences(old: Iterator[Answer], new: Iterator[Answer]) -> Iterator[Differ
 
 
 def unanswered(new: Iterator[Answer]) -> Iterator[Difference]:
-    """The commands that this code answers with an error or a refusal: all that can be known without
-    the old code.
-    """
+    """Yield the commands that the new code fails or refuses. Nothing more can be known without the
+    old code."""
     for answer in new:
         outputs = _decoded(answer.outputs)
         if any(output.get("status", "OK") != "OK" for output in outputs):

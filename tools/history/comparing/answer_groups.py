@@ -1,8 +1,9 @@
 """Sums up the commands that two builds answer differently, for `leftfold upgrade --check`.
 
-One change in the code shows in every command that reaches it. So the commands of one method form a
-group if the same outputs differ in the same fields. A renamed field is no difference, and neither is
-a new one that holds its default (field_alignment.py).
+A single change in the code can alter the answers to thousands of commands. To keep the report
+short, the commands of one method form a group if the same outputs differ in the same fields. A
+renamed field is no difference, and neither is a new one that holds its default
+(field_alignment.py).
 """
 
 import re
@@ -18,11 +19,11 @@ from .field_alignment import FieldAlignment
 from .state_difference import ABSENT, field_differences
 
 GROUPS_MAX = 20
-"""The number of groups after which each line of the app gets only one more. A path may hold the key
-of a dict."""
+"""The number of groups after which further differences are grouped only by method and source line.
+Paths can hold the keys of dicts, so there could otherwise be a group for each key."""
 EXAMPLES_MAX = 2
 LINE_MAX = 280
-"""A longer example shows only what differs, and not all outputs."""
+"""The longest example that shows all outputs in full. Beyond this, it shows only what differs."""
 PLACES_MAX = 3
 TEXT_MAX = 80
 ITEM = re.compile(r"\[[^]]*\]")
@@ -34,10 +35,11 @@ class AnswerGroup:
 
     message: str
     places: tuple[str, ...]
-    """The paths at which the outputs differ. It is empty for the group of all further
-    differences."""
+    """The paths at which the outputs differ. It is empty for a group that collects the differences
+    beyond GROUPS_MAX."""
     source: str | None = None
-    """The line of the new code at which they fail, or else that of their handler."""
+    """The source line of the new code at which the commands fail, or else the line of their
+    handler."""
     count: int = 0
     examples: list[str] = Factory(list[str])
 
@@ -50,7 +52,8 @@ class AnswerGroups:
     _groups: dict[object, AnswerGroup] = Factory(dict[object, AnswerGroup])
 
     def add(self, difference: Difference) -> bool:
-        """Count a difference and return True, unless it is no real difference."""
+        """Add a difference to its group, and return True. Returns False if the outputs differ only
+        by renamed fields, or by new fields that hold their defaults."""
         new = [*map(_comparable, difference.new)]
         old = self._alignment.aligned([*map(_comparable, difference.old or [])], new)
         if repr(old) == repr(new):
@@ -83,8 +86,8 @@ class AnswerGroups:
 
 
 def _comparable(output: Line) -> Line:
-    """Return the part of an output that is compared. A post is compared as a call, and not by its
-    encoding."""
+    """Return the part of an output that is compared. A post, which is a command that a handler
+    sends to another actor, is compared as a call, and not by its encoding."""
     return {"post": output["post"]} if "post" in output else output
 
 
@@ -97,8 +100,8 @@ def _name(output: Line) -> str:
 
 
 def _differing_places(old: list[Line], new: list[Line]) -> Iterator[tuple[str, Any, Any]]:
-    """Yield each path that differs, with its two values. If the outputs are of other classes, the
-    path says so."""
+    """Yield each path that differs, with its two values. If the old and the new outputs are not of
+    the same classes, yield one path that lists the classes of both."""
     old_names, new_names = [*map(_name, old)], [*map(_name, new)]
     if old_names != new_names:
         yield f"{', '.join(old_names)} -> {', '.join(new_names)}", old, new
