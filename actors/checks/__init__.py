@@ -1,4 +1,4 @@
-"""The checks of an author's code: all that finds code which would not do what its author expects.
+"""The checks that find code in an app which would not do what its author expects.
 
 No reply and no state depends on them, so they may read the source, and any release may correct them.
 

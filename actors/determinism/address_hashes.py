@@ -15,8 +15,8 @@ from ..codec.set_order import in_order
 
 
 class ReversedSets:
-    """The machines that are made in its `with` block iterate over such sets in reverse. If an
-    assertion fails there, its message names the last line that did so."""
+    """A block in which new machines iterate in reverse over the sets that are hashed by address. If
+    an assertion fails there, its message names the last line that read such a set."""
 
     is_active: ClassVar[bool] = False
     suspect: ClassVar[str] = ""

@@ -25,7 +25,7 @@ SECRETS_REMEDY = (
     "use context.rng or uuid.uuid4(), which clients cannot predict. Whoever can read a replica's "
     "directory or a backup can compute their values, so make a long-lived key in a client"
 )
-"""For `secrets` and `os.urandom`, wherever the text is not replicated."""
+"""The remedy for `secrets` and `os.urandom`, wherever the text is not replicated."""
 RANDOMNESS_BEFORE_13 = RANDOMNESS._replace(remedy="use context.rng or context.uuid()")
 SHARED_GENERATOR = Hazard(
     "the state of the module `random`", "for repeatable numbers, create a random.Random(seed)"

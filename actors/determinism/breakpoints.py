@@ -17,7 +17,8 @@ from .. import _native
 from ..checks.notices.app_warnings import Place
 
 Debugger = Callable[[FrameType], bool]
-"""Is given the frame that has called `breakpoint()`. Returns whether Python's own hook is to run."""
+"""A function that gets the frame that has called `breakpoint()`, and returns whether Python's own
+hook is to run."""
 
 
 def always_stop(_: FrameType) -> bool:
@@ -32,7 +33,7 @@ class Breakpoints:
 
     debugger: Debugger | None = None
     skipped: dict[Place, tuple[int, int] | None] = field(factory=dict[Place, Any])
-    """For each line, the position of the last command that has reached it; None for a query."""
+    """The position of the last command that has reached each skipped line; None for a query."""
 
     def reach(self) -> bool:
         """Handle a call of `breakpoint()`, and return whether it goes on to Python's own hook."""

@@ -2,7 +2,7 @@
 through any module, and routes its float functions to portable_math.py. handler_calls.c and an audit
 hook divert those calls here, apart from those that the log answers (logged_sources.py).
 
-The verdict is replicated state, so changing the lists here requires a new rule (rules.py). It must
+The outcome is replicated state, so changing the lists here requires a new rule (rules.py). It must
 not depend on a process's history, or on who is observing it. Imports, logging, debuggers, signal
 handlers and finalizers are therefore exempt. Libraries and functions that may cache can read, since
 they do so only on first use. One that certainly fills a cache may call anything, with a warning.
@@ -367,7 +367,8 @@ def _may_cache(frame: FrameType) -> bool:
 
 
 def _names(code: CodeType) -> Iterator[str]:
-    """Includes the names in comprehensions, which have their own code before Python 3.12."""
+    """Yield the names that code uses, including those in its nested code, such as comprehensions
+    before Python 3.12."""
     yield from code.co_names
     for constant in code.co_consts:
         if isinstance(constant, CodeType):

@@ -12,7 +12,7 @@ from ..protocol.rules import Rules
 
 RUNNING = sys.version_info.minor
 READS_SET_TABLES = 13
-"""From this Python version on, CPython makes a list of a set without its iterator."""
+"""The first Python version in which `list(a_set)` bypasses the set's iterator."""
 
 
 def sum_of(version: int) -> int:

@@ -84,8 +84,8 @@ class SecureRandom(Random):
         return self.getrandbits(FLOAT_BITS) / (1 << FLOAT_BITS)
 
     def draw_in_c(self) -> None:
-        """Call this before the first number. The numbers stay the same, but not the errors for wrong
-        arguments, which old logs may hold."""
+        """Move the drawing into C. Call this before the first number. The numbers stay the same,
+        but not the errors for wrong arguments, which old logs may hold."""
         bits = _native.RandomBits(partial(_block_at, self._hash))
         self.getrandbits = bits.getrandbits
         self.random = bits.random

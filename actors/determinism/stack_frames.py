@@ -1,4 +1,4 @@
-"""Tells whose code a frame on a handler's stack runs. Replicated verdicts depend on the answers."""
+"""Tells whose code a frame on a handler's stack runs. Replicated outcomes depend on the answers."""
 
 import sys
 from collections.abc import Iterable

@@ -1,6 +1,6 @@
 """Refuses a cached function whose arguments do not show when its result changes.
 
-It would miss changes to the state until a restart, so the replicas would disagree.
+Such a function would miss changes to the state until a restart, so the replicas would disagree.
 """
 
 from itertools import filterfalse
@@ -55,7 +55,8 @@ def _takes_actor(function: FunctionType) -> bool:
 
 
 def _is_value(cls: type) -> bool:
-    """A frozen object that compares by value is a complete key for a cache."""
+    """Tell whether a class is frozen and compares by value, which makes an instance a complete key
+    for a cache."""
     return is_record(cls) and is_frozen(cls) and cls.__eq__ is not object.__eq__
 
 

@@ -27,7 +27,9 @@ def refuse_assigned_constants(app: DefinedApp, code: AppCode) -> None:
 
 
 def _is_assigned(owner: type, name: str, code: AppCode) -> bool:
-    """An assignment to an object of an unknown class may be meant for a namesake."""
+    """Tell whether the app assigns a constant. An assignment to an object of an unknown class may
+    mean another attribute of that name, so it counts only if the name is in capitals and is no
+    field's."""
     is_distinctive = name.isupper() and name not in code.field_names
     for function, definition in code.functions_naming(name):
         types = References(function, definition, code).types

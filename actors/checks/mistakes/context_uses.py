@@ -33,7 +33,8 @@ def refuse_context_misuse(app: DefinedApp, code: AppCode) -> None:
 
 
 def _check_hook(hook: FunctionType) -> None:
-    """A call under a condition, or after a `return`, may be one that the hook makes only once."""
+    """Refuse a hook that always sends something. A call under a condition, or after a `return`, is
+    accepted, since the hook may make it only once."""
     definition = syntax_of(hook)
     statements = takewhile(_never_returns, body_of(definition) if definition else ())
     lines = {each.lineno for each in statements if type(each) is ast.Expr}

@@ -54,7 +54,7 @@ def refuse_idle_declarations(app: DefinedApp) -> None:
 
 
 def _sent_to_pages(app: DefinedApp) -> Iterator[type]:
-    """The replies and the events."""
+    """Yield the classes of the replies and events that web pages get."""
     routes = {route.message: route for route in (app.commands | app.queries).values()}
     for cls in app.web:
         yield from routes[cls].replies if cls in routes else (cls,)
@@ -63,7 +63,8 @@ def _sent_to_pages(app: DefinedApp) -> Iterator[type]:
 
 
 def _check_ignored_tags(function: Any) -> None:
-    """This is not in actors/fix/, whose sources other releases load from the log."""
+    """Refuse a FIX message that does not say which tags it ignores. This check is not in
+    actors/fix/, since other releases load those sources from the log."""
     layout: Any = getattr(function, "__fix__", None)
     if layout is not None and not layout.declares_ignores:
         refuse_new_code(
@@ -76,16 +77,18 @@ def _check_ignored_tags(function: Any) -> None:
 
 
 def _attrs_fields(cls: type) -> tuple[attrs.Attribute[Any], ...]:
-    """A model has none, and checks its own defaults."""
+    """Return the fields of an attrs class. A pydantic model has none, and checks its own
+    defaults."""
     return attrs.fields(cls) if attrs.has(cls) else ()
 
 
 def _check_class(cls: type, role: Role, at: object, checked: set[type]) -> None:
-    """`at` is where the author has written it. `checked` collects the classes that it holds."""
+    """Check a class and the classes that it holds, which are added to `checked`. `at` is where the
+    author has written the class."""
     classes = [cls]
     has_field_as_default = any(is_pydantic_field(field.default) for field in _attrs_fields(cls))
     is_plain = has_only_scalars(cls) and not has_field_as_default
-    if is_plain and not isinstance(at, type):  # leftfold has written it, without hooks.
+    if is_plain and not isinstance(at, type):  # leftfold has generated the class, without hooks.
         return
     if not is_plain:  # msgspec takes long to describe a class.
         info = inspect.type_info(cls)
@@ -105,7 +108,8 @@ def _check_class(cls: type, role: Role, at: object, checked: set[type]) -> None:
 
 
 def _check_hook(cls: type) -> None:
-    """attrs and dataclasses each call only the hook with their own name."""
+    """Refuse a hook with the wrong name: attrs calls only `__attrs_post_init__`, and dataclasses
+    only `__post_init__`."""
     called, other = HOOKS if attrs.has(cls) else reversed(HOOKS)
     hook = getattr(cls, other, None)
     if hook is None or hasattr(cls, called):
@@ -122,7 +126,8 @@ def _check_hook(cls: type) -> None:
 
 
 def _check_indexes_take_effect(cls: type) -> None:
-    """Only an actor's own fields are indexed, and only if `index()` is their default."""
+    """Refuse an `index()` that would be ignored. Only an actor's own fields are indexed, and only
+    if `index()` is their default."""
     for name, hint in get_type_hints(cls, include_extras=True).items():
         if any(map(_is_index, getattr(hint, "__metadata__", ()))):
             remedy = f"Write it as the default of an Actor's field: `{name}: ... = index(...)`"
@@ -166,7 +171,8 @@ def _check_constructor(cls: type) -> None:
 
 
 def _check_defaults_fit(message: type, method: object) -> None:
-    """As `note: str = None`. A hook may still replace such a default."""
+    """Refuse a default that does not fit its type, such as `note: str = None`, unless a hook may
+    replace it."""
     if any(hasattr(message, hook) for hook in HOOKS):
         return
     for name, default in _suspect_defaults(message):
@@ -193,7 +199,8 @@ def _suspect_defaults(cls: type) -> Iterator[tuple[str, Any]]:
 
 
 def _check_defaults_keep_their_class(cls: type, app: DefinedApp) -> None:
-    """As `counts: dict[str, int] = defaultdict(int)`."""
+    """Refuse a default whose class its field would not keep, such as
+    `counts: dict[str, int] = defaultdict(int)`."""
     for name, default in defaults_of(cls).items():
         if has_own_behavior(default) and not app.shapes.declares(cls, name, default):
             kind = type(default).__name__

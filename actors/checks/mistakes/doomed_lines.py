@@ -24,12 +24,13 @@ from .context_uses import context_calls
 
 STORE_ATTR = dis.opmap["STORE_ATTR"]
 ARGUMENT_MAX = 255
-"""Of an instruction without a prefix."""
+"""The largest argument of a bytecode instruction without an EXTENDED_ARG prefix."""
 MESSAGE_TAKERS = ("set_timer", "schedule")
 
 
 def refuse_doomed_lines(app: DefinedApp, code: AppCode) -> None:
-    """A method of a base or a mixin is accepted if it works in any of the app's actors."""
+    """Check each function of the app. A method of a base or a mixin is accepted if it works in any
+    of the app's actors."""
     heirs_by_base: dict[object, list[type]] = {}
     for cls in (actor.cls for actor in app.actor_types.values()):
         for base in cls.__mro__ if _native.ActorBase in cls.__mro__ else ():
@@ -72,7 +73,7 @@ def _is_field_of(owner: object, name: str) -> bool:
 
 
 def _serves_others(base: type) -> bool:
-    """Whether it is a mixin that an ordinary class uses too."""
+    """Return whether a base is a mixin that an ordinary class uses too."""
     return any(_native.ActorBase not in heir.__mro__ for heir in type.__subclasses__(base))
 
 
@@ -97,7 +98,8 @@ def _check_attributes(function: FunctionType, heirs: list[type], code: AppCode) 
 
 
 def _stored_by(function: FunctionType) -> Iterable[str]:
-    """The attributes that it may assign. Disassembling is much slower."""
+    """Return the attributes that a function may assign. This reads the raw bytecode, since
+    disassembling is much slower."""
     names, steps = function.__code__.co_names, function.__code__.co_code
     if len(names) > ARGUMENT_MAX:
         return names
@@ -116,7 +118,8 @@ def _is_in_any(name: str, classes: list[type]) -> bool:
 
 
 def _remedy_for(name: str, actor: type, function: FunctionType) -> str:
-    """A field that the function assigns too is not what it has misspelled."""
+    """Suggest a field that `name` may be a misspelling of. The fields that the function also
+    assigns are no candidates."""
     candidates = {*field_names(actor)}.difference(_stored_by(function))
     if similar := get_close_matches(name, sorted(candidates), 1):
         return f"Write `{similar[0]}`, or declare `{name}` in the class's body"
@@ -124,7 +127,7 @@ def _remedy_for(name: str, actor: type, function: FunctionType) -> str:
 
 
 def _check_messages(function: FunctionType, actor: type) -> None:
-    """As `set_timer(self.expire, ...)`."""
+    """Refuse a method where its message is meant, as in `set_timer(self.expire, ...)`."""
     receiver = function.__code__.co_varnames[0]
     for taker in MESSAGE_TAKERS:
         for call, place in context_calls(function, taker):

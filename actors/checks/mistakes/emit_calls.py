@@ -77,7 +77,7 @@ def _emits_in(
 def _emitters(
     context: ast.expr, function: FunctionType, resolver: Resolver, app: DefinedApp
 ) -> list[ActorType]:
-    """The classes whose context this is."""
+    """Return the actor types whose context this expression may be."""
     match context:
         case ast.Attribute(holder, "context"):
             cls = resolver.class_of(holder)
@@ -90,12 +90,12 @@ def _emitters(
 
 
 def _class_of(argument: ast.expr, function: FunctionType, resolver: Resolver) -> Any:
-    """The class that it calls, or with which a parameter is annotated."""
+    """Return the class that an argument calls, or the annotation of the parameter that it names."""
     if isinstance(argument, ast.Call):
         return resolver.value_of(argument.func)
     name = argument.id if isinstance(argument, ast.Name) else ""
     parameter = signature_of(function).parameters.get(name)
-    with suppress(NameError):  # Only type checkers know it.
+    with suppress(NameError):  # The annotation is imported only for type checkers.
         if parameter is not None:
             return evaluated(parameter.annotation, function.__globals__, type_parameters(function))
     return None

@@ -27,7 +27,8 @@ SUSPECTS = (
         for module in ("time", "random", "secrets")
     ),
 )
-"""Saves parsing most modules. A search is fast only if its pattern begins with plain letters."""
+"""Patterns for a quick search, which saves parsing most modules. A search is fast only if its
+pattern begins with plain letters."""
 OWN_METHOD = r"\b(def |self\.)\w*$"
 """What precedes a match in a name such as `pay_now`, where that is no call at import."""
 
@@ -54,7 +55,8 @@ def refuse_import_values(app: DefinedApp, code: AppCode) -> None:
 def _values_made_at_import(
     module: str, classes: Container[str], code: AppCode
 ) -> Iterator[tuple[Place, str, str, str]]:
-    """For the classes and functions of these names: each place, its owner, the call and a remedy."""
+    """Find the values that a module's classes and functions with these names draw at import. Yields
+    the line, the name of its class or function, the call and a remedy."""
     names: dict[str, Any] = getattr(sys.modules.get(module), "__dict__", {})
     file = names.get("__file__") or ""
     text = "".join(linecache.getlines(file))
@@ -82,9 +84,10 @@ def _has_suspect(text: str) -> bool:
 
 
 def _classes_in(module: ast.Module) -> list[ast.ClassDef]:
-    """Most nodes are parts of expressions, which define no class."""
+    """Find all class statements in a module. Expressions are skipped, since they make up most nodes
+    and define no class."""
     nodes: list[ast.AST] = [module]
-    for node in nodes:  # It grows meanwhile.
+    for node in nodes:  # The list grows during the loop.
         nodes += (child for child in ast.iter_child_nodes(node) if not isinstance(child, ast.expr))
     return [node for node in nodes if isinstance(node, ast.ClassDef)]
 

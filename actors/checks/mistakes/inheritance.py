@@ -24,7 +24,8 @@ from ..reading.defined_app import DefinedApp
 from .caches import LOOKUPS
 
 INHERITED_OPTIONS = ("creates", "internal", "frees", "leaves")
-"""Without one of these, a method still runs, but under other conditions."""
+"""The options that an override must not drop silently: without one, the method would still run, but
+under other conditions."""
 ADDRESSING = LOOKUPS | {"for_each", "ask", "query", "send"}
 
 
@@ -51,7 +52,8 @@ def _check_override(route: Route) -> None:
 
 
 def _check_options_are_kept(functions: dict[type, Any]) -> None:
-    """`functions` has the method of each class, the nearest first."""
+    """Refuse an override whose decorator leaves out an inherited option. `functions` has the method
+    of each class, the nearest first."""
     marked = [each for each in dict.fromkeys(functions.values()) if hasattr(each, "__leftfold__")]
     for override, overridden in combinations(marked, 2):
         mark: Mark = override.__leftfold__
@@ -74,8 +76,8 @@ def _is_left_out(option: str, mark: Mark) -> bool:
 
 
 def _check_none_is_hidden(cls: type, name: str, functions: dict[type, Any]) -> None:
-    """Each class has a copy of the methods that it inherits, which can hide a later base's override,
-    also from `super()`."""
+    """Refuse an override that would never run. Each class has a copy of the methods that it
+    inherits, and that copy can hide a later base's override, even from `super()`."""
     bases = [*functions]
     for at, base in enumerate(bases):
         function = functions[base]
@@ -101,8 +103,9 @@ def _only_inherits(cls: type, functions: dict[type, Any]) -> bool:
 
 
 def _check_no_subclass_is_missed(classes: list[type], code: AppCode) -> None:
-    """A class that the App lists stands for its own actors alone. To include those of its subclasses
-    would charge them twice in an app that runs a job for each class."""
+    """Refuse a lookup in a listed class that also has a listed subclass. A class stands for its own
+    actors alone, so the lookup would miss the subclass's. Including them is no option: an app that
+    runs a job for each class would then visit them twice."""
     listed = set(classes)
     for cls in classes:
         for base in filter(listed.__contains__, cls.__mro__[1:]):
@@ -125,7 +128,9 @@ def _addresses(function: FunctionType, cls: type) -> bool:
 
 
 def _check_unique_fields(classes: list[type]) -> None:
-    """A mixin promises nothing across its classes, since no lookup covers them together."""
+    """Refuse a unique index that two listed classes inherit from an actor class, since each class
+    has its own index. A mixin's index is accepted: no lookup covers its classes together, so it
+    promises nothing across them."""
     first_heirs: dict[tuple[type, tuple[str, ...]], type] = {}
     for cls in classes:
         for base, fields in _unique_fields(cls):

@@ -41,7 +41,7 @@ def refuse_keyword_guards(app: DefinedApp) -> None:
 
 
 def _functions_of(app: DefinedApp) -> Iterator[tuple[FunctionType, type]]:
-    """Each function, with the class of the actor that it gets."""
+    """Yield each function that names callers, with the class of the actor that it gets."""
     routes = (app.commands | app.queries).values()
     guards = [(route.method.guard, route.actor.cls) for route in routes]
     actors = app.actor_types.values()
@@ -70,7 +70,8 @@ class _Returned:
         return {word for result in results for word in self._in(result, function)}
 
     def _may_name_keyword(self, function: FunctionType) -> bool:
-        """Most guards name only fields and users. This saves parsing their modules."""
+        """Tell cheaply whether a function may lead to a keyword. Most guards name only fields and
+        users, and their modules then need no parsing."""
         code, variables = function.__code__, variables_of(function)
         names = (*code.co_names, *code.co_varnames, *code.co_cellvars, *code.co_freevars)
         members = (member_of(self._actor, name) for name in code.co_names)
@@ -103,14 +104,15 @@ class _Returned:
         return words.union(*(self._in(value, function) for value in values))
 
     def _value_of(self, node: ast.expr, function: FunctionType) -> object:
-        """A guard gets only the actor, so its other parameters have their defaults."""
+        """Resolve an expression in a guard. A guard gets only the actor, so its other parameters
+        have their defaults."""
         definition = syntax_of(function)
         assert definition is not None, "the node is a part of it"
         return Resolver(function, definition, self._actor, variables_of(function)).member_of(node)
 
 
 def _nodes_of(function: FunctionType) -> Iterator[ast.AST]:
-    """Without those of the functions within it."""
+    """Yield the nodes of a function's body, without those of the functions within it."""
     definition = syntax_of(function)
     waiting: list[ast.AST] = [*body_of(definition)] if definition else []
     while waiting:

@@ -1,6 +1,7 @@
 """Refuses `Card.find(limit=500)` if a Card has the field `limit`, and likewise `after`.
 
-It reads as a condition, but is the option of that name. Next to `order_by`, it reads as that option.
+The argument reads as a condition on the field, but `find` takes it as its option of that name. A
+call with `order_by` is accepted, since the argument then reads as the option.
 """
 
 import ast

@@ -24,7 +24,7 @@ from ..reading.app_code import syntax_of
 ASSIGNMENTS = frozenset((opmap["STORE_ATTR"], opmap["DELETE_ATTR"]))
 NONE_TESTS = frozenset(code for name, code in opmap.items() if name.endswith(("_NONE", "IS_OP")))
 READERS = frozenset(("get", "pop", "setdefault", "items", "values"))
-"""The methods of a dict that say nothing if an argument is missing from it."""
+"""The methods of a dict that raise no error if a keyword argument is missing from it."""
 WRAPPERS_MAX = 8
 
 
@@ -85,7 +85,8 @@ def _held_by(wrapper: object) -> list[object]:
 
 
 def _check_tests_for_actors(method: Method) -> None:
-    """`at` never returns None, so a handler that tests for that takes every key for an actor's."""
+    """Refuse a test of the result of `at` for None. `at` never returns None, so the handler would
+    take every key for an existing actor's."""
     function: Any = unwrap(method.function)
     code = getattr(function, "__code__", None)
     may_test = code and "at" in code.co_names and not NONE_TESTS.isdisjoint(code.co_code[::2])
@@ -155,7 +156,8 @@ def _is_name(node: object, name: str) -> bool:
 
 
 def _check_wrappers(method: Method) -> None:
-    """A message does not say which arguments its sender has named, so they arrive by position."""
+    """Refuse a decorator that looks for an argument only among the keywords. A message does not say
+    which arguments its sender has named, so they arrive by position."""
     wrapper: Any = method.function
     if not hasattr(wrapper, "__wrapped__"):
         return
@@ -174,7 +176,8 @@ def _check_wrappers(method: Method) -> None:
 
 
 def _line_that_reads_keywords(wrapper: FunctionType, positional: list[str]) -> int | None:
-    """None also if the wrapper looks among its positional arguments too."""
+    """Return the line at which a wrapper looks for a positional argument among its keywords, or
+    None. A wrapper that also inspects its positional arguments gives None."""
     definition = wrapper.__code__.co_flags & CO_VARKEYWORDS and definition_of(wrapper)
     if not definition or not (keywords := definition.args.kwarg) or not definition.args.vararg:
         return None
@@ -191,7 +194,8 @@ def _line_that_reads_keywords(wrapper: FunctionType, positional: list[str]) -> i
 
 
 def _name_looked_up(node: ast.AST, keywords: str) -> ast.AST | None:
-    """The key that this node looks for in that dict. If it reads all keys, that is the node itself."""
+    """Return the key that a node looks up in the dict named `keywords`, or the node itself if it
+    reads all keys. Any other node gives None."""
     match node:
         case ast.Call(ast.Attribute(mapping, reader), arguments) if _is_name(mapping, keywords):
             return next(iter(arguments), node) if reader in READERS else None

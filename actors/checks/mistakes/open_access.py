@@ -1,4 +1,4 @@
-"""Refuses an app that gives pages something which no guard has offered them.
+"""Refuses an app that gives web pages something which no guard has allowed.
 
 That is a method or an event without a rule, an event that reaches more users than its method admits,
 the keys of other actors, and the fields of an actor. Which events a method emits is read from
@@ -160,12 +160,12 @@ def _classes_called_by(function: FunctionType) -> Iterator[tuple[ast.Call, type]
 
 
 def calls_in(function: FunctionType) -> list[ast.Call]:
-    """There are none without a source."""
+    """Return the calls in a function's body, or none if it has no source."""
     return [node for node in _nodes_in(function) if isinstance(node, ast.Call)]
 
 
 def _nodes_in(function: FunctionType) -> Iterator[ast.AST]:
-    """Those of its body. A guard in its decorator is not a part of it."""
+    """Yield the nodes of a function's body. A guard in its decorator is not a part of the body."""
     definition = syntax_of(function)
     for statement in body_of(definition) if definition else ():
         yield from ast.walk(statement)
@@ -193,8 +193,9 @@ def functions_run_by(route: Route, code: AppCode) -> list[FunctionType]:
 
 
 def _actor_parameters(function: FunctionType, calls: list[ast.Call] | None) -> set[str]:
-    """Those that may be the actor, whose methods may have the same names as those of the context or of
-    an argument. `calls` are those of its callers; None for a handler."""
+    """Return the parameters of a function that may be the actor. This matters because the context
+    or an argument may have methods with the same names as the actor's. `calls` are the calls in its
+    callers, or None for a handler."""
     code = function.__code__
     positional = code.co_varnames[: code.co_argcount]
     if calls is None:
@@ -209,7 +210,8 @@ def _actor_parameters(function: FunctionType, calls: list[ast.Call] | None) -> s
 
 
 def _own_members(function: FunctionType, cls: type, parameters: set[str]) -> Iterator[object]:
-    """The members that it uses through one of these parameters, or through `super()`."""
+    """Yield the members of `cls` that a function uses through one of these parameters, or through
+    `super()`."""
     for node in _nodes_in(function):
         match node:
             case ast.Attribute(ast.Name(variable), name) if variable in parameters:

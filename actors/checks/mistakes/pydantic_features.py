@@ -42,7 +42,7 @@ class Role(Enum):
 
 
 def ignored_features(info: inspect.Type, role: Role) -> Iterator[Finding]:
-    """Those of this class, and of the classes that it holds."""
+    """Yield the ignored features of a class, and of the classes that it holds."""
     owner: Any = info
     name = owner.cls.__qualname__.removesuffix(":reply")
     yield from _fields_as_defaults(info)
@@ -81,7 +81,8 @@ def _takes_none(info: inspect.Type) -> bool:
 
 
 def _hidden_by_subclasses(declared: Any, base: type) -> Iterator[Finding]:
-    """An instance of a subclass is sent with all fields of the declared model."""
+    """Find the fields that a subclass of a model hides in vain. Its instances are sent with all
+    fields of the declared model."""
     for cls in cast(list[Any], base.__subclasses__()):
         serializers = cls.__pydantic_decorators__.field_serializers.values()
         hidden = {name for each in serializers for name in each.info.fields}
@@ -97,7 +98,7 @@ def _hidden_by_subclasses(declared: Any, base: type) -> Iterator[Finding]:
 
 
 def exposed_secrets(info: inspect.Type) -> Iterator[Finding]:
-    """For a message that pages get."""
+    """Find the secrets in a message that web pages get."""
     for member in all_members(info):
         for field in member.info.fields if isinstance(member.info, inspect.DataclassType) else ():
             inside = all_members(field.type, lambda each: isinstance(each, inspect.DataclassType))

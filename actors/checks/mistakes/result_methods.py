@@ -21,11 +21,11 @@ from ..notices.app_warnings import Place
 from ..notices.refusals import refuse_new_code
 
 RESULT_PARAMETER = 2
-"""It follows `self` and the effect."""
+"""The position of the result among a method's parameters, after `self` and the effect."""
 
 
 def check_result_methods(actors: Sequence[tuple[type, Declaration]]) -> None:
-    """`actors` are those of one App, with their complete declarations."""
+    """Check the @on_result methods of one App's actors, given their complete declarations."""
     receivers: dict[type, list[tuple[type, Method]]] = {}
     ignorers: dict[type, list[tuple[type, Declaration]]] = {}
     for cls, declared in actors:
@@ -101,7 +101,8 @@ def _is_admitted(outcome: type, declared: list[Any]) -> bool:
 def _check_is_started_for(
     effect: type, receiver: tuple[type, Method], starters: list[tuple[type, Declaration]]
 ) -> None:
-    """No class with a method names this effect, so others must start it through that class's context."""
+    """Refuse an effect whose result would never reach its @on_result method. No class with such a
+    method names the effect, so the other classes must start it through that class's context."""
     roots = [root for cls, declared in starters for root in (cls, *_functions_of(declared))]
     functions = (each for each in reached_from(roots) if isinstance(each, FunctionType))
     naming = [each for each in functions if any(value is effect for value in values_named_by(each))]

@@ -14,13 +14,13 @@ from ..reading.defined_app import DefinedApp
 
 
 def refuse_changing_defaults(app: DefinedApp) -> None:
-    """Check those of the actors."""
+    """Check the defaults of the actors' fields."""
     for actor in app.actor_types.values():
         _check_defaults(actor.cls)
 
 
 def _check_defaults(cls: type) -> None:
-    """As `status: Status = "open"`."""
+    """Refuse a default that would be stored as another value, such as `status: Status = "open"`."""
     for field in attrs.fields(cls):
         default = defaults_of(cls).get(field.name, field.default)
         is_made_later = default is attrs.NOTHING or hasattr(type(default), "factory")
@@ -29,7 +29,8 @@ def _check_defaults(cls: type) -> None:
             continue
         hint = get_type_hints(cls, include_extras=True)[field.name]
         if declares_any(type_info(hint)):
-            continue  # It is stored as what it is, and the converter knows only declared values.
+            # An undeclared value is stored unchanged, and the converter knows only declared types.
+            continue
         try:
             stored = converter(hint, is_state=False)(default)
         except TypeError:

@@ -22,7 +22,8 @@ def mark_picked_up(messages: Iterable[Any]) -> None:
 
 
 def stray_migrations(namespace: Namespace, definitions: list[Any]) -> list[str]:
-    """A sentence about each one near the App's `namespace`, or near its classes and functions."""
+    """Return a sentence about each stray migration near the App's `namespace`, or near its classes
+    and functions."""
     strays = {
         f"{value.function.__module__}.{value.function.__name__}"
         for module in _modules_near(namespace, definitions)
@@ -55,7 +56,8 @@ def _modules_near(namespace: Namespace, definitions: list[Any]) -> Iterator[Name
 
 
 def _has_other_actors(module: ModuleType, definitions: list[Any]) -> bool:
-    """Such a module may belong to another app, whose App was not imported."""
+    """Tell whether a module defines actors, none of which are this App's. It may belong to another
+    app, whose App was not imported."""
     classes = [value for value in members_of(module).values() if issubclass(type(value), type)]
     actors = [cls for cls in classes if "__actor__" in vars(cls)]
     return bool(actors) and not any(cls in definitions for cls in actors)

@@ -79,7 +79,8 @@ def _is_context(node: ast.expr) -> bool:
 def _callees(
     code: AppCode, caller: FunctionType, calls: list[ast.Call]
 ) -> Iterator[tuple[ast.Call, FunctionType]]:
-    """Those of a function's calls that lead to the app's own code, each with that code."""
+    """Yield each of a function's calls that leads to the app's own code, with the function that it
+    calls."""
     definition = syntax_of(caller)
     if definition is None or not calls:
         return
@@ -101,7 +102,8 @@ class _DateSearch:
         return self._search(self._method, frozenset())
 
     def _search(self, function: FunctionType, parameters: frozenset[str]) -> Iterator[Place]:
-        """`parameters` are those that get a time in UTC."""
+        """Yield the lines that take a date from UTC, in a function and its callees. `parameters`
+        are the ones that get a time in UTC."""
         definition = syntax_of(function)
         if definition is None or (function, parameters) in self._seen:
             return
@@ -164,7 +166,7 @@ class _UtcTimes:
                 return False
 
     def parameters_in(self, call: ast.Call, callee: FunctionType) -> frozenset[str]:
-        """The parameters to which a call passes such a time."""
+        """Return the parameters to which a call passes the run's time in UTC."""
         names = [name for name in inspect.signature(callee).parameters if name not in RECEIVERS]
         named = ((keyword.arg or "", keyword.value) for keyword in call.keywords)
         passed = (*zip(names, call.args, strict=False), *named)

@@ -1,6 +1,6 @@
 """Warnings to an app's author: a handler did not behave as it would in plain Python.
 
-A warning has a code, a place in the author's code, and a remedy; docs/reference/warnings.md lists
+A warning has a code, a line in the author's code, and a remedy; docs/reference/warnings.md lists
 them. It is never state, and never changes a reply: `warn` only takes a note for whoever listens.
 `Folded` turns the notes into Python warnings, and a replica prints each once. Without a listener,
 as in the tools that replay a log, they are dropped.
@@ -63,7 +63,7 @@ class Listener:
     def __init__(self) -> None:
         self.known: set[tuple[str, object, object]] = set()
         self.notes: list[tuple[str, str, object]] = []
-        """The code, the text and the place of those that `take` has not returned yet."""
+        """The code, the text and the location of each warning that `take` has not returned yet."""
         self._outer: Listener | None = None
 
     def start(self) -> None:
@@ -101,7 +101,7 @@ def warn(code: str, problem: str, remedy: str, *, at: object = None, about: obje
         return
     try:
         at = running_line() if at is None else at
-    except RecursionError:  # Only a machine with a listener would fail.
+    except RecursionError:  # Raising would fail the command only on a machine with a listener.
         return
     if (code, at, about) not in listener.known:
         listener.known.add((code, at, about))
@@ -109,7 +109,8 @@ def warn(code: str, problem: str, remedy: str, *, at: object = None, about: obje
 
 
 def would_warn(code: str, *, at: object) -> bool:
-    """Whether `warn` would take note of this warning, for one whose text is costly."""
+    """Return whether `warn` would record this warning. Ask this first if the warning's text is
+    costly."""
     listener = Listener.current
     if listener is None or len(listener.known) >= WARNINGS_MAX:
         return False

@@ -14,7 +14,7 @@ from .app_warnings import MACHINE, NOT_THE_APP, UNKNOWN, Listener, running_handl
 
 NEAR_LIMIT = "W501"
 BATCHING = "leftfold.actors.cache", "leftfold.actors.fix."
-"""Their commands and replies hold as many Redis commands or FIX messages as fit."""
+"""The modules whose commands and replies hold as many Redis commands or FIX messages as fit."""
 
 OUTPUTS_REMEDY = (
     "use context.for_each, or raise App(outputs_per_command_max=...) if it must be atomic"
@@ -26,7 +26,7 @@ BYTES_REMEDY = "keep the data in an actor, send its key, and read it with a quer
 AUDIENCE_REMEDY = "emit the event several times, each with a part of the audience in `to=`"
 CLASS_AUDIENCE_REMEDY = 'give the class audience="current", so that its events store no callers'
 CLASS_AUDIENCE_RISK = ". Whoever joins later can then fetch them too"
-"""Only a warning adds it, since the remedy of the error is replicated."""
+"""A sentence that only the warning adds to the remedy, since the error's text is replicated."""
 REPLY_REMEDY = "return less, and read the rest with a query"
 REQUEST_REMEDY = "send the data in several parts"
 RESULT_REMEDY = "store the data elsewhere, and return where it is"
@@ -42,8 +42,9 @@ SOURCES_REMEDY = "forget those that have ended, with `leftfold streams --forget`
 
 
 def near_limit(what: str, used: int, limit: int, remedy: str, *, at: object = None) -> None:
-    """Warn, once for each method, that it has reached `used` of what is counted, as in "bytes in
-    a reply". `at` is the method's function; by default, the one that is running."""
+    """Warn, once for each method, that the method has reached `used` of a limit. `what` names the
+    thing counted, as in "bytes in a reply". `at` is the method's function; by default, the one that
+    is running."""
     if Listener.current is None:
         return
     with suppress(RecursionError):  # A warning changes no result.

@@ -1,8 +1,8 @@
 """Collects what is wrong with an app's classes, so that its author learns of all of it at once.
 
 Checks go on after a refusal wherever they can. The outermost `all_at_once` block raises one
-DefinitionError with a line for each: that is the definition of one class, or the import of a whole
-app if a tool loads it.
+DefinitionError with a line for each refusal. That block is the definition of one class, or the
+import of a whole app if a tool loads it.
 
 `refuse` is for a class that cannot work. `refuse_new_code` is for a mistake that an earlier release
 accepted: the class is still usable, and must stay so, because a log may hold it.
@@ -34,7 +34,7 @@ class Refusals:
     found: ClassVar[dict[str, Place] | None] = None
     """The refusals of `all_at_once`, each with its class statement; None outside of that block."""
     has_invalid_class: ClassVar[bool] = False
-    """Whether one of them came from `refuse`."""
+    """Whether a refusal has come from `refuse`, so that some class cannot work."""
     subject: ClassVar[object] = None
     """The function, the class or the Place that the innermost `going_on` block is about, if any."""
     tolerated: ClassVar[list[Mistake] | None] = None
@@ -42,12 +42,12 @@ class Refusals:
 
 
 class Refused(DefinitionError):
-    """Its text says where each class is."""
+    """A DefinitionError whose text already gives the source location of each refusal."""
 
 
 def is_for_an_author() -> bool:
-    """Whether a refusal may read the source, and quote its lines. That of a handler's class, or of a
-    log's code, may be replicated."""
+    """Return whether a refusal may read the source, and quote its lines. It may not inside a
+    handler or for a log's code, where its text may be replicated."""
     return Definitions.are_checked and running_handler() is None
 
 
@@ -90,7 +90,8 @@ def listing_mistakes() -> Generator[list[Mistake]]:
 
 @contextmanager
 def going_on(*, at: object = None) -> Generator[None]:
-    """A DefinitionError ends only this block, if an outer one collects it. `at` is what it is about."""
+    """Run a block whose DefinitionError ends only this block, if an outer block collects errors.
+    `at` is the function, class or line that the block is about."""
     outer = Refusals.subject
     Refusals.subject = at or outer
     try:
@@ -105,8 +106,8 @@ def going_on(*, at: object = None) -> Generator[None]:
 
 @contextmanager
 def despite_invalid_classes() -> Generator[None]:
-    """For a check that needs valid classes. Once one is refused, its errors may be mere consequences,
-    so it goes only as far as it can."""
+    """Run a check that needs valid classes. Once a class has been refused, the check's errors may
+    be mere consequences, so they are suppressed."""
     if not Refusals.has_invalid_class:
         yield
         return
@@ -116,8 +117,8 @@ def despite_invalid_classes() -> Generator[None]:
 
 @contextmanager
 def on_trial() -> Generator[None]:
-    """For a class that leftfold makes to see whether a type works. A refusal is raised at once, and
-    is none of the app's."""
+    """Run a block in which leftfold tries out whether a type works. A refusal is raised at once,
+    and is not counted against the app."""
     outer = Refusals.found, Refusals.has_invalid_class
     Refusals.found, Refusals.has_invalid_class = None, False
     try:
@@ -128,7 +129,8 @@ def on_trial() -> Generator[None]:
 
 @contextmanager
 def all_at_once(*, with_lines: bool = False) -> Generator[None]:
-    """Also a decorator. `with_lines`: say where each is even if there is only one, since no traceback will."""
+    """Collect the refusals of a block or a decorated function, and raise them together at its end.
+    `with_lines` gives the location even of a single refusal, for callers that show no traceback."""
     if Refusals.found is not None:
         yield
         return
@@ -140,7 +142,7 @@ def all_at_once(*, with_lines: bool = False) -> Generator[None]:
             raise
         found.setdefault(str(error), UNKNOWN)
     except Exception:
-        if not found:  # Otherwise it may well be a consequence.
+        if not found:  # After a refusal, the error may well be a consequence.
             raise
     finally:
         Refusals.found, Refusals.has_invalid_class = None, False

@@ -19,7 +19,7 @@ Attribute = tuple[type, str]
 
 
 class AssignedTypes(DeclaredTypes):
-    """Those of one function's expressions."""
+    """The declared or inferred types of one function's expressions."""
 
     def __init__(
         self,
@@ -33,7 +33,8 @@ class AssignedTypes(DeclaredTypes):
         self._code, self._known = code, known
 
     def of(self, node: ast.expr) -> Typed | None:
-        """None if neither an annotation nor the assignments tell."""
+        """Return an expression's type, or None if neither an annotation nor the assignments
+        tell."""
         match node:
             case ast.Tuple():
                 return Typed(tuple, Source.OTHER)
@@ -49,7 +50,7 @@ class AssignedTypes(DeclaredTypes):
 
     def _type_of(self, cls: Any, name: str) -> Any:
         if (cls, name) not in self._known:
-            self._known[cls, name] = None  # It may be assigned from itself.
+            self._known[cls, name] = None  # The attribute may be assigned from itself.
             first, *others = [*self._assigned(cls, name)] or [None]
             self._known[cls, name] = first if all(each == first for each in others) else None
         return self._known[cls, name]

@@ -7,9 +7,10 @@ from collections.abc import Iterator
 from ...access.function_source import Definition
 
 ANY_ITEM = ast.Constant(...)
-"""The key in the expression that stands for a loop's variable."""
+"""The key in the subscript that stands for a loop's variable: `x` in `for x in xs` counts as
+`xs[...]`."""
 ANY_VALUE = ast.Load()
-"""The context of such an expression, if the loop is over the values of a mapping."""
+"""The context that marks such a subscript if the loop is over the values of a mapping."""
 COMPREHENSIONS = (ast.GeneratorExp, ast.ListComp, ast.SetComp, ast.DictComp)
 
 type Assignment = tuple[str, ast.expr]
@@ -28,14 +29,14 @@ class Bindings:
         outer = [node for node in nodes if node not in self.inner]
         augmented = {node.target for node in outer if isinstance(node, ast.AugAssign)}
         self.augmented = {node.id for node in augmented if isinstance(node, ast.Name)}
-        """Those that are changed with an operator such as `+=`."""
+        """The variables that are changed with an operator such as `+=`."""
         parameters = [node.arg for node in outer if isinstance(node, ast.arg)]
         counts = Counter(parameters)
         names = (node for node in outer if isinstance(node, ast.Name) and node not in augmented)
         counts.update(name.id for name in names if isinstance(name.ctx, ast.Store))
         self.names = counts.keys() | self.augmented | {_variable_of(node) for node in self.inner}
         self.parameters = {name for name in parameters if counts[name] == 1}
-        """Those that keep what was passed."""
+        """The parameters that are never reassigned."""
         assigned: dict[str, list[ast.expr]] = {}
         for name, value in (pair for node in outer for pair in _assigned_by(node)):
             assigned.setdefault(name, []).append(value)
@@ -44,7 +45,8 @@ class Bindings:
             for name, values in assigned.items()
             if len(values) == counts[name]
         }
-        """For each variable whose values are all known, those other than None."""
+        """The values of each variable whose values are all known. None is left out, unless it is
+        the only one."""
 
 
 def is_none(node: ast.expr) -> bool:
@@ -53,7 +55,7 @@ def is_none(node: ast.expr) -> bool:
 
 
 def is_of_values(item: ast.Subscript) -> bool:
-    """Whether it stands for the variable of a loop over `values()` or `items()`."""
+    """Return whether a subscript stands for the variable of a loop over `values()` or `items()`."""
     return item.ctx is ANY_VALUE
 
 

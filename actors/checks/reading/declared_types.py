@@ -1,7 +1,7 @@
 """Works out the declared type of an expression, and where its value comes from.
 
-It follows annotations through attributes, items, loops and local variables. Whatever they do not tell is
-None. A union counts only if all of its members but None are one.
+It follows annotations through attributes, items, loops and local variables. If the annotations do
+not tell, the result is None. A union counts only if it has a single member besides None.
 """
 
 import ast
@@ -42,22 +42,24 @@ class Typed(NamedTuple):
     hint: Any
     source: Source
     path: tuple[str, ...] = ()
-    """The name of the parameter if it starts from one, and then attributes and ITEMs."""
+    """The way from the source to the value: a parameter's name if the source is one, and then
+    attributes and ITEMs."""
 
     @property
     def cls(self) -> type | None:
-        """Its class, without any type arguments."""
+        """The value's class, without any type arguments."""
         cls = get_origin(self.hint) or self.hint
         return cls if isinstance(cls, type) and cls is not Any else None
 
     def part(self, hint: Any, step: str) -> Typed | None:
-        """What lies one step inside of it."""
+        """Describe the part that lies one step inside of the value, or return None if its type is
+        unclear."""
         hint = _sole_type(hint)
         return hint and Typed(hint, self.source, (*self.path, step))
 
 
 class DeclaredTypes:
-    """Those of one function's expressions."""
+    """The declared types of one function's expressions."""
 
     def __init__(self, function: FunctionType, resolver: Resolver) -> None:
         self._function, self._resolver = function, resolver
@@ -68,7 +70,7 @@ class DeclaredTypes:
         return typed.cls if (typed := self.of(node)) else None
 
     def of(self, node: ast.expr) -> Typed | None:
-        """None if no annotation tells."""
+        """Return an expression's type, or None if no annotation tells."""
         if cls := self._resolver.class_of(node):
             return Typed(cls, Source.SELF if self._resolver.is_self(node) else Source.ACTOR)
         match node:
@@ -107,7 +109,7 @@ class DeclaredTypes:
         return first if all(each == first for each in others) else None
 
     def _of_member(self, node: ast.expr) -> Typed | None:
-        """For a member of an enum."""
+        """Return the type of an expression that names a member of an enum, or None."""
         cls = type(cast(object, self._resolver.value_of(node)))
         return Typed(cls, Source.OTHER) if issubclass(cls, Enum) else None
 
@@ -133,7 +135,8 @@ class DeclaredTypes:
                 return hint and Typed(hint, Source.OTHER, (ast.unparse(call.func),))
 
     def _item_of(self, node: ast.expr, *, is_iterated: bool = False) -> Typed | None:
-        """A mapping yields its keys if it `is_iterated`."""
+        """Return the type of a container's items. For a mapping, that is the key's type if
+        `is_iterated`, and otherwise the value's."""
         whole = self.of(node)
         if whole is None or whole.cls is None:
             return None

@@ -28,12 +28,13 @@ def value_in(node: ast.AST, names: Mapping[str, object]) -> Any:
 
 
 def is_namespace(value: object) -> bool:
-    """Whether it is a class or a module. `isinstance` would run the code of a proxy."""
+    """Return whether a value is a class or a module. `isinstance` would run the code of a proxy."""
     return issubclass(type(value), type | ModuleType)
 
 
 def _attribute_of(owner: Any, name: str) -> Any:
-    """As it is stored, except that a built-in class method such as `datetime.now` is bound."""
+    """Return an attribute of a class or a module as it is stored. Only a built-in class method,
+    such as `datetime.now`, is bound."""
     if not is_namespace(owner):
         return None
     member: object = member_of(owner, name)
@@ -52,8 +53,8 @@ class Resolver:
         owner: type | None = None,
         known: Mapping[str, object] | None = None,
     ) -> None:
-        """`owner`: the class of its first argument. `known`: the values of local variables that the
-        source alone leaves open, such as a parameter's default."""
+        """`owner` is the class of the function's first argument. `known` has the values of local
+        variables that the source alone leaves open, such as a parameter's default."""
         self.bindings = Bindings(definition)
         code = function.__code__
         self.receiver = code.co_varnames[0] if owner and code.co_argcount else ""
@@ -106,7 +107,8 @@ class Resolver:
                 return None
 
     def member_of(self, node: ast.AST) -> Any:
-        """As `value_of`, or what the class of an object has under the name of its attribute."""
+        """Resolve an expression as `value_of` does, and also an attribute of an object whose class
+        is known."""
         match node:
             case ast.Attribute(ast.Call(ast.Name("super")), name) if self.owner:
                 bases = (base for base in self.owner.__mro__[1:] if name in vars(base))
@@ -127,7 +129,7 @@ class Resolver:
         return function if type(function) is FunctionType else None
 
     def _through_alias(self, node: ast.Name, find: Callable[[ast.AST], Any]) -> Any:
-        """Ask about the value of a local variable that has only one."""
+        """Apply `find` to the value of a local variable that has only one value, or return None."""
         values = self.bindings.values.get(node.id, [])
         is_fixed = len(values) == 1 and node.id not in self.bindings.augmented
         # In a loop, a variable may be defined by itself.

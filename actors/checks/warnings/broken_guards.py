@@ -12,8 +12,8 @@ from ..notices.app_warnings import warn
 def warn_if_broken(
     guard: Guard, name: str, actor: ActorType, error: BaseException, *, has_actor: bool
 ) -> None:
-    """`name` says what it guards. `has_actor`: whether the actor exists, rather than having been
-    created for the function."""
+    """Warn if a guard's error is a bug. `name` says what the guard protects. `has_actor` says
+    whether the actor exists, rather than having been created only for the guard."""
     if isinstance(error, Rejected | Forbidden):
         return
     if not has_actor and _needs_existing_actor(error, actor.cls):
@@ -29,8 +29,8 @@ def warn_if_broken(
 
 
 def _needs_existing_actor(error: BaseException, cls: type) -> bool:
-    """Whether this comes from reading what only an existing actor has. The placeholder of a field
-    without a default fits no type, so it causes a TypeError as a key or an operand."""
+    """Return whether an error comes from reading what only an existing actor has. The placeholder
+    of a field without a default fits no type, so it causes a TypeError as a key or an operand."""
     if isinstance(error, ContextMisuse):
         return repr(UNSET) in str(error)
     if isinstance(error, TypeError):

@@ -40,7 +40,8 @@ def declaration_warnings(app: App) -> list[str]:
 
 
 def warn_about_declarations(app: App, state: State, rules: Rules) -> None:
-    """It reads the actors of a class only if that has constraints."""
+    """Warn about an app's declarations and about stored values that violate them. The actors of a
+    class are read only if the class has constraints."""
     if Listener.current is None or not rules.transactions:
         return
     _warn_about_classes(app)
@@ -61,7 +62,7 @@ def _warn_about_classes(app: App) -> None:
 
 
 def stored_violations(app: App, state: State) -> Iterator[str]:
-    """For each class whose actors hold values that violate a constraint, a sentence that names some."""
+    """Yield a sentence with some examples for each class whose actors violate a constraint."""
     for actor in app.actor_types.values():
         violations = _violations(actor, state)
         if listed := [*islice(violations, VIOLATIONS_LISTED_MAX)]:
@@ -74,7 +75,7 @@ def stored_violations(app: App, state: State) -> Iterator[str]:
 
 
 def _violations(actor: ActorType, state: State) -> Iterator[str]:
-    """The first of each actor."""
+    """Yield the first violation in each actor of a class."""
     check = checker(actor.cls)
     if check is None or actor.id not in state.actors:
         return

@@ -27,7 +27,7 @@ def issuing_warnings() -> Generator[None]:
 
 
 def issue(listener: Listener, ignored_codes: Container[str] = ()) -> None:
-    """Issue the listener's new warnings, each at its place in the app."""
+    """Issue the listener's new warnings, each at its line in the app."""
     for warning in listener.take():
         if warning.code in ignored_codes:
             continue
@@ -37,6 +37,6 @@ def issue(listener: Listener, ignored_codes: Container[str] = ()) -> None:
         except AppWarning:
             if warning.code not in (NEAR_LIMIT, LATE_REJECTION, UNANSWERED, MISSED_RUNS):
                 raise
-            if place not in _shown:  # It need not be a bug, so it does not fail the test.
+            if place not in _shown:  # This kind need not be a bug, so it does not fail the test.
                 _shown[place] = True
                 warnings.showwarning(warning, AppWarning, *place)

@@ -1,4 +1,4 @@
-"""A schedule that makes up many runs at once, as it does after the cluster was down."""
+"""Warns of a schedule that makes up many runs at once, as it does after the cluster was down."""
 
 from itertools import islice
 
@@ -16,7 +16,7 @@ COUNTED_MAX = 100
 
 
 def warn_of_missed_runs(app: App, state: State, timer_id: int, rules: Rules) -> None:
-    """A run of this schedule has just been taken. Warn if the next one is long overdue too."""
+    """Warn if, after one run of a schedule has been taken, the next is long overdue too."""
     timer = state.timers.by_id[timer_id]
     if state.time_ns - timer.deadline_ns < LATE_NS:
         return

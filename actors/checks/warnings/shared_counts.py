@@ -25,7 +25,7 @@ class SharedCounts:
         self._timers_max_named = 0
 
     def check(self, app: App, state: State, limits: Limits) -> None:
-        """Call it between entries."""
+        """Warn about each count that has passed half of its limit. Call this between entries."""
         timers = len(state.timers.by_id)
         if timers > limits.timers_max // 2 and limits.timers_max != self._timers_max_named:
             self._timers_max_named = limits.timers_max

@@ -2,7 +2,7 @@
 
 After each command every actor that it touched must come back from its encoding unchanged, value by
 value and type by type. This finds True in an int field, a tuple in a list field, a value of a
-subclass, and one mutable object in two places. Replies and events are decoded as by a client.
+subclass, and one mutable object with two references. Replies and events are decoded as by a client.
 
 The checks are for writes that bypass the undo log, so they have to cover the whole actor. One walk in C
 clears most actors (snapshot/in_place.h), and Python looks only at the others. That walk still grows
@@ -125,8 +125,8 @@ def _compare(live: Any, decoded: Any, where: str) -> None:
 
 
 def _all_parts(value: Any) -> list[tuple[str, Any]]:
-    """`parts_of`, with the members of a set, and with a dataclass's attributes that are not fields,
-    which a snapshot drops."""
+    """Return the parts that `parts_of` finds, and also the members of a set and a dataclass's
+    attributes that are not fields, which a snapshot drops."""
     if isinstance(value, set | frozenset):
         members = in_order(list(cast(set[Any], value)))
         return [(f": member {number}", member) for number, member in enumerate(members)]

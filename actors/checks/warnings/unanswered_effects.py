@@ -1,4 +1,5 @@
-"""For tests: an effect that gets `GaveUp` only because time passed while nothing answered it."""
+"""Warns a test of an effect that gets `GaveUp` only because time passed while nothing answered
+it."""
 
 from itertools import islice
 
