@@ -28,7 +28,7 @@ from .inspecting.code_reading import applied_by
 
 CODE_COMPATIBLE_SINCE = 12
 """Under versions 13 to 15, a rollback keeps the cluster version only for code that has run under
-this one. This decides replicated state."""
+this version or a later one. This decides replicated state."""
 
 
 @frozen

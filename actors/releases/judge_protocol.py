@@ -2,6 +2,9 @@
 
 A judge changes nothing. It refuses the build or returns a verdict with a plan, which transfer.py carries
 out. judging/strict_judge.py and releases/frozen/version_9.py implement it, and share no rule.
+
+A *thing* is one item of the state that holds messages, such as a timer or a job. To *give it up* is
+to make sure that nothing decodes or runs it again.
 """
 
 from collections.abc import Callable, Collection, Mapping
@@ -22,7 +25,7 @@ from .converting.stored_messages import Message
 from .report import ReleaseReport
 
 GiveUp = tuple[Callable[[State, Any], None], Any]
-"""A thing that the new build must not decode, after the function that sees to that."""
+"""A function that gives a thing up, and the thing, which the new build must not decode."""
 
 
 class Rewrite(NamedTuple):
@@ -41,7 +44,7 @@ class Inversions:
     timers: list[tuple[Timer, Timer]] = Factory(list[tuple[Timer, Timer]])
     """Each pending timer or effect as it is stored, and as the new build gets it."""
     early: list[Rewrite] = Factory(list[Rewrite])
-    """The others that the conversion has to load. A refusal undoes these."""
+    """The rewrites of other things that the conversion has to load. A refusal undoes these."""
     late: list[Callable[[State], None]] = Factory(list[Callable[[State], None]])
     """The changes to make once the build can no longer be refused."""
 
@@ -51,7 +54,8 @@ class Plan:
     """What has to leave the state, so that the new build can load it."""
 
     unreadable_timers: list[Timer]
-    """A migration may take them. The others end with the old build."""
+    """The timers that the new build cannot read. A migration may take them; the rest end with the
+    old build."""
     dropped_types: Collection[int]
     """The actor types that end with the old build."""
     schemas_to_strip: tuple[Schema, Schema] | None
@@ -71,7 +75,7 @@ class Verdict:
     given_up: list[str]
     """What can no longer be retried or read, and needs no consent."""
     give_ups: list[GiveUp]
-    """The things of both kinds, apart from timers."""
+    """The things behind `dropped` and `given_up`, apart from timers."""
 
 
 @frozen
@@ -131,15 +135,17 @@ class Judge(Protocol):
         ...
 
     def judge(self, prepared: Mapping[int, Any]) -> Verdict:
-        """Raises an ActorsError if the build must not take over. `prepared` has the findings of the
-        checks that a preparation has run; those types are not examined again."""
+        """Return the verdict, or raise an ActorsError if the build must not take over. `prepared`
+        has the findings of the checks that a preparation has run; those types are not examined
+        again."""
         ...
 
     def judge_code(self) -> None:
-        """The part of `judge` that looks at no actor."""
+        """Do the part of `judge` that looks at no actor."""
 
     def judge_actors(self) -> None:
-        """The part of `judge` that follows from the findings of `checks`, once they are complete."""
+        """Do the part of `judge` that follows from the findings of `checks`, once they are
+        complete."""
 
     def judge_migrations(self, run: MigrationRun) -> list[str]:
         """Return what else is lost. Raises BuildRefused if the migrations must be rolled back."""

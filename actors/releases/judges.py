@@ -86,8 +86,8 @@ def way_back_to(record: BuildRecord, state: State, load: LoadBuild | None) -> Wa
 
 
 def compares_values(state: State, rules: Rules) -> bool:
-    """Whether that rule holds when a build with these rules takes over. A rollback has it too if
-    only the outgoing build does."""
+    """Return whether the rule `values_compared` holds when a build with these rules takes over. It
+    also holds if only the outgoing build has it, as in a rollback."""
     return rules.values_compared or rules_of(state.build).values_compared
 
 
@@ -98,6 +98,7 @@ def cache_changed_classes(old: App, new: App) -> None:
 
 
 def try_upcasters(old: App, new: App, rules: Rules) -> None:
-    """The first of the frozen verdicts, which is older than any judge. Raises UpcastFailed."""
+    """Try the upcasters on samples, if the release falls under the frozen rules. This step comes
+    before any judge. Raises UpcastFailed."""
     if not new.is_strict_under(rules):
         upcaster_trials.try_upcasters(old, new, rules)

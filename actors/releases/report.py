@@ -11,7 +11,7 @@ class Drop:
     """The values of one field, class or timer method that a release drops."""
 
     name: str
-    """As in "Order.note", or "Order" for a class."""
+    """The name of what is dropped, such as "Order.note", or "Order" for a class."""
     count: int
     """How many holders have anything but the default in it."""
     holder: str

@@ -8,15 +8,15 @@ build_change.py      converts the state; build_change.c repeats its common case,
 kept_types.py        which classes need not be encoded
 new_zone_rules.py    renews the actors whose datetimes get other rules of time zones
 preparation.py       converts the actors in slices before the switch
-slice_sizes.py       how it measures them
+slice_sizes.py       how a preparation measures its work
 leftovers.py         frees the former actors in slices after the switch
-findings.py          what it needs of a judge's checks
+findings.py          what a conversion needs of a judge's checks
 stored_messages.py   finds the messages in each part of the state
 removed_fields.py    takes lost fields out of effects and wills, up to cluster version 10
 former_timers.py     sets aside the timers that the new build cannot read
 former_state.py      what a migration sees of the previous build
-namesakes.py         how it sees enums and NamedTuples
-rewritten_fields.py  which of those fields an upcaster has changed
+namesakes.py         how a migration sees enums and NamedTuples
+rewritten_fields.py  which stored fields an upcaster has changed
 lost_fields.py       which fields a class loses, at any depth
 timer_successors.py  which timers a migration has set in place of those that it took
 """

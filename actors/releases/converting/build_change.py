@@ -65,8 +65,9 @@ class Takeover:
     """The actors that may share containers with the old state, by type."""
 
     def undo(self, old: App, former: State) -> bool:
-        """The old build stays after all, with every change rolled back. Returns whether its indexes
-        and its tracking are as before; otherwise they have to be made again."""
+        """Give the old build back its indexes and its tracking of containers, after every change
+        has been rolled back. Returns False if that is not possible, and they have to be made
+        again."""
         if self.indexes is None:
             return False
         for id, sources in self._sources.items():
@@ -113,8 +114,9 @@ def take_over(
     *,
     compares_types: bool = True,
 ) -> Takeover:
-    """Like `convert`. Given the old build's indexes, it also returns the new build's and tracks the
-    containers, unless the rules or a quarantine prevent that. The old indexes are then used up.
+    """Convert the state, as `convert` does. Given the old build's indexes, this also returns the
+    new build's and tracks the containers, unless the rules or a quarantine prevent that. The old
+    indexes are then used up.
 
     Without `compares_types`, the caller has made sure that each stored value keeps its meaning.
     """
@@ -263,7 +265,8 @@ def still_valid(
 
 
 def _indexed(app: App, state: State, rules: Rules, filled: Indexes, *, checks: bool) -> Indexes:
-    """Build all indexes. Those in `filled` give up their entries, once nothing can fail any more."""
+    """Build all indexes. The indexes in `filled` hand over their entries, once nothing can fail any
+    more."""
     built = {
         id: indexes.build(actor, state, rules, checks=checks, left_empty=filled.get(id, ()))
         for id, actor in app.actor_types.items()
@@ -305,8 +308,9 @@ def _recorded_zone_files(build: bytes) -> ZoneFiles | None:
 
 
 def conversion_zone_files(old_build: bytes, build: bytes) -> ZoneFiles | None:
-    """Those for upcasters and hooks: the old build's, as new_zone_rules.py explains. If that has
-    none, the new one's, since the system's differ between replicas."""
+    """Return the time zone files under which upcasters and hooks run. These are the old build's, as
+    new_zone_rules.py explains. If it has recorded none, they are the new build's, since the
+    system's files differ between replicas."""
     return _recorded_zone_files(old_build) or _recorded_zone_files(build)
 
 
@@ -322,14 +326,15 @@ def is_exact(state: State, build: bytes) -> bool:
 
 
 def resets_fields(app: App, old_rules: Rules, rules: Rules) -> bool:
-    """Whether hooks get their way again with `init=False` fields. The state must then be converted
-    even for the same App, or no snapshot could hold it."""
+    """Return whether the new rules let hooks overwrite `init=False` fields again. The state must
+    then be converted even for the same App, or no snapshot could hold it."""
     goes_back = old_rules.hooks_keep_writes and not rules.hooks_keep_writes
     return goes_back and any("__has_computed__" in vars(a.cls) for a in app.actor_types.values())
 
 
 def _without_unused_host(old: App, new: App, state: State) -> State:
-    """The stand-in actor of functions has no fields, so it can go when the last of them does."""
+    """Remove the actor that hosts an App's functions if the new build has none. It has no fields,
+    so nothing is lost."""
     unused = [
         id
         for id, actor in old.actor_types.items()

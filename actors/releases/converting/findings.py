@@ -38,7 +38,8 @@ def converting(
 
 
 class Holders(dict[T, Instances]):
-    """The keys of the actors that have each trait. No table in it is empty."""
+    """Maps each trait, such as a problem, to the keys of the actors that have it. No table is
+    empty."""
 
     def add(self, key: bytes, traits: Iterable[T]) -> None:
         """Record the traits of an actor."""
@@ -60,7 +61,8 @@ class Findings(Protocol):
     """What a check knows about the actors that it has examined. Each judge has its own class."""
 
     rewritten: Holders[str]
-    """By field that an upcaster has returned with another value; empty unless a migration follows."""
+    """The actors for each field that an upcaster has returned with another value; empty unless a
+    migration follows."""
 
     def forget(self, keys: Collection[bytes]) -> None:
         """Remove the results for actors that have changed, or were deleted."""

@@ -1,9 +1,10 @@
 """What a migration sees of the previous build: the fields and the timers that its own build removes.
 
-The state of the previous build is only read, and each value is copied. A field that the upgrade does
+A migration calls `former(account).cents` to read a field that its own build no longer has. The
+state of the previous build is only read, and each value is copied. A field that the upgrade does
 not convert may be shared by both states, and a migration may have changed it in place. So a strict
-build must not ask for one, and any other gets it from the new state: what a migration sees never
-depends on how a replica has converted its state.
+build must not ask for such a field, and any other build gets it from the new state: what a
+migration sees never depends on how a replica has converted its state.
 
 From cluster version 11 on, a strict build gets enums and NamedTuples by name, and is refused where
 that is impossible. Any other gets them by number and position, with a warning if that differs.
@@ -51,7 +52,8 @@ SETS: tuple[Any, ...] = (set, frozenset)
 
 @contextmanager
 def serving_former_state(former: FormerState | None) -> Generator[None]:
-    """Migrations run in this block. Under older rules there is no former state."""
+    """Make a former state available to the migrations that run in this block. Older rules have
+    none."""
     Migrating.previous = former
     try:
         yield
@@ -83,7 +85,7 @@ class FormerKey(SimpleNamespace):
         return hash(self._rank())  # The hash of None may be an address.
 
     def __lt__(self, other: FormerKey) -> bool:
-        """For an app whose sets are read in sorted order (codec/set_order.py)."""
+        """Order two keys, for an app whose sets are read in sorted order (codec/set_order.py)."""
         return self._rank() < other._rank()
 
     def _rank(self) -> tuple[Any, ...]:
@@ -234,11 +236,12 @@ class FormerState:
         return lambda scalar: scalar
 
     def _member(self, heir: type | None, member: Enum) -> object:
-        """The member of the new enum. If that has none for it, its value."""
+        """Return the new enum's member for a former one, or the former member's value if there is
+        none."""
         value = member.value
         shown = f"{type(member).__name__}.{member.name}"
         if heir is None:
-            for other in self._new_classes:  # It may have been renamed, and would take the value.
+            for other in self._new_classes:  # The enum may have been renamed to this one.
                 if issubclass(other, Enum) and would_misread(member, other):
                     self._object_to(
                         f"a migration reads {shown} as its value, {value!r}, which is another "
@@ -259,7 +262,7 @@ class FormerState:
     def _tuple_copier(self, cls: Any, heir: Any) -> Callable[[Any], object]:
         copy = self._copy
         if heir is None:
-            for other in self._new_classes:  # It may have been renamed, and would take the items.
+            for other in self._new_classes:  # The class may have been renamed to this one.
                 if is_named_tuple(other) and would_misplace(cls, other):
                     self._object_to(
                         f"a migration reads a {cls.__name__}, whose fields have other places in "
@@ -304,7 +307,8 @@ class FormerState:
         return lambda record: decode(encode_body(record))
 
     def _object_to(self, reason: str) -> None:
-        """A value would travel by number or by position, and get another name. Older rules let it."""
+        """Refuse a value that would be matched by number or by position, and so get another name.
+        Older rules allow that."""
         if self._by_name:
             self._refuse(reason)
 

@@ -50,7 +50,7 @@ class FormerTimers:
         return [*timers_with(self._state, messages), *aside]
 
     def with_details(self, timer: Timer) -> PendingTimer:
-        """One of those timers, with its schedule and its parking."""
+        """Return a timer of the previous build with its schedule and its parking."""
         timers = self._state.timers
         id = timer.id
         return self._aside.get(id) or PendingTimer(

@@ -53,8 +53,8 @@ def plans_for(
 ) -> dict[type, Plan] | None:
     """How to convert the actors of one type, by old class; None if they have to be encoded.
 
-    `is_exact`: both cluster versions guarantee that each value is what a snapshot would give back.
-    Otherwise only fields of plain types are kept.
+    `is_exact` says that both cluster versions guarantee that each value is what a snapshot would
+    give back. Otherwise only fields of plain types are kept.
 
     `checks_defaults` is false up to cluster version 8, which gives old actors the default of a new
     field even if that is not of the field's type.
@@ -220,7 +220,8 @@ def _bare(hint: Any) -> Any:
 
 
 def _bounds(hint: Any) -> list[tuple[str, object]]:
-    """What the decoder checks besides the type. It ignores the constraints of other libraries."""
+    """Return the bounds that the decoder checks besides the type. It ignores the constraints of
+    other libraries."""
     if isinstance(hint, NewType):
         return _bounds(hint.__supertype__)
     if get_origin(hint) is not Annotated:

@@ -11,8 +11,8 @@ from ...codec.former_names import former_names_of
 
 
 def namesake(member: Enum, heir: Any) -> Enum | None:
-    """The member of the enum `heir` that means the same; None if there is none. A text spells out
-    its meaning, so such a member may also have a name that is new."""
+    """Return the member of the enum `heir` that means the same, or None. A string value spells out
+    its meaning, so a member with the same string counts even if its name is new."""
     old: Any = type(member)
     for name in _names_of(member):
         if name in heir.__members__:
@@ -40,7 +40,7 @@ def would_misread(member: Enum, enum: Any) -> bool:
 
 
 def new_field_names(old: Any, heir: Any) -> list[str | None]:
-    """For each field of a NamedTuple, the one of `heir` that takes its value, if any."""
+    """Return, for each field of a NamedTuple, the field of `heir` that takes its value, or None."""
     heirs = {
         former: name
         for name in heir._fields
@@ -56,10 +56,11 @@ def would_misplace(old: Any, other: Any) -> bool:
 
 
 def _declared_with(value: object, enum: Any) -> Enum | None:
-    """Unlike `holder_of`, it runs no `_missing_`."""
+    """Return the member that is declared with this value, or None. Unlike `holder_of`, this runs no
+    `_missing_`."""
     return next((each for each in enum.__members__.values() if each.value == value), None)
 
 
 def _names_of(member: Enum) -> Iterator[str]:
-    """Yield its name, and then its aliases."""
+    """Yield a member's name, and then its aliases."""
     return (name for name, each in type(member).__members__.items() if each is member)

@@ -1,8 +1,9 @@
 """Renews the actors that hold local datetimes, for a build that brings other rules of time zones.
 
-Such a datetime keeps its wall clock, so its instant may move. Its hash, its place in a set and its entries
-in indexes must then be those that a replica gets which restores a snapshot. This is the last step of a
-conversion: all others run under the old rules, since some replicas take them before the switch.
+Such a datetime keeps its wall clock, so its instant may move. Its hash, its position in a set and
+its entries in indexes must then be those that a replica gets which restores a snapshot. This is the
+last step of a conversion: all others run under the old rules, since some replicas take them before
+the switch.
 """
 
 from collections.abc import Mapping
@@ -27,7 +28,8 @@ from ...schema.routes import ActorType
 from ...table import Table
 
 HASHING_TYPES = (inspect.DictType, inspect.SetType, inspect.FrozenSetType, inspect.CustomType)
-"""Their first part is the key or the member. A Table is a custom type."""
+"""The types that hash their first part, which is the key or the member. A Table is a custom
+type."""
 HASHING_CLASSES = (dict, Table, set, frozenset)
 
 
@@ -63,12 +65,14 @@ def renewed(
 
 
 def _may_change(actor: ActorType, instance: object) -> bool:
-    """A heap is not searched: that would visit a shared object once for each path to it."""
+    """Tell whether an actor may hold a local datetime. A graph is assumed to, since the search
+    would visit a shared object once for each path to it."""
     return actor.heaps.is_needed(instance) or _native.may_hold_local_time(instance)
 
 
 def _decoded(actor: ActorType, body: bytes, original: object) -> Any:
-    """Raises MergedKeys as the reader of a heap does. That of a tree merges them in silence."""
+    """Decode an actor, and raise MergedKeys if two keys have become equal. The reader of graphs
+    raises that itself, but the decoder of trees merges keys silently."""
     instance = actor.decode(body)
     may_have_merged = not is_heap(body) and _hashes_datetimes(actor.cls)
     if may_have_merged and _count_keys(instance) < _count_keys(original):
@@ -78,14 +82,14 @@ def _decoded(actor: ActorType, body: bytes, original: object) -> Any:
 
 @lru_cache(CLASSES_MAX)
 def _hashes_datetimes(cls: type) -> bool:
-    """Whether it declares keys or members that are datetimes, or hold some."""
+    """Return whether a class declares keys or set members that are or hold datetimes."""
     infos = (member.info for member in all_members(type_info(cls)))
     containers = (info for info in infos if isinstance(info, HASHING_TYPES))
     return any(leads_to_datetime(key) for info in containers for key in parts_of(info)[:1])
 
 
 def _count_keys(tree: object) -> int:
-    """Those of all its dicts, and the members of all its sets."""
+    """Count the keys of all dicts and the members of all sets in a tree."""
     count = 0
     waiting: list[Any] = [tree]
     while waiting:

@@ -1,13 +1,15 @@
 """Converts the actors for another build in small slices, while the active build goes on serving.
 
-This only makes `build_change.convert` faster: at the switch, the copy holds exactly what that would
-make of the final state. It is not replicated, and a replica may begin or abandon it at any time.
+Converting a large state at the switch would make clients wait. A *preparation* does most of that
+work in advance, on a copy. It only saves time: at the switch, the copy holds exactly what
+`build_change.convert` would make of the final state. It is not replicated, and a replica may begin
+or abandon it at any time.
 
 The copy of each type holds the oldest actors, in their order of creation, and each slice adds the
 next ones. Commits mark the actors that they change or delete, and later slices convert those again.
 The copy shares nothing mutable with the state. A huge actor would be a pause in any slice, so it is
 left for the switch, where its unchanged fields are moved and not copied. The undeclared objects of
-one can be copied a few at a time (heaps/early_copy.py).
+a huge actor can be copied a few at a time (heaps/early_copy.py).
 """
 
 import decimal
@@ -54,15 +56,16 @@ from .slice_sizes import (
 )
 
 SMALL_ACTORS = 1_000
-"""Fewer actors than this, with fewer than HUGE_VALUES in all, are converted faster than a slice is
-arranged."""
+"""A state with fewer actors than this, and with fewer than HUGE_VALUES values in all, is converted
+faster than a slice can be arranged."""
 SWITCH_SLICE = 4_096
 """The switch converts this many actors at a time, which bounds the memory for their encodings."""
 
 
 def is_worthwhile(app: App, state: State, build: bytes) -> bool:
-    """Whether the state can be prepared for this build, and is large enough to need it. Replicas may
-    disagree about a quarantined actor, and older rules do not tell which actors change."""
+    """Return whether the state can be prepared for this build, and is large enough to need it. It
+    cannot with a quarantined actor, about which replicas may disagree, or under older rules, which
+    do not tell which actors change."""
     if state.quarantined or not build_change.is_exact(state, build):
         return False
     return is_large(app, state)
@@ -125,9 +128,9 @@ class Copy:
     that the checker has refused: they have no converted form, so they need a placeholder too. If a
     command corrects such an actor, a later slice converts it and takes it out of this set."""
     early_copies: dict[bytes, EarlyCopy] = Factory(dict[bytes, EarlyCopy])
-    """Of the actors in `huge` that can have one."""
+    """The early copies of the actors in `huge` that can have one."""
     suspects: set[bytes] = Factory(set[bytes])
-    """The actors that have had the unique value of another."""
+    """The actors that have, at some point, had the same value as another in a unique index."""
     _step: int = 0
     """How many actors to convert before the next look at the clock. It adapts to their cost."""
 
@@ -155,8 +158,8 @@ class Copy:
         return abs(len(self.source) - len(self.instances))
 
     def advance_in_steps(self, budget: int, is_late: Callable[[], bool]) -> int:
-        """Like `advance`, but look at the clock between steps. The first step is always taken, so
-        that no type starves behind a slow one."""
+        """Convert actors as `advance` does, but look at the clock between steps. The first step is
+        always taken, so that no type starves behind a slow one."""
         least, most = (UPCAST_STEP_MIN, UPCAST_STEP_MAX) if self.runs_code else (STEP_MIN, STEP_MAX)
         while budget > 0 and self.backlog:
             self._step = min(max(self._step, least), most)
@@ -309,14 +312,15 @@ class Preparation:
     judge: Judge | None
     load: reader.LoadBuild
     reasons: RefusalReasons | None
-    """With these, a failure waits until each type was examined, and then lists all reasons."""
+    """What finds all reasons for a refusal. If it is set, a failure is reported only once each type
+    has been examined."""
     copies: dict[int, Copy] = Factory(dict[int, Copy])
     failure: str = ""
     """Why the last slice could not go on."""
     forecast: str = ""
     """Why the switch would be refused without an operator's consent, if a survey has shown that."""
     _survey: Survey | None = None
-    """It precedes the conversion that an operator has asked for."""
+    """The survey that precedes the conversion if an operator has asked for the switch."""
     _errors: dict[int, Exception] = Factory(dict[int, Exception])
     """Why the copies of some types have stopped, while that failure waits."""
     _is_checked: bool = False
@@ -376,8 +380,9 @@ class Preparation:
         return build_change.conversion_zone_files(self.state.build, build)
 
     def is_for(self, app: App, build: bytes) -> bool:
-        """Whether it serves an entry with this record, which the leader has packed itself. Call it
-        with that build loaded: the record may give it another `decimal` context."""
+        """Return whether this preparation serves an entry with this record, which the leader has
+        packed itself. Call it with that build loaded, since the record may give it another
+        `decimal` context."""
         return (
             app.written is self.new.written
             and build_change.rules_of(build) == self._rules
@@ -513,7 +518,7 @@ class Preparation:
 
     @contextmanager
     def _new_build(self) -> Generator[None]:
-        """In this block, the new build's modules and settings replace those of the active one."""
+        """Replace the active build's modules and settings with the new build's, for a block."""
         active = BuildRecord.read(self.state.build)
         record = BuildRecord.read(self.build)
         assert active is not None and record is not None
@@ -521,7 +526,8 @@ class Preparation:
         try:
             self.load(record)
             RUNNING_ENTRY.zone_files = self._zone_files_for(self.build)
-            # How often an upcaster runs must leave no trace in it.
+            # Replicas run an upcaster different numbers of times, which must leave no trace in the
+            # context.
             with decimal.localcontext(self._decimal_context):
                 yield
         finally:

@@ -1,7 +1,8 @@
 """Takes the fields that a build has lost out of the stored effects and wills.
 
-A worker refuses an effect with an unknown field, and so does the machine for a will, because newer code
-must have meant something by it. Once the judge has accepted the loss, that must not hold them up.
+A *will* is a command that runs when a user leaves. A worker refuses an effect with an unknown
+field, and the machine refuses such a will, because newer code must have meant something by the
+field. Once the judge has accepted the field's loss, it must not block either.
 """
 
 from typing import TypeVar

@@ -8,7 +8,8 @@ VALUES_PER_ACTOR = 16
 HUGE_VALUES = 50_000
 """An actor with this many fields and items would take several slices' time to copy."""
 STEP_MIN, STEP_MAX = 64, 256
-"""A step has a fixed cost, which must stay a small part of it however short of time the slices are."""
+"""The bounds of a step, in actors. A step has a fixed overhead, which must stay a small part of it
+even if slices are short of time."""
 UPCAST_STEP_MIN, UPCAST_STEP_MAX = 1, 8
 """The bounds if the app's code runs, which may be far slower for some actors than for others."""
 EARLY_STEP_COST = 32

@@ -51,7 +51,8 @@ def _holding(holder: Holder, message: Message | None) -> Holder:
 
 
 def timers_with(state: State, messages: Collection[int]) -> list[Timer]:
-    """The pending and the parked timers with these messages. If there are none, it looks at none."""
+    """Return the pending and the parked timers with these messages. If there are none, no timer is
+    visited."""
     timers = state.timers.by_id
     if not any(id in messages for id, _ in timers.kinds()):
         return []
@@ -237,7 +238,8 @@ def give_up_receipt(state: State, receipt: Receipt) -> None:
 
 
 def _events(state: State, messages: Collection[int], *, are_held: bool) -> Iterator[Item]:
-    """An event's item is its slot. A post is not among them: another cluster's app reads it."""
+    """Yield the retained events, each with its slot as the item. Posts are left out, since another
+    cluster's app reads them."""
     positions = [hold.position for hold in state.streams.holds.values() if not hold.dropped]
     exported = min(positions, default=None)
     if are_held and exported is None:
@@ -278,6 +280,7 @@ def _slot_with(slot: bytes, message: Message) -> bytes:
 
 
 def give_up_event(state: State, slot: bytes) -> None:
-    """The events have no gaps, so the older ones go too. A late subscriber learns of the loss."""
+    """Expire an event. The retained events have no gaps, so all older ones expire too. A late
+    subscriber learns of the loss."""
     *_, time_ns = EVENT.unpack_from(slot)
     state.events.expire(time_ns)

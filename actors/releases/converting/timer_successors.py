@@ -1,8 +1,9 @@
 """Finds the timers that migrations set in place of those from `take_timers`, and passes on their causes
 (machine_state/timer_causes.py).
 
-A wrong guess would give one payment the key of another, so equal deadlines prove nothing. A new timer
-succeeds a taken one in two cases:
+A timer's *cause* decides the idempotency keys of the effects that it starts, so a replaced timer
+should keep it. But a wrong guess would give one payment the key of another, so equal deadlines are
+not enough. A new timer succeeds a taken one in two cases:
 
 - It was set with the very object that is the taken timer's `due`, `cron` or `every`.
 - It was only moved to another time: it has the same actor and the same message.
@@ -37,7 +38,7 @@ class TimerSuccessors:
     _by_time: dict[int, FormerTimer] = Factory(dict[int, FormerTimer])
     """What the migrations were given, by the address of each of its times. This keeps them alive."""
     _predecessors: dict[int, int] = Factory(dict[int, int])
-    """For each timer that was set with one of those times, the id of the taken timer."""
+    """The id of the taken timer, for each new timer that was set with one of its times."""
 
     def note_taken(self, taken: PendingTimer, described: FormerTimer) -> FormerTimer:
         """Record that a migration takes this timer, and return the description to give to it."""

@@ -27,7 +27,7 @@ ITEM_STORES = ("STORE_SUBSCR", "STORE_SLICE", "DELETE_SUBSCR")
 ADDING_METHODS = ("add", "append", "appendleft", "extend", "insert", "update")
 WRITING_METHODS = (*ADDING_METHODS, "clear", "discard", "remove")
 EXCHANGING_METHODS = ("pop", "popitem", "popleft", "setdefault")
-"""These methods both change a container and return something from it."""
+"""The methods that both change a container and return something from it."""
 
 
 def described(app: App, route: Route) -> AppliedMigration:
@@ -176,8 +176,9 @@ def _inspectable_values(function: FunctionType) -> Iterator[object]:
 
 
 def _is_authors(function: FunctionType, packages: set[str]) -> bool:
-    """Generated methods, such as a dataclass's `__eq__`, and a library's wrappers claim the app's
-    module too. But they read every field, and their code differs between versions of Python."""
+    """Tell whether the app's author has written a function. Generated methods, such as a
+    dataclass's `__eq__`, and a library's wrappers claim the app's module too. But they read every
+    field, and their code differs between versions of Python."""
     module = ModuleType(str(function.__globals__.get("__name__")))
     return not (function.__code__.co_filename.startswith("<") or is_library(module, packages))
 

@@ -23,7 +23,8 @@ from ...versions import Fields, Versions
 from .upcaster_state import Cache, Variable
 
 MIXTURES_MAX = 32
-"""Clients may be waiting for the verdict, and each sample is converted three times."""
+"""The most mixtures of two samples to try. Clients may be waiting for the verdict, and each sample
+is converted three times."""
 LEVELS_MAX = 4
 """Dicts that are nested deeper in a cache are not compared, since one may contain itself."""
 

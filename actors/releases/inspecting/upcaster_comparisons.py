@@ -38,7 +38,7 @@ TYPED_PEERS: dict[str, tuple[type, ...]] = {
     "time": (time,),
     "timedelta": (timedelta,),
 }
-"""For each type that arrives as text, the classes of what its real values would be compared with."""
+"""The classes with which the real values would be compared, for each type that arrives as text."""
 KINDS_BY_SAMPLE = {SCALARS[kind]: kind for kind in TYPED_PEERS}
 
 
@@ -113,7 +113,8 @@ class _Text(_StandIn, str):
 
 
 class _DecimalText(_Text):
-    """As text, zero is true, and 9 is greater than 10."""
+    """A stand-in for the text of a Decimal. It notices tests of truth and order, since as text, "0"
+    is true and "9" is greater than "10"."""
 
     def _refuse(self, *_: object) -> Any:
         raise _Misused(Misuse(self.field, self.kind))

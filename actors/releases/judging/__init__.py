@@ -23,15 +23,15 @@ class_traits.py     what can make a class load differently, though its schema is
 actor_check.py      applies class_change.py and load_check.py to actors
 heap_check.py       judges an actor by its objects, where no schema describes them
 actor_inverse.py    takes an actor back to an older version, and finds what that loses
-message_inverses.py does the same for the stored messages
+message_inverses.py takes the stored messages back to an older version
 way_back.py         what else a switch to an older build needs
 findings.py         what those checks have found in the actors
-unique_values.py    the unique indexes that they would break
+unique_values.py    the unique indexes that the stored actors would break
 key_check.py        applies class_change.py to their keys
-event_keys.py       applies it to the keys of retained events
-message_check.py    applies it to the rest of the inventory
+event_keys.py       applies key_check.py to the keys of retained events
+message_check.py    applies class_change.py to the rest of the inventory
 message_rewrites.py takes lost fields out of stored messages
-former_events.py    applies it to the events that only an earlier build describes
+former_events.py    checks the events that only an earlier build describes
 unit_changes.py     the messages that an actor's change of unit may leave behind
 module_changes.py   the start of the watch over the app's modules, and copies of constants
 zone_changes.py     a change between datetimes in UTC and as they were sent

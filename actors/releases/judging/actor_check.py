@@ -44,9 +44,10 @@ class ActorCheck:
     change: ClassChange
     keys: KeyCheck | None
     rewritten: RewrittenFields | None
-    """None unless a migration follows."""
+    """The finder of fields that upcasters change; None unless a migration follows."""
     loading: LoadCheck | None
-    """None before cluster version 11, where an actor that cannot be read also ends the check."""
+    """The check of what loading changes. None before cluster version 11, where an actor that cannot
+    be read also ends the check."""
     heaps: HeapCheck
     findings: Findings = Factory(Findings)
     examples: Examples = Factory(Examples)
@@ -230,7 +231,7 @@ class ActorCheck:
     def _with_changes(
         self, problems: set[Problem], body: bytes, loaded: object, stored: Fields | None = None
     ) -> set[Problem]:
-        """These problems, and those of the values that loading has changed."""
+        """Return these problems, together with those of the values that loading has changed."""
         if self.loading is None or not self.loading.is_needed:
             return problems
         changes = self.loading.changes(body, loaded, stored)

@@ -26,7 +26,8 @@ from .way_back import RestoredFields
 
 @frozen(eq=False)
 class ActorInverse:
-    """The three steps for one actor. Each must run with the build loaded that it names."""
+    """The three steps that take one actor back. Each must run with the build that it names
+    loaded."""
 
     newer: ActorType
     older: ActorType
@@ -34,14 +35,14 @@ class ActorInverse:
     restored: RestoredFields
 
     def invert(self, instance: object) -> Any:
-        """With the newer build: run the inverses. Raises UpcastFailed."""
+        """Run the inverses, with the newer build loaded. Raises UpcastFailed."""
         if self._is_graph(instance):
             return self.newer.heaps.invert(instance, self.older.heaps)
         stored = decode_any(encode(instance))
         return lowered(stored, self.newer.versions, self.older.versions, self.change)
 
     def load(self, key: bytes, instance: object, inverted: Any) -> object:
-        """With the older build: make its actor from the result of `invert`."""
+        """Make the older build's actor from the result of `invert`, with that build loaded."""
         restored = self.restored.get(key, {})
         if self._is_graph(instance):
             return self.older.heaps.take_back(instance, self.newer.heaps, inverted, restored)[0]
@@ -49,7 +50,7 @@ class ActorInverse:
         return self.older.decode(encode(fields))
 
     def losses(self, instance: object, converted: object) -> Examples:
-        """With the newer build: make the round trip, and return what does not survive it."""
+        """Make the round trip, with the newer build loaded, and return what does not survive it."""
         try:
             again = self._upcast(converted)
         except MemoryError:

@@ -20,7 +20,8 @@ from .type_changes import Choice, Field, Record, TypeChanges
 from .whole_numbers import as_integer
 
 DECODER_HARMS = (Harm.UNREADABLE, Harm.RETIRED)
-"""An upcaster may repair these without naming the field, because the decoder notices if it does not."""
+"""The harms that an upcaster may repair without naming the field, because the decoder notices if it
+does not."""
 
 
 class ClassChange(TypeChanges):
@@ -43,7 +44,8 @@ class ClassChange(TypeChanges):
         return sorted(self.renames.get((cls.__name__, names[0]), names[:1]))
 
     def problems_after(self, stored: Fields, results: list[Fields]) -> set[Problem]:
-        """Like `problems`, given each upcaster's result, once the new class has decoded the last."""
+        """Return an object's problems, given each upcaster's result. Call this once the new class
+        has decoded the last result."""
         problems = {each for each in self.problems(stored) if each.harm not in DECODER_HARMS}
         problems.update(self._left_out(stored, results))
         problems.update(self._moved_to_gone_fields(results[-1]))

@@ -97,7 +97,7 @@ def _records_in(root: type) -> frozenset[type]:
 
 
 def _fields(cls: Any) -> tuple[Any, ...]:
-    """A TypedDict has none."""
+    """Return the fields of a record. A TypedDict has none."""
     if attrs.has(cls):
         return attrs.fields(cls)
     return dataclasses.fields(cls) if is_record(cls) else ()

@@ -73,11 +73,11 @@ class Declarations:
     removed: frozenset[str] = frozenset()
     """The full names of all that the App lists as removed."""
     is_upcast: bool = False
-    """Whether any upcaster of the class runs. Only then can the next two have names."""
+    """Whether any upcaster of the class runs. Otherwise `drops` and `reinterprets` are empty."""
     drops: frozenset[str] = frozenset()
     reinterprets: frozenset[str] = frozenset()
     unit_changes: frozenset[Retyping] = frozenset()
-    """For a message: the changes of type that may be changes of unit (unit_changes.py)."""
+    """The changes of a message's types that may be changes of unit (unit_changes.py)."""
 
     @staticmethod
     def of(removed: frozenset[str], versions: Versions, stored_version: int) -> Declarations:

@@ -100,7 +100,8 @@ def _is_described(former: FormerKeyType, new: App) -> bool:
 
 
 def _former_key_test(former: FormerKeyType, new: App) -> KeyTest | None:
-    """Only a wrong reading counts. A build that merely cannot read such a key loses nothing."""
+    """Make a test for the keys of a former type that the new build would misread, or return None. A
+    build that merely cannot read such a key loses nothing."""
     actor = new.actor_types.get(former.actor_type)
     if actor is None:
         return None

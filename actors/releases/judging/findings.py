@@ -12,7 +12,8 @@ from ..converting.findings import Holders, Instances
 from .declarations import Problem
 
 HASH_BYTES = 7
-"""A hash of this size is an ordinary integer to a Table and to msgpack."""
+"""The size of an actor's hash, which is small enough to be an ordinary integer to a Table and to
+msgpack."""
 
 
 @define(eq=False)
@@ -20,18 +21,19 @@ class Findings:
     """What is known about the actors that were examined.
 
     The *fingerprint* decides whether a release that raised a class's version can be rolled back.
-    No upcaster runs backwards, so that is safe only while the actors still have their old values.
-    If the upcasters changed no actor, the release stores a hash of them all in
-    `State.fingerprints`. A rollback computes that hash again, and is refused if the stored one is
-    missing or differs. XOR lets a preparation replace one actor's share when a command changes it.
+    Without inverses, that is safe only while the actors still have their old values. If the
+    upcasters changed no actor, the release stores a hash of them all in `State.fingerprints`. A
+    rollback computes that hash again, and is refused if the stored one is missing or differs. XOR
+    lets a preparation replace one actor's share when a command changes it.
 
     Invariant: `fingerprint` is the XOR of `hashes`.
     """
 
     holders: Holders[Problem] = Factory(Holders[Problem])
-    """By problem."""
+    """The actors that have each problem."""
     rewritten: Holders[str] = Factory(Holders[str])
-    """By field that an upcaster has returned with another value; empty unless a migration follows."""
+    """The actors for each field that an upcaster has returned with another value; empty unless a
+    migration follows."""
     hashes: Instances = Factory(Instances)
     """If the version changes: a hash of each actor whose values are the same in both versions. It
     covers the key, and the encoding under the higher version."""

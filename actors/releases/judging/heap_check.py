@@ -1,7 +1,8 @@
 """Judges an actor by the objects that it really holds, where no schema describes them.
 
-It is written as a heap and read with the new build's classes (heaps/loading.py). What that loses is a
-problem like a field that is gone, and whatever else does not fit makes the actor unreadable.
+The actor is written as a serialized graph and read with the new build's classes (heaps/loading.py).
+What that loses is a problem like a field that is gone, and whatever else does not fit makes the
+actor unreadable.
 """
 
 from collections.abc import Iterator, Mapping
@@ -33,14 +34,14 @@ class Result(NamedTuple):
     is_unchanged: bool
     """Whether the upcasters, if there are any, have left all as it was."""
     rewritten: list[str]
-    """The fields that they may have changed."""
+    """The fields that the upcasters may have changed."""
     is_checked: bool
     """Whether a check of the whole actor, with its validators, could find nothing."""
 
 
 @frozen(eq=False, slots=False)
 class HeapCheck:
-    """For the actors of one type."""
+    """The check of the actors of one type that are stored as graphs."""
 
     old: ActorType
     new: ActorType
@@ -57,7 +58,8 @@ class HeapCheck:
         return self._takes_all or self.old.heaps.may_hold_undeclared
 
     def takes(self, instance: object) -> bool:
-        """If not, the actor is a tree in both builds."""
+        """Return whether this check handles an actor. If not, the actor is a tree in both
+        builds."""
         return self._takes_all or self.old.heaps.is_needed(instance)
 
     def examine(

@@ -42,9 +42,10 @@ class Harm(IntEnum):
     """What the new build would do to a value."""
 
     DROPPED = auto()
-    """Its field is gone, or an upcaster leaves it out."""
+    """The value's field is gone, or an upcaster leaves it out."""
     REPLACED = auto()
-    """Its field is gone, and a new one of the same type gets a default: probably a rename."""
+    """The value's field is gone, and a new one of the same type gets a default: probably a
+    rename."""
     UNREADABLE = auto()
     RETIRED = auto()
     """It is a member that its enum has lost, and whose value a later build could use again."""
@@ -87,14 +88,15 @@ class Part:
     rewrite: Callable[[State, Any, list[Message | None]], None] | None = None
     """Replaces the messages of a thing, except where the list has None."""
     replace: Callable[[State, list[tuple[Any, Message]]], None] | None = None
-    """For a part that only clients read: gives all of these things another message."""
+    """Gives all of these things another message, in a part that only clients read."""
     is_empty: Callable[[State], bool] = lambda _: False
-    """True only if it has no items. Then its classes, which may be thousands, need no comparison."""
+    """Returns True only if the part has no items. Its classes, which may be thousands, then need no
+    comparison."""
 
     @property
     def harms_of_rollback(self) -> frozenset[Harm]:
-        """A rollback retires no member of an enum in an event, which a later release can read
-        again (former_events.py)."""
+        """The harms that count in a rollback. A lost member of an enum in an event does not, since
+        a later release can read it again (former_events.py)."""
         if Harm.UNREADABLE in self.harms or self.stake is Stake.SPARE:
             return self.harms
         return self.harms - {Harm.RETIRED}
@@ -140,7 +142,8 @@ def effect_classes(schema: Schema) -> set[int]:
 
 
 def _effect_and_result_classes(schema: Schema) -> set[int]:
-    """A schema does not say which class is an effect's result, so any that could be one counts."""
+    """Return the effects and their possible results. A schema does not say which class is an
+    effect's result, so any that could be one counts."""
     effects = effect_classes(schema)
     boxes = {schema["messages"][str(id)]["name"] + ":reply" for id in effects}
     results = {
@@ -154,7 +157,8 @@ def _effect_and_result_classes(schema: Schema) -> set[int]:
 # The parts
 
 SILENT_HARMS = frozenset((Harm.REPLACED, Harm.RETIRED, Harm.MISREAD))
-"""Nothing runs an event or a reply, so a wrong reading matters most (message_check.py adds the rest)."""
+"""The harms that raise no error. Nothing runs an event or a reply, so these matter most there
+(message_check.py adds the rest)."""
 ADD_AN_UPCASTER = "give the event a new version and an @upcast"
 
 TIMERS = Part(

@@ -56,7 +56,7 @@ class KeyCheck:
 
     @staticmethod
     def between(old: ActorType, new: ActorType, *, by_name: bool = False) -> KeyCheck | None:
-        """The check for these classes; None if no key needs to be looked at."""
+        """Make the check for these classes, or return None if no key needs to be looked at."""
         if old.key is not new.key:
             return None  # The judge refuses the build.
         if not (old.has_text_keys or new.has_text_keys):

@@ -72,8 +72,8 @@ class LoadCheck:
         return cache(decoder)
 
     def changes(self, body: bytes, loaded: object, stored: Fields | None = None) -> Examples:
-        """What differs between these bytes and the object that was loaded from them. `stored` has
-        the fields that the upcasters got, if any have run."""
+        """Return what differs between these bytes and the object that was loaded from them.
+        `stored` has the fields that the upcasters got, if any have run."""
         root = self.change.root.new
         found = self._changes_in(root, body, loaded)
         if found and stored is not None and self._runs_code:
@@ -91,7 +91,8 @@ class LoadCheck:
     def combined(self, problems: set[Problem], changes: Examples) -> set[Problem]:
         """All problems of an object, given those that follow from its types.
 
-        Those include merged duplicates and rounded integers, which an upcaster may declare.
+        The problems from its types include merged duplicates and rounded integers, which an
+        upcaster may declare. They are not reported a second time as changes.
         """
         lossy = problems & self.change.lossy
         names = {problem.name for problem in lossy}

@@ -36,7 +36,7 @@ class MessageCheck:
     builds: BuildPair
     state: State
     examples: Examples = Factory(Examples)
-    """For each change of a value, the first one that was found."""
+    """The first example of each change of a value."""
     _harmed: dict[Part, list[Harmed]] = Factory(dict[Part, list[Harmed]])
     _changes: dict[int, ClassChange | None] = Factory(dict[int, ClassChange | None])
     _first_errors: dict[int, str] = Factory(dict[int, str])
@@ -141,7 +141,8 @@ class MessageCheck:
         return MessageRewrites(self.builds)
 
     def _change_of(self, id: int) -> ClassChange | None:
-        """None if the message is gone, or no longer goes to the same kind of method and actor."""
+        """Return the change of a message class, or None if the message is gone, or no longer goes
+        to the same kind of method and actor."""
         if id not in self._changes:
             old = self.builds.old_classes.find("messages", id)
             new = self.builds.new_classes.find("messages", id)
@@ -217,7 +218,8 @@ class MessageCheck:
         return True
 
     def _changes_in(self, message: Message, stored: Fields, result: Fields) -> Examples:
-        """A hook runs whenever a message is read, so what counts is what the active build's makes of it."""
+        """Return what the new build's loading changes in a message. A hook runs whenever a message
+        is read, so the baseline is what the active build's hook makes of it."""
         loading = self._loading(message.id)
         if not (self.builds.compares_values and loading.is_needed):
             return {}

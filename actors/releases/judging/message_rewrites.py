@@ -242,7 +242,7 @@ class _Editor:
 
     @cached_property
     def _defaults(self) -> dict[str, list[tuple[list[str], object]]]:
-        """For each class, the names and the default of each field that has one."""
+        """The names and the default of each field that has a default, by class."""
         found: dict[str, list[tuple[list[str], object]]] = {}
         for key, owner in self._classes.items():
             defaults = fixed_defaults(owner.cls)
@@ -261,7 +261,8 @@ class _Editor:
 def _unless_unreadable(
     rewrite: Callable[[Message], Message | None], message: Message
 ) -> Message | None:
-    """What cannot be read is for the judge to refuse, or to give up."""
+    """Rewrite a message, or return None if it cannot be read. The judge refuses or gives up such a
+    message."""
     try:
         return rewrite(message)
     except MemoryError:

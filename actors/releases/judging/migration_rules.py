@@ -20,9 +20,10 @@ from ...versions import Versions
 from .build_pair import BuildPair
 
 OUTDATED, UNDONE, REVERTED = MARKS = "outdated", "undone", "reverted"
-"""What the state can say about a migration, in the form that the frozen rules gave it
-(releases/frozen/migration_history.py). Any release or rollback may pass from those rules to these and
-back. So a rollback here sets the first two: it cannot know that the migration's work has survived."""
+"""The marks that the state can have on a migration, in the form that the frozen rules gave them
+(releases/frozen/migration_history.py). Any release or rollback may pass from those rules to these
+and back. So a rollback here sets OUTDATED and UNDONE, since it cannot know that the migration's
+work has survived."""
 INVERTED = "inverted"
 """The mark of a migration whose inverse has run."""
 
@@ -132,8 +133,8 @@ class MigrationRules:
         return is_deleted and self._rules.past_migrations_return
 
     def _ambiguous_returns(self) -> Iterator[str]:
-        """Deploying the previous build may undo a revert, or a cleanup. Its migration must run in the
-        first case, and could destroy values in the second."""
+        """Yield a refusal if deploying the previous build brings back a past migration. That may
+        undo a revert, where the migration must run, or a cleanup, where it could destroy values."""
         for name in self._new.migrations:
             if self._is_restored(name) and self._after_rollback(name) == "run":
                 yield (
@@ -146,7 +147,7 @@ class MigrationRules:
         return self._options(name).on_return
 
     def _requirements(self) -> Iterator[tuple[str, str]]:
-        """Yield each migration that must have run, after what relies on it."""
+        """Yield pairs of what relies on a migration, and the migration that must have run."""
         old, new = self._old, self._new
         stored = [
             actor

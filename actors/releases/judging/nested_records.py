@@ -53,7 +53,8 @@ class RecordFinder:
         return found
 
     def _search(self, shape: _Shape, values: list[Any], found: Records) -> None:
-        """It takes all values of one shape together, so that a long list costs few calls."""
+        """Collect the records in all values of one shape. Taking them together keeps the calls for
+        a long list few."""
         if not values:
             return
         maps: list[Any] = [each for each in values if isinstance(each, dict)]
@@ -79,7 +80,7 @@ class RecordFinder:
         return {name: shape for field, shape in shapes if shape for name in names_of(field)}
 
     def _shape_of(self, type_: Type) -> _Shape | None:
-        """None if the type holds no record."""
+        """Describe where a type holds records, or return None if it holds none."""
         shape = _Shape()
         for alternative in alternatives(self._schema, type_):
             kind, inner, _ = split_type(alternative)
@@ -98,5 +99,6 @@ class RecordFinder:
 
     def _note_class(self, key: str) -> None:
         if key not in self._shapes_by_class:
-            self._shapes_by_class[key] = {}  # It is noted first, since a class may contain itself.
+            # The class is entered first, since it may contain itself.
+            self._shapes_by_class[key] = {}
             self._shapes_by_class[key] = self._shapes_of_fields(self._schema["classes"][key])

@@ -71,7 +71,7 @@ class StrictJudge:
     def __init__(
         self, builds: BuildPair, state: State, may_drop: bool, dropped_classes: Collection[str]
     ) -> None:
-        """`dropped_classes`: the classes whose actors an operator wants a rollback to drop."""
+        """`dropped_classes` are the classes whose actors an operator wants a rollback to drop."""
         self.old = builds.old
         self.new = builds.new
         self.state = state
@@ -148,7 +148,8 @@ class StrictJudge:
     def judge(
         self, prepared: Mapping[int, Findings], broken_indexes: list[str] | None = None
     ) -> Verdict:
-        """`broken_indexes`: the faults of the unique indexes, if a preparation has found them."""
+        """Return the verdict, or raise BuildRefused. `broken_indexes` has the faults of the unique
+        indexes, if a preparation has found them."""
         dropped = list(self._operators_drops())
         faults = self._faults()
         if not self._builds.compares_values:
@@ -369,7 +370,8 @@ class StrictJudge:
                     yield self._actor_obstacle(id, problem, holders[problem])
 
     def _example_of(self, check: ActorCheck, problem: Problem, holders: Instances) -> str:
-        """It is about the first key, whatever the order in which the actors were examined."""
+        """Describe what a problem does to the actor with the least key, so that the text does not
+        depend on the order in which the actors were examined."""
         key = min(holders)
         instances = as_written(check.old, self.state.actors[check.old.id], self.state)
         with self.converting():
@@ -452,8 +454,9 @@ class StrictJudge:
             self._give_ups += ((part.give_up, thing) for thing, _ in harmed)
 
     def _gives_up(self, part: Part, problems: set[Problem]) -> bool:
-        """A rollback keeps what is owed, if it only changes values. A given-up effect or a dropped
-        result survives whatever a pending one does."""
+        """Tell whether a thing with these problems is given up. A rollback keeps owed work if it
+        only changes values. A given-up effect or a dropped result survives whatever a pending one
+        would."""
         if part in (GIVEN_UP_EFFECTS, DROPPED_RESULTS):
             return not all(map(self._is_tolerable, problems))
         if part.stake is not Stake.SPARE and all(each.change == IRREVERSIBLE for each in problems):
@@ -507,7 +510,8 @@ class StrictJudge:
             yield timer, {problem for problem in problems if problem.declaration}
 
     def _unconverted_timers(self, outputs: Iterable[Output]) -> Iterator[Obstacle]:
-        """The other problems, of the timers that the migrations with these outputs have left."""
+        """Yield the problems that no declaration settles, for the timers that the migrations with
+        these outputs have left."""
         cancelled = set[tuple[object, int, bytes]]()
         deleted = set[tuple[int, bytes]]()
         for output in outputs:

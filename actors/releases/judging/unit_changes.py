@@ -23,7 +23,7 @@ class UnitChanges:
 
     @classmethod
     def between(cls, old: StoredClasses, new: StoredClasses, app: App) -> UnitChanges:
-        """`app` is the new build."""
+        """Find the changes of unit between two builds. `app` is the new build."""
         retypings: set[Retyping] = set()
         reinterpreted: set[str] = set()
         for id, actor in app.actor_types.items():

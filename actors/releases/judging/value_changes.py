@@ -52,7 +52,8 @@ class ValueComparison:
 
     root: StoredClass
     is_upcast: bool
-    """An upcaster may spell a value in any way that its type reads. A stored text has to stay as it is."""
+    """Whether the values come from an upcaster, which may spell a value in any way that its type
+    reads. A stored text has to stay as it is."""
 
     def changes(self, owner: StoredClass, given: Fields, loaded: Fields) -> Iterator[ValueChange]:
         """Yield the changes in one object of the class `owner`."""

@@ -10,7 +10,7 @@ from ...snapshot.reader import LoadBuild
 from ..converting.former_timers import PendingTimer
 
 RestoredFields = dict[bytes, dict[str, bytes]]
-"""By the key of an actor, the encoded values of fields that only the older build has."""
+"""The encoded values of the fields that only the older build has, by the key of their actor."""
 
 
 @frozen
@@ -19,9 +19,10 @@ class UndoneMigrations:
 
     names: tuple[str, ...] = ()
     fields: dict[int, RestoredFields] = Factory(dict[int, RestoredFields])
-    """What they have assigned through `former`, by actor type."""
+    """The fields that the inverses have assigned through `former`, by actor type."""
     timers: list[PendingTimer] = Factory(list[PendingTimer])
-    """What they have passed to `restore_timer`, with the older build's messages."""
+    """The timers that the inverses have passed to `restore_timer`, with the older build's
+    messages."""
     losses: list[str] = Factory(list[str])
     """The values that would not come back if the migrations ran again."""
 

@@ -23,7 +23,8 @@ from ...transaction.shapes import Shapes
 
 WIDENED = ("Decimal", "float")
 DIGITS_MAX = 4_000
-"""An exponent is short to store, however long its integer would be."""
+"""The most digits of a restored integer. A number with a huge exponent is short to store, but its
+integer is not."""
 
 
 def as_integer(stored: str | float) -> int | None:
@@ -41,7 +42,8 @@ def is_no_integer(stored: str | float) -> bool:
 
 
 def restore_integers(actor: object, shapes: Shapes) -> None:
-    """In an actor that was just read from a heap. Containers change in place, so they stay shared."""
+    """Turn the whole numbers back into integers in an actor that was just read from a serialized
+    graph. Containers change in place, so they stay shared."""
     for record in ObjectGraph(actor, Anatomy(shapes)).values.values():
         types = declared_types(type(record)) if type(record) in shapes.classes else None
         for name, info in (types or {}).items():

@@ -11,12 +11,12 @@ constructors.py         what stored objects lack, seen by running the constructo
 round_trip.py           the values that a release and its rollback do not return
 schema_check.py         the verdict without any data, for `leftfold schema`
 conversion_history.py   what a saved schema remembers of each upcaster and migration
-conversion_check.py     those that a release would skip, repeat or run out of order
+conversion_check.py     the conversions that a release would skip, repeat or run out of order
 older_clients.py        what breaks clients that still have the old classes
 declared_access.py      who may call and receive what
 guard_digests.py        tells whether a guard function has changed
 handler_decisions.py    a handler's own checks of access, and its `to=`
-code_slices.py          the parts of a handler that those depend on
+code_slices.py          the parts of a handler that those checks depend on
 access_changes.py       the ways in which a release widens access
 rollback_conditions.py  what could prevent a rollback
 """

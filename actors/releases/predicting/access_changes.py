@@ -1,7 +1,7 @@
 """Names each way in which a release or a rollback admits someone new, or may do so.
 
-Two guard functions cannot be ranked, so every change of one is named, as is that of a handler's check
-or of its `to=`. A change that only narrows access is not.
+Two guard functions cannot be ranked, so every change to a guard function is reported, as is every
+change to a handler's check or to its `to=`. A change that only narrows access is not reported.
 """
 
 from collections import defaultdict
@@ -33,11 +33,12 @@ from .handler_decisions import Decision
 
 WIDENS, MAY_WIDEN = "widens", "may widen"
 Change = tuple[str, str]
-"""One of those two verbs, and what has changed."""
+"""WIDENS or MAY_WIDEN, and a description of what has changed."""
 
 SOME_USERS = 1
 REACH = {NOBODY: 0, OWNER: SOME_USERS, USERS: 2, UNGUARDED: 3, ANYONE: 4}
-"""A function admits SOME_USERS. A web server keeps pages from what has no guard."""
+"""How many callers each rule admits, as a rank. A function admits SOME_USERS. UNGUARDED ranks below
+ANYONE, since a web server keeps pages from what has no guard."""
 AUDIENCES = {
     NOBODY: "no client",
     OWNER: "the owner",
@@ -49,8 +50,8 @@ CORRECTIONS = "Access widens: operators may now change values and call internal 
 
 
 def widenings_between(old: App, new: App, state: State, *, is_return: bool = False) -> list[str]:
-    """As `widenings`, for two Apps that have the ids of this state. With `is_return`, `new` is still
-    active, so it may emit more events before `old` replaces it for a while."""
+    """Return the `widenings` between two Apps that have the ids of this state. With `is_return`,
+    `new` is still active, so it may emit more events before `old` replaces it for a while."""
     recorded = state.first_events.actor_types()
     emitting = {id for id, actor in new.actor_types.items() if actor.audience.is_current}
 
@@ -91,8 +92,8 @@ def _of_calls(saved: Schema, old: Access, app: App) -> Iterator[tuple[str, Chang
 
 
 def _of_new(now: Permission, own: Guard | None, actor: ActorType, app: App) -> Iterator[Change]:
-    """A new method or event gives clients nothing unexpected, unless its `own` guard is more open than
-    that of its class."""
+    """Yield the changes for a new method or event. It gives clients nothing unexpected, unless its
+    `own` guard is more open than its class's."""
     yield from _of_ways_in(Permission(NOBODY), now)
     guard = class_guard(actor.cls)
     if now.web or guard is None or own is None:
@@ -163,7 +164,8 @@ def _shown_check(decision: Decision) -> str:
 
 
 def _new_receivers(was: list[Decision], now: list[Decision], access: Access) -> Iterator[str]:
-    """An event that is no longer sent, or is now kept from an open audience, widens nothing."""
+    """Describe each event that a handler may send to new receivers. An event that is no longer
+    sent, or is now kept from an open audience, widens nothing."""
     events = {each.emits for each in now}
     renamed = {each.code for each in was if each.emits and each.emits not in events}
     for sent in (each for each in now if each.emits and each.code not in renamed):

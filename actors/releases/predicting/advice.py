@@ -14,7 +14,8 @@ def advice_for(app: App) -> list[str]:
 
 
 def warn_of_broken_methods(old: App, new: App) -> None:
-    """Call it when `new` has become active."""
+    """Warn of the methods that older clients can no longer call. Call this when `new` has become
+    active."""
     for change in compare(old.shared_schema(), new.shared_schema(), only=changed_classes(old, new)):
         was = (old.commands | old.queries).get(change.id)
         if change.breaks and change.kind == "message" and was and not was.method.internal:

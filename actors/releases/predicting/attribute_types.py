@@ -36,7 +36,7 @@ DISPLAYS: dict[type, type] = {
 }
 ABSTRACT_MODULES = ("typing", "collections.abc", "numbers")
 WIDER_THAN_INT = frozenset(("float", "Decimal", "Fraction", "complex"))
-"""An `int` can stand for each of these, as in a declared field."""
+"""The classes for which an `int` can stand, as in a declared field."""
 
 
 @define
@@ -51,7 +51,7 @@ class Assignments:
 
     @property
     def classes(self) -> set[str]:
-        """All that are evident."""
+        """The names of all classes that the code shows."""
         return self.made | self.annotated
 
     def fits(self, cls: type) -> bool:
@@ -69,7 +69,7 @@ class Assignments:
 
 
 Change = tuple[Assignments, Assignments]
-"""Those of the active build, and those of the new one."""
+"""The assignments of the active build, and those of the new one."""
 
 
 def retyped_attributes(builds: BuildPair, state: State) -> Iterator[str]:
@@ -93,14 +93,15 @@ def retyped_attributes(builds: BuildPair, state: State) -> Iterator[str]:
 
 
 def retyping_warnings(builds: BuildPair, state: State) -> list[str]:
-    """The same as warnings, since no guess may keep an operator from going back."""
+    """Return the findings of `retyped_attributes` as warnings, for a rollback. No guess may keep an
+    operator from going back."""
     with suppress(Exception):  # A guess must not end the process.
         return [f"{each[0].upper()}{each[1:]}." for each in retyped_attributes(builds, state)]
     return []
 
 
 def _changes(old: ActorType, new: ActorType) -> dict[type, dict[str, Change]]:
-    """By new class and attribute."""
+    """Find the attributes that get a new type, by new class and attribute."""
     former, names = old.heaps.shapes.names, new.heaps.shapes.names
     before, after = _Reader(former), _Reader(names)
     upcast = [*map(new.versions.class_upcast_from, range(old.version, new.version))]
@@ -143,7 +144,7 @@ def _mistake_in(
 
 
 class _Reader:
-    """Of the sources of one build."""
+    """Reads the assignments in the sources of one build."""
 
     def __init__(self, names: Names) -> None:
         self._names = names
@@ -154,7 +155,7 @@ class _Reader:
         return {node.name: node for node in ast.walk(parsed(source)) if type(node) is ast.ClassDef}
 
     def assignments_of(self, cls: type) -> dict[str, Assignments]:
-        """By attribute, with those of its bases."""
+        """Return the assignments to each attribute in a class and its bases."""
         found = defaultdict[str, Assignments](Assignments)
         for base in cls.__mro__:
             definition = self._definitions_in(base.__module__).get(base.__name__)
@@ -208,7 +209,7 @@ def _assigned_by(method: ast.FunctionDef, parameters: dict[str, Any]) -> Iterato
 
 
 def _targets_of(node: ast.AST) -> Iterator[tuple[ast.expr, ast.expr | None, ast.expr | None]]:
-    """Each with its value and its annotation."""
+    """Yield each target of an assignment, with its value and its annotation."""
     if type(node) is ast.AnnAssign:
         yield node.target, node.value, node.annotation
     elif type(node) is ast.Assign:
@@ -226,7 +227,7 @@ def _unpacked(target: ast.expr, value: ast.expr) -> Iterator[tuple[ast.expr, ast
 
 
 def _class_of(value: ast.expr, module: ModuleType) -> type | None:
-    """None if the expression does not show it."""
+    """Return the class of an expression's value, or None if the expression does not show it."""
     match value:
         case ast.Constant(constant) | ast.UnaryOp(ast.USub(), ast.Constant(constant)):
             return type(constant)
@@ -240,7 +241,8 @@ def _class_of(value: ast.expr, module: ModuleType) -> type | None:
 
 
 def _classes_in(annotation: ast.expr, module: ModuleType) -> Iterator[str]:
-    """Only concrete ones, whose names the values' classes have."""
+    """Yield the names of the concrete classes in an annotation. No value has an abstract class as
+    its own."""
     if type(annotation) is ast.BinOp:
         yield from _classes_in(annotation.left, module)
         yield from _classes_in(annotation.right, module)

@@ -26,12 +26,12 @@ class Slicer:
         body = [definition.body] if isinstance(definition, ast.Lambda) else definition.body
         self._parents: dict[ast.AST, tuple[ast.AST, str]] = {}
         nodes: list[ast.AST] = [*body]
-        for node in nodes:  # It grows.
+        for node in nodes:  # The list grows during the loop.
             for name, child in _children(node):
                 self._parents[child] = node, name
                 nodes.append(child)
         self.nodes = sorted((node for node in nodes if hasattr(node, "lineno")), key=_position)
-        """In the order of the source."""
+        """The nodes of the body, in the order of the source."""
         self._setters = defaultdict[str, list[ast.AST]](list)
         for node in self.nodes:
             if name := _variable_set_by(node):
@@ -40,8 +40,8 @@ class Slicer:
     def slice_of(
         self, site: ast.AST, inputs: list[ast.AST], *, with_all_conditions: bool
     ) -> list[ast.AST]:
-        """`inputs` are the parts of `site` that matter. Unless all conditions count, only those do
-        that share a variable with them."""
+        """Return the nodes on which `site` depends. `inputs` are the parts of `site` that matter.
+        Without `with_all_conditions`, a condition counts only if it shares a variable with them."""
         variables = variables_in(self.with_setters(site, inputs)) - EVERYWHERE
         conditions = [
             condition
@@ -64,7 +64,7 @@ class Slicer:
         return found
 
     def shown_conditions(self, site: ast.AST) -> list[str]:
-        """Those of the `if` statements around a node, outermost first."""
+        """Return the conditions of the `if` statements around a node, outermost first."""
         return [
             ast.unparse(node.test if branch == "body" else ast.UnaryOp(ast.Not(), node.test))
             for node, branch in reversed([*self._ancestors(site)])
@@ -72,7 +72,7 @@ class Slicer:
         ]
 
     def _ancestors(self, node: ast.AST) -> Iterator[tuple[ast.AST, str]]:
-        """Innermost first, each with its field that leads to the node."""
+        """Yield a node's ancestors, innermost first, each with its field that leads to the node."""
         while node in self._parents:
             node, branch = self._parents[node]
             yield node, branch
@@ -83,7 +83,8 @@ class Slicer:
                 yield [ast.Constant(f"{type(ancestor).__name__}.{branch}"), *deciding]
 
     def _exits_before(self, site: ast.AST) -> Iterator[ast.AST]:
-        """The statements that can skip it. An exception also prevents what follows it."""
+        """Yield the `return`, `break` and `continue` statements that can skip a site. A `raise` is
+        left out, since it fails the whole handler."""
         around = {node for node, _ in self._ancestors(site)}
         for node in self.nodes:
             if _position(node) >= _position(site) or node in around:
@@ -96,7 +97,8 @@ class Slicer:
                     yield node
 
     def _parts_of_setter(self, setter: ast.AST) -> list[ast.AST]:
-        """Its statement, without any block, and the conditions of that."""
+        """Return the statement of a node that sets a variable, without any block, and the
+        statement's conditions."""
         for node in (setter, *(node for node, _ in self._ancestors(setter))):
             if isinstance(node, ast.comprehension):  # Its variables are its own.
                 break
@@ -112,7 +114,7 @@ def variables_in(nodes: Iterable[ast.AST]) -> set[str]:
 
 
 def names_in_order(nodes: Iterable[ast.AST]) -> list[str]:
-    """As `variables_in`, in an order that does not depend on the names."""
+    """Return the names that `variables_in` does, in an order that does not depend on the names."""
     names = (each.id for node in nodes for each in ast.walk(node) if isinstance(each, ast.Name))
     return [*dict.fromkeys(names)]
 
@@ -128,7 +130,7 @@ def _children(node: ast.AST) -> Iterator[tuple[str, ast.AST]]:
 
 
 def _variable_set_by(node: ast.AST) -> str:
-    """The variable that it assigns, or whose contents it changes; else empty."""
+    """Return the variable that a node assigns, or whose contents it changes, or ""."""
     match node:
         case ast.Name(name, ast.Store()) | ast.FunctionDef(name):
             return name

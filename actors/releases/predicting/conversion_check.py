@@ -198,7 +198,7 @@ def overtaken_migrations(saved: Schema, app: App) -> Iterator[Incompatibility]:
 
 
 def _classes_of(app: App, step: Step) -> set[int]:
-    """The actor types that a conversion may read or write."""
+    """Return the actor types that a conversion may read or write."""
     if step.from_version is not None:
         return {step.id} if step.kind == "actor" else set()
     named, _ = reach_of(app, app.commands[step.id])

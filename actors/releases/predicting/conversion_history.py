@@ -31,7 +31,7 @@ class Step(NamedTuple):
     kind: str
     id: int
     from_version: int | None = None
-    """None for a migration."""
+    """The version from which an upcaster converts; None for a migration."""
 
 
 class Record(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -42,7 +42,8 @@ class Record(msgspec.Struct, frozen=True, omit_defaults=True):
     """A hash that ignores formatting and comments; empty if there is no source, or no body."""
     from_version: int | None = None
     release: int = 0
-    """It rises with each freeze that adds conversions. 0 if nothing is known of their order."""
+    """A number that rises with each freeze that adds conversions; 0 if nothing is known of their
+    order."""
     branch: str = ""
     """Tells apart two freezes that took the same number, and that git has merged."""
 
@@ -96,7 +97,7 @@ def has_step(schema: Schema, step: Step) -> bool:
 
 
 def record_conversions(schema: Schema, conversions: Conversions) -> None:
-    """Add them to a schema that is to be saved."""
+    """Add the records of conversions to a schema that is to be saved."""
     for step, record in conversions.items():
         body = schema[f"{step.kind}s"][str(step.id)]
         body.setdefault(KEY, []).append(msgspec.to_builtins(record))
@@ -110,7 +111,8 @@ def forget_conversions(schema: Schema) -> None:
 
 
 def _code_of_upcaster(upcaster: Any) -> str:
-    """It covers the app's functions and the plain constants that the upcaster names."""
+    """Return a hash of an upcaster's code, which covers the app's functions and the plain constants
+    that it names."""
     functions = with_helpers([inspect.unwrap(upcaster)])
     try:
         bodies = [identity_of(source_of(function)) for function in functions]

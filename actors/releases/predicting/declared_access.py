@@ -57,7 +57,7 @@ class Access(msgspec.Struct, frozen=True):
     events: dict[str, Permission]
     corrections: bool
     handlers: dict[str, list[Decision]] = msgspec.field(default_factory=dict[str, list[Decision]])
-    """By the names that `handlers_of` gives, for those that decide anything."""
+    """The decisions of each handler that makes any, by the name that `handlers_of` gives it."""
 
     @property
     def has_guards(self) -> bool:
@@ -70,8 +70,8 @@ _known = WeakKeyDictionary[App, Access]()
 
 
 def access_of(app: App) -> Access:
-    """It is computed only once, so call it before the App's files may change, and while its modules
-    are those that `import` finds."""
+    """Return an App's permissions. They are computed only once, so call this before the App's files
+    may change, and while its modules are the ones that `import` finds."""
     if app.written not in _known:
         _known[app.written] = _read_access(app)
     return _known[app.written]
@@ -125,7 +125,8 @@ def with_access(schema: Schema, app: App, was_current: WasCurrent) -> Schema:
 
 
 def current_in(saved: Schema | None) -> WasCurrent:
-    """As far as a saved schema remembers."""
+    """Return a function that tells which events have had a current audience, as far as a saved
+    schema remembers."""
     if saved is None or (access := saved_access(saved)) is None:
         return lambda _actor_type, _id: False
     names = {name for name, event in access.events.items() if event.current or event.was_current}
@@ -133,12 +134,13 @@ def current_in(saved: Schema | None) -> WasCurrent:
 
 
 def saved_access(schema: Schema) -> Access | None:
-    """None for a file of leftfold 0.8.0 or earlier. Raises ValueError if the record is damaged."""
+    """Return the permissions in a saved schema, or None for a file of leftfold 0.8.0 or earlier.
+    Raises ValueError if the record is damaged."""
     return msgspec.convert(schema[ACCESS], Access) if ACCESS in schema else None
 
 
 def calls_of(app: App) -> dict[int, Route]:
-    """Its commands and queries, without the migrations."""
+    """Return an App's commands and queries, without the migrations."""
     migrations = {route.message_id for route in app.release_routes}
     return {id: route for id, route in (app.commands | app.queries).items() if id not in migrations}
 
@@ -153,17 +155,18 @@ def handlers_of(schema: Schema, app: App) -> Iterator[tuple[str, Route]]:
 
 
 def name_of_call(schema: Schema, id: int) -> str:
-    """Empty if the schema has no such message."""
+    """Return the name of a command or a query, or "" if the schema has no such message."""
     return _name(schema, "message", id)
 
 
 def name_of_event(schema: Schema, actor_type: int, id: int) -> str:
-    """As in "Said of Club"."""
+    """Return the name of one class's events of one kind, such as "Said of Club"."""
     return f"{_name(schema, 'message', id)} of {_name(schema, 'actor', actor_type)}"
 
 
 def _name(schema: Schema, kind: str, id: int) -> str:
-    """Classes with ids of their own may share a name."""
+    """Return a class's name in a schema. Its id is added if it has an explicit one, since such
+    classes may share a name."""
     if (definition := schema[f"{kind}s"].get(str(id))) is None:
         return ""
     name = definition["name"]
@@ -171,7 +174,7 @@ def _name(schema: Schema, kind: str, id: int) -> str:
 
 
 def _of_call(route: Route, rule: Rule, app: App) -> Permission:
-    """`rule` is that of its class."""
+    """Describe who may call a method. `rule` is the rule of its class."""
     method = route.method
     if method.internal:
         rule = NOBODY, ""
@@ -188,7 +191,7 @@ def _of_call(route: Route, rule: Rule, app: App) -> Permission:
 
 
 def _of_event(actor: ActorType, event: type, rule: Rule, app: App) -> Permission:
-    """`rule` is that of the actor's class."""
+    """Describe who may receive an event. `rule` is the rule of the actor's class."""
     is_web, audience = event in app.web, actor.audience_of(actor.emits[event])
     if guard := event_guard(event):
         rule = rule_of(guard, actor, app)

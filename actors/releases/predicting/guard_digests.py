@@ -46,7 +46,7 @@ from .code_slices import names_in_order
 DIGEST_BYTES = 6
 UNKNOWN = "unknown"
 IMPLICIT_METHODS = ("__call__", "__contains__", "__iter__")
-"""A guard uses these without naming them."""
+"""The methods that a guard may use without naming them."""
 
 
 class Excerpt(NamedTuple):
@@ -58,7 +58,8 @@ class Excerpt(NamedTuple):
 
 
 def digest_of(function: object, cls: type, app: App) -> str:
-    """`function` gets the actors of `cls`. If it cannot be described, the digest is UNKNOWN."""
+    """Return the digest of a guard function that gets the actors of `cls`, or UNKNOWN if it cannot
+    be described."""
     reach = _Reach(app, own_packages(app, function), [cls])
     try:
         return _digest([reach.text_of(function), *reach.members()])
@@ -67,7 +68,8 @@ def digest_of(function: object, cls: type, app: App) -> str:
 
 
 def digest_of_excerpts(excerpts: list[Excerpt], app: App, packages: set[str]) -> str:
-    """It leaves out the names of local variables. Raises whatever the app's values raise."""
+    """Return the digest of parts of functions, without the names of local variables. Raises
+    whatever the app's values raise."""
     reach = _Reach(app, packages, [excerpt.cls for excerpt in excerpts])
     parts: list[str] = []
     for function, _, nodes in excerpts:
@@ -122,7 +124,8 @@ class _Reach:
         self._queries: dict[object, Route] = {each.message: each for each in app.queries.values()}
         self._attributes = set(IMPLICIT_METHODS)
         self._texts: dict[int, tuple[object, str]] = {}
-        """By id. Each value is kept, so that no other gets its id."""
+        """The text of each value, by its `id`. The value is kept too, so that no other gets its
+        id."""
 
     def members(self) -> list[str]:
         """Describe what the attributes may refer to, including those that this finds."""
@@ -172,7 +175,8 @@ class _Reach:
         return not is_library(value, self._packages)
 
     def text_of(self, value: object) -> str:
-        """Equal for values that behave alike, in any process."""
+        """Describe a value with a text that is equal for values that behave alike, in any
+        process."""
         if id(value) not in self._texts:
             self._texts[id(value)] = value, "a cycle"
             self._texts[id(value)] = value, self._describe(function_of(value))
@@ -251,6 +255,7 @@ def _with_numbers(parts: Sequence[ast.AST], names: Sequence[str]) -> list[Any]:
 
 
 def _word_of(instruction: dis.Instruction) -> str:
-    """For a function without a source. This does depend on the version of Python."""
+    """Describe an instruction of a function without a source. This does depend on the version of
+    Python."""
     argument = "" if isinstance(instruction.argval, CodeType) else ascii(instruction.argval)
     return f"{instruction.opname} {argument}"

@@ -37,11 +37,11 @@ class Decision(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     check: str = ""
     emits: str = ""
     to: str = ""
-    """Empty for the event's usual audience."""
+    """The expression in `to=`; empty for the event's usual audience."""
     through: str = ""
     """The function that the handler calls for this, if it does not decide by itself."""
     code: str = ""
-    """Its digest; empty for an event that the handler never sends with `to=`."""
+    """The decision's digest; empty for an event that the handler never sends with `to=`."""
 
 
 UNREADABLE = Decision(check="code that leftfold cannot follow", code=UNKNOWN)
@@ -55,7 +55,7 @@ class _Code:
     ) -> None:
         self.function, self.cls, self.slicer = function, cls, Slicer(definition)
         self.scope = scope_of(function, packages)
-        """What its names refer to, including those that it imports."""
+        """What the function's names refer to, including the names that it imports."""
         self.value_of = Resolver(function, definition, known=self.scope).value_of
 
 
@@ -66,7 +66,7 @@ class _Trail(NamedTuple):
     inputs: list[ast.AST]
     """The parts of the deciding expression that matter."""
     steps: tuple[tuple[_Code, Any], ...]
-    """That expression, and then each call that leads to it, from the innermost outward."""
+    """The deciding expression, and then each call that leads to it, from the innermost outward."""
 
 
 class _TooManyTrails(Exception):
@@ -79,7 +79,8 @@ class DecisionReader:
     def __init__(self, app: App) -> None:
         self._app = app
         self._packages = {name for name in own_packages(app) if name.partition(".")[0] != OWN}
-        """Without leftfold's own actors, whose code is not part of an app's releases."""
+        """The app's packages, without those of leftfold's own actors, whose code is not part of an
+        app's releases."""
         self._routes: dict[object, Route] = {
             route.message: route for route in (app.commands | app.queries).values()
         }
@@ -91,7 +92,8 @@ class DecisionReader:
                 self._classes_with[name].append(cls)
 
     def decisions_of(self, route: Route) -> list[Decision]:
-        """In the order of the source. There are none for a handler without a source."""
+        """Return a handler's decisions, in the order of the source. A handler without a source has
+        none."""
         try:
             trails = self._trails_of(route.method.function, route.actor.cls)
             if route.method.kind not in ("query", "handler") or not self._app.guards_by_default:
@@ -155,7 +157,7 @@ class DecisionReader:
                     yield _Trail(named, inputs, (*steps, (code, site)))
 
     def _guarded_queries(self, code: _Code, site: ast.Call) -> Iterator[str]:
-        """The names of those that a call may run without `guarded=`."""
+        """Yield the names of the guarded queries that a call may run without `guarded=`."""
         for value, _ in self._values_called(code, site.func):
             message = value.message if isinstance(value, _native.Method) else value
             route = self._routes.get(message) if isinstance(message, type) else None
@@ -250,7 +252,7 @@ def _keyword(site: ast.AST, name: str) -> ast.expr | None:
 
 
 def _name_of(message: ast.expr) -> str:
-    """Without its arguments."""
+    """Return the text of a message's expression, without its arguments."""
     return ast.unparse(message.func if isinstance(message, ast.Call) else message)
 
 

@@ -87,14 +87,16 @@ def _outgoing(schema: Schema) -> set[int]:
 
 
 def _heirs(was: Schema, now: Schema) -> dict[str, Schema]:
-    """As `heirs_of`, but a message has each field under its oldest name."""
+    """Map each old field of a message to its new one, as `heirs_of` does. A message has each field
+    under its oldest name, so that name matches too."""
     current = {field["name"]: field for field in now["fields"]}
     oldest = {field["name"]: names_of(field)[-1] for field in was["fields"]}
     return {name: current[at] for name, at in oldest.items() if at in current} | heirs_of(was, now)
 
 
 def _lost_arguments(was: Schema, now: Schema) -> Iterator[str]:
-    """Declaring a removal does not help, since no command runs without an argument that was passed."""
+    """Warn of each argument that a command no longer takes. Declaring the removal does not help,
+    since a command is refused rather than run without an argument that was passed."""
     heirs = _heirs(was, now)
     for name in (field["name"] for field in was["fields"] if field["name"] not in heirs):
         yield (
@@ -113,7 +115,8 @@ class _Walk:
         self._is_read = is_read
         self._seen = set[tuple[str, str]]()
         self.resets: dict[str, str] = {}
-        """For each new field that it has met, the warning if its record travels both ways."""
+        """The warning for each new field that the walk has met, in case its record travels both
+        ways."""
 
     def fields(self, was: Schema, now: Schema, owner: str) -> Iterator[str]:
         """Yield the warnings about one class, and about those inside it."""

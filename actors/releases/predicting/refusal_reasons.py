@@ -36,8 +36,8 @@ class RefusalReasons:
     def of(
         cls, old: App, new: App, state: State, record: BuildRecord, load: LoadBuild | None
     ) -> RefusalReasons | None:
-        """None if the judge of this build stops at its first reason. Both Apps have the ids of the
-        log."""
+        """Make the reasons for a release, or return None if its judge stops at the first reason.
+        Both Apps have the ids of the log."""
         rules = Rules(record.rules)
         if not (new.is_strict_under(rules) and compares_values(state, rules)):
             return None

@@ -20,10 +20,11 @@ from ..judging.inventory import PARTS
 from ..judging.stored_classes import StoredClass
 
 USES = ("LOAD_ATTR", "STORE_ATTR", "LOAD_CONST")
-"""A frozen class passes the field's name to `object.__setattr__`."""
+"""The instructions that can name a field. A frozen class passes the name to `object.__setattr__`,
+as a constant."""
 SETTERS = ("setattr", "__setattr__")
 SETTER_DISTANCE_MAX = 3
-"""In instructions, from such a function to the field's name."""
+"""The most instructions between one of the SETTERS and the field's name."""
 
 
 class SkippedField(NamedTuple):
@@ -57,7 +58,8 @@ def skipped_hook_warnings(builds: BuildPair, state: State) -> list[str]:
 
 
 def _skipped_fields(builds: BuildPair, state: State) -> list[SkippedField] | None:
-    """None if the search fails. It runs none of the app's code."""
+    """Find the new fields that would keep their default, or return None if the search fails. This
+    runs none of the app's code."""
     try:
         return sorted({*_in_messages(builds, state), *_in_renamed_classes(builds, state)})
     except MemoryError:
@@ -115,7 +117,8 @@ def _added_fields(
 def _instructions_of(
     function: FunctionType, cls: type, seen: set[FunctionType]
 ) -> Iterator[dis.Instruction]:
-    """Those of the functions and methods that it names are inserted where it names them."""
+    """Yield a function's instructions. The instructions of each function or method that it names
+    are inserted where it names them."""
     seen.add(function)
     for each in dis.get_instructions(function):
         yield each

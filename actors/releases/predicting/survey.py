@@ -24,11 +24,12 @@ class _Walk:
     source: Instances
     shape: _native.Shape
     left: int
-    """At most this many are still examined, so that the walk ends while commands create more."""
+    """How many actors are still to be examined at most, so that the walk ends while commands create
+    more."""
     is_complete: bool = True
-    """False if it has passed over some."""
+    """False if the walk has passed over some actors."""
     _latest: Instances = Factory(Instances)
-    """Those of the latest step."""
+    """The actors of the latest step."""
 
     def step(self) -> int:
         """Examine a few more actors, and return their cost."""
@@ -53,7 +54,8 @@ class _Walk:
         return cost
 
     def findings(self) -> Findings:
-        """Without those about deleted actors, which a refusal could not quote."""
+        """Return the findings, without those about deleted actors, which a refusal could not
+        quote."""
         findings = self.check.findings
         keys = {key for table in findings.tables for key in table if key not in self.source}
         findings.forget(keys)
