@@ -191,7 +191,7 @@ static int note_dict_event(struct module_watch *watch, PyDict_WatchEvent event, 
         return 1;
     size_t number = entry->number;
     if (number & IS_CACHE)
-        return event != PyDict_EVENT_ADDED || watch_cache_entry(watch, key, value, number);
+        return event != PyDict_EVENT_ADDED || (save_result(watch, dict, key) && watch_cache_entry(watch, key, value, number));
     if (PyODict_Check(dict) && event != PyDict_EVENT_MODIFIED) /* a comparison finds the changes of its keys */
         return 1;
     int has_name = key && PyUnicode_CheckExact(key);
@@ -199,7 +199,7 @@ static int note_dict_event(struct module_watch *watch, PyDict_WatchEvent event, 
     if (number & IS_NAMESPACE && is_bookkeeping(dict, key, value))
         return 1;
     if (!is_listed && has_name && event == PyDict_EVENT_ADDED && is_caching_property())
-        return watch_cached(watch, value, number);
+        return save_result(watch, dict, key) && watch_cached(watch, value, number);
     struct module_write write = {.subject = dict, .is_listed = is_listed};
     if (!counts(watch, &write))
         return 1;

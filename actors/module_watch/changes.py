@@ -32,6 +32,7 @@ class Saved(IntEnum):
     ORDER = 1
     SLOT = 2
     CONTENT = 3
+    RESULT = 4
 
 
 class Write(NamedTuple):
@@ -83,10 +84,15 @@ def _has_moved(write: Write) -> bool:
     return kept != [key for key in dict.__iter__(write.subject) if key in before]
 
 
-def _is_empty_default(mapping: object, value: object) -> bool:
+def _is_empty_default(mapping: object, value: Any) -> bool:
     """Reading a defaultdict adds an entry. If that failed, a lookup would fail for some keys only."""
     factory = mapping.default_factory if isinstance(mapping, defaultdict) else None
-    return factory is not None and _is_same(factory(), value)
+    if factory is None:
+        return False
+    default = factory()
+    if isinstance(default, defaultdict) and not default and type(value) is type(default):
+        return all(_is_empty_default(value, each) for each in dict.values(value))
+    return _is_same(default, value)
 
 
 def _are_same(old: Any, new: Any) -> bool:

@@ -26,7 +26,7 @@ enum plan { SKIP, ASK_PYTHON, ENTER, ENTER_AND_MARK };
 
 /* What a write has replaced. */
 struct module_write {
-    enum { SAVED_ENTRY, SAVED_ORDER, SAVED_SLOT, SAVED_CONTENT } kind; /* as `Saved` in changes.py */
+    enum { SAVED_ENTRY, SAVED_ORDER, SAVED_SLOT, SAVED_CONTENT, SAVED_RESULT } kind; /* as `Saved` in changes.py */
     int is_listed, line;
     PyObject *subject, *key, *old, *code; /* references, or NULL. `code` and `line` locate a write that is not listed */
     size_t offset;                        /* of a slot */
@@ -60,6 +60,7 @@ struct module_watch {
     int pauses;         /* how many `unchecked` blocks are running */
     int has_chores;     /* even a section without writes needs the slow steps */
     int has_unlisted;   /* one of the writes is not listed */
+    int has_passed;     /* the last check has found no change, and no such write has followed it */
     int marks_constants;
 };
 
@@ -94,7 +95,7 @@ static inline void close_section(struct module_watch *watch)
         return;
     if (watch->count || watch->has_chores)
         close_slowly(watch);
-    watch->is_open = watch->pauses = 0;
+    watch->is_open = watch->pauses = watch->has_passed = 0;
 }
 
 /* Call a method that watch.py defines, outside of the handler's checks and unseen by the barriers. Steals `new_arguments`,
@@ -118,6 +119,8 @@ PyObject *watch_values(struct module_watch *watch, PyObject *values, size_t numb
 /* Watch a value that a function or a property has cached in a watched dict. */
 int watch_cached(struct module_watch *watch, PyObject *value, size_t number);
 int watch_cache_entry(struct module_watch *watch, PyObject *key, PyObject *entry, size_t number);
+/* Remove a result from the dict of a cache, or from the object whose property has cached it. */
+int forget_result(PyObject *dict, PyObject *key);
 /* Keep an object out of the state, if a copy of it would not equal it. */
 int mark_if_unique(struct module_watch *watch, PyObject *value);
 
@@ -147,6 +150,8 @@ int save_attribute(struct module_watch *watch, struct module_write write, PyObje
 int save_order(struct module_watch *watch, struct module_write write);
 int save_slot(struct module_watch *watch, struct module_write write, size_t offset);
 int save_content(struct module_watch *watch, struct module_write write);
+/* Note that a result is about to be cached under this key. */
+int save_result(struct module_watch *watch, PyObject *dict, PyObject *key);
 /* Undo all writes, newest first. No exception may be set. */
 int undo_writes(struct module_watch *watch);
 void release_write(struct module_write *write);

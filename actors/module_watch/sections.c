@@ -225,7 +225,16 @@ int check_slowly(struct module_watch *watch)
     for (size_t at = first; new_compared && at < watch->compared_count; at++)
         if (differs(&watch->compared[at]))
             append_or_clear(&new_compared, PyTuple_Pack(2, watch->compared[at].object, watch->compared[at].content));
-    return tell_watch(watch, "judge", Py_BuildValue("NN", new_writes, new_compared));
+    watch->has_passed = tell_watch(watch, "judge", Py_BuildValue("NN", new_writes, new_compared));
+    return watch->has_passed;
+}
+
+static int has_changed_unlisted_compared(const struct module_watch *watch)
+{
+    for (size_t at = 0; at < watch->compared_count; at++)
+        if (!(watched_entry(watch, watch->compared[at].object)->number & IS_LISTED) && differs(&watch->compared[at]))
+            return 1;
+    return 0;
 }
 
 void close_slowly(struct module_watch *watch)
@@ -234,6 +243,7 @@ void close_slowly(struct module_watch *watch)
         return;
     PyObject *new_raised = PyErr_GetRaisedException();
     int may_have_spoiled_imports = watch->has_unlisted;
+    watch->has_unlisted |= watch->count && has_changed_unlisted_compared(watch); /* see `save_result` */
     allow_array_writes(watch, 1);
     int done = undo_writes(watch) && restore_compared(watch);
     if (done && may_have_spoiled_imports)

@@ -152,11 +152,29 @@ struct cache_link {
     PyObject *key, *result;
 };
 
-int watch_cache_entry(struct module_watch *watch, PyObject *key, PyObject *entry, size_t number)
+static int is_cache_link(PyObject *entry)
 {
     PyTypeObject *class = Py_TYPE(entry);
-    int is_link = class->tp_basicsize == sizeof(struct cache_link) && strcmp(class->tp_name, "functools._lru_list_elem") == 0;
-    PyObject *result = is_link ? ((struct cache_link *)entry)->result : entry;
+    return class->tp_basicsize == sizeof(struct cache_link) && strcmp(class->tp_name, "functools._lru_list_elem") == 0;
+}
+
+int forget_result(PyObject *dict, PyObject *key)
+{
+    PyObject *new_entry;
+    int found = PyDict_Pop(dict, key, &new_entry);
+    if (found > 0 && is_cache_link(new_entry) && Py_REFCNT(new_entry) == 2) { /* the other reference is that of the cache's ring */
+        struct cache_link *link = (struct cache_link *)new_entry;
+        link->previous->next = link->next;
+        link->next->previous = link->previous;
+        Py_DECREF(new_entry);
+    }
+    Py_XDECREF(new_entry);
+    return found >= 0;
+}
+
+int watch_cache_entry(struct module_watch *watch, PyObject *key, PyObject *entry, size_t number)
+{
+    PyObject *result = is_cache_link(entry) ? ((struct cache_link *)entry)->result : entry;
     int is_lasting = kind_of(result) ? 0 : is_lasting_key(watch, key, 0);
     return is_lasting > 0 ? watch_cached(watch, result, number | IS_CACHED) : is_lasting == 0;
 }

@@ -158,8 +158,7 @@ class ModuleWatch(_native.WatchedObjects):
             return
         if self.has_unlisted:
             self._spoiled_imports.append(module)
-        else:
-            self.add_modules([vars(module)])
+        self.add_modules([vars(module)])
 
     def forget_imports(self) -> None:
         """Take the modules that `add_import` has set aside out of `sys.modules` and their packages."""

@@ -80,6 +80,7 @@ static int append_write(struct module_watch *watch, struct module_write write)
     Py_XINCREF(write.code);
     watch->writes[watch->count++] = write;
     watch->has_unlisted |= !write.is_listed;
+    watch->has_passed &= write.is_listed;
     return 1;
 }
 
@@ -139,6 +140,15 @@ int save_content(struct module_watch *watch, struct module_write write)
     else
         write.old = PySequence_List(subject);
     return append_once(watch, write, HAS_SAVED_CONTENT);
+}
+
+/* A cached function may have made the change that fails this section. If its result stayed, the next handler would pass
+ * here and fail on every other replica. So a result lasts only if the section passes its check or changes nothing. */
+int save_result(struct module_watch *watch, PyObject *dict, PyObject *key)
+{
+    int may_follow_change = watch->has_unlisted || (watch->is_open && watch->compared_count);
+    struct module_write write = {.kind = SAVED_RESULT, .is_listed = 1, .subject = dict, .key = key};
+    return !may_follow_change || append_write(watch, write);
 }
 
 /* Undoing */
@@ -203,6 +213,8 @@ static int undo_write(const struct module_watch *watch, struct module_write *wri
         if (PyFunction_Check(subject))
             return PyObject_SetAttr(subject, write->key, write->old) == 0;
         return write->old ? PyDict_SetItem(subject, write->key, write->old) == 0 : remove_added_key(subject, write->key);
+    case SAVED_RESULT:
+        return watch->has_passed || !watch->has_unlisted || forget_result(subject, write->key);
     case SAVED_ORDER:
         return restore_order(subject, write->old);
     case SAVED_SLOT:
