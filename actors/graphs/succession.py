@@ -20,6 +20,7 @@ from functools import partial
 from types import BuiltinFunctionType, FunctionType, MethodType, ModuleType, SimpleNamespace
 from typing import Any
 
+from . import kinds
 from .leaves import leaf_of
 from .names import MISSING, SCALARS, SENTINELS, Names
 from .paths import Holder, attributes_in
@@ -181,6 +182,8 @@ class Succession:
             return () if self._have_same_members(was, now) else None
         if leaf := leaf_of(cls):
             return _leaf_pairs(leaf.parts, was, now)
+        if _is_value_of_library(cls, self._old):
+            return () if _are_equal(was, now) else None
         items, new_items = [*_items_of(was)], [*_items_of(now)]
         attributes, new_attributes = _attributes_of(was, self._old), _attributes_of(now, self._new)
         if len(items) != len(new_items) or not attributes.keys() <= new_attributes.keys():
@@ -220,6 +223,20 @@ def _plain_class(value: object) -> type:
     intercepts writes."""
     cls = type(value)
     return cls.__mro__[1] if "__shape__" in vars(cls) else cls
+
+
+def _is_value_of_library(cls: type, names: Names) -> bool:
+    """Tell whether only a library's `__eq__` can compare the instances, as with an amount of money."""
+    is_taken_apart = issubclass(cls, (*MAPPINGS, list, tuple, deque, SimpleNamespace))
+    is_library = not (is_taken_apart or kinds.is_compiled(cls) or names.is_own(cls))
+    return is_library and cls.__eq__ is not object.__eq__ and cls.__hash__ is not None
+
+
+def _are_equal(was: object, now: object) -> bool:
+    try:
+        return bool(was == now)
+    except Exception:  # noqa: BLE001 (amounts in two currencies may refuse a comparison)
+        return False
 
 
 def _leaf_pairs(parts_of: Any, was: object, now: object) -> Iterable[Pair] | None:

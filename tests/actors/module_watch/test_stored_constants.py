@@ -156,6 +156,14 @@ def test_other_content_is_refused_until_the_table_follows(define, changed):
     fold.check_replay()
 
 
+def test_a_value_of_a_library_is_a_part_of_the_content(define):
+    top = "from packaging.version import Version\nX = Price(1, [Version('%s')])"
+    fold = holding(define(top % "1.0", "X"))
+    fold.upgrade(define(top % "1.0", "X").app)
+    with pytest.raises(UpgradeRefused, match="content has changed"):
+        fold.upgrade(define(top % "1.1", "X").app)
+
+
 def test_only_what_is_stored_is_compared_and_a_constant_may_gain_attributes(define):
     fold = holding(define("X = {1: Price(1), 2: Price(2)}", "X[1]"))
     new = define("X = {1: Price(1), 2: Price(3)}\nvars(X[1])['note'] = ''", "X[1]")
