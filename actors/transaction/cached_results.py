@@ -89,7 +89,7 @@ def _drop(entries: Entries, stale: set[int]) -> None:
         _empty(*_keepers[id(entries)])
         return
     lasting: list[tuple[object, object]] = []
-    while stale:
+    while stale and entries:  # The watch over the modules may have dropped a key already.
         key, result = entries.popitem()  # A key whose hash has changed could not be deleted.
         if id(key) in stale:
             stale.remove(id(key))
