@@ -25,7 +25,7 @@ from .unions import TAG, expanded
 HINTS_MAX = 4_096
 """Renamers are cached by type, and a simulation defines thousands of those."""
 MARKED_NAME_HEAD = b"\xda"
-"""As in default_marks.h."""
+"""The first byte of a field's name that has a mark (default_marks.h)."""
 
 
 @frozen(init=False)

@@ -352,7 +352,8 @@ def state_fields(cls: type) -> tuple[tuple[str, int], ...]:
 
 
 FieldPath = tuple[tuple[type, type, str], ...]
-"""For each field: the class that has it, the one that defines its slot, and its name."""
+"""A way through fields. Each step has the class with the field, the class that defines its slot,
+and the field's name."""
 
 
 def table_paths(cls: type, before: FieldPath = ()) -> list[FieldPath]:

@@ -11,7 +11,7 @@ from ..protocol.failure import TEXT_MAX, describe_error
 from ..protocol.plain_text import str_of
 
 INTEGER_DIGITS_MAX = 4_300
-"""In JSON. This is msgspec's limit, which cannot be changed."""
+"""The most digits of an integer in JSON. This is msgspec's limit, which cannot be changed."""
 RECURSION_LIMIT = "calls and messages must have well under 1,000 levels, unless the app raises the recursion limit"
 
 

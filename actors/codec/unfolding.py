@@ -1,9 +1,9 @@
 """Shows a part of a graph as a tree, so that whatever reads trees can read it, and ends.
 
-Each object is shown once, at the place nearest to the root. The other forms are:
+Each object is shown once, at the reference nearest to the root. The other forms are:
 
-    {"$ref": "bids.orders[7]"}               another place of an object
-    {"$class": "Order", "left": 5}           an object whose class its place does not name
+    {"$ref": "bids.orders[7]"}               a further reference to an object
+    {"$class": "Order", "left": 5}           an object whose class its field does not name
     {"$class": "set", "$items": [1, 2]}      an undeclared container that JSON lacks; a dict has pairs
     {"$class": "Decimal", "$value": "1.50"}  an undeclared value that JSON lacks
     {"$name": "by_price"}                    a class or a function
@@ -40,7 +40,8 @@ from .unions import TAG, expanded, tag_of
 
 REF, NAME, OBJECTS = "$ref", "$name", "$objects"
 DEPTH_MAX = 24
-"""Each level may take three in JSON, whose readers stop at a hundred."""
+"""The deepest nesting that is shown. Each level may take three in JSON, whose readers stop at a
+hundred."""
 OPEN = inspect.AnyType()
 JSON_SCALARS = frozenset((type(None), bool, int, str))
 DECLARED_SCALARS = frozenset(row.cls for row in SCALARS.values())
@@ -49,7 +50,7 @@ MAPPINGS, COLLECTIONS = (dict, Table), (list, tuple, deque, set, frozenset)
 CODE = (type, FunctionType, BuiltinFunctionType, MethodType)
 CONTAINERS = (list, tuple, set, frozenset, deque, dict, defaultdict, Counter, OrderedDict)
 Info = inspect.Type | None
-"""The declared type of a place; None if it is unknown."""
+"""The declared type of a value; None if it is unknown."""
 Members = dict[tuple[int, type], tuple[Info, Info]]
 """The results of `member_for`, by the `id` of a type and by class. Each keeps that type alive."""
 _json_text = json.JSONEncoder(ensure_ascii=False).encode
@@ -67,13 +68,13 @@ class Spot:
     """The dict or the list in the result."""
     label: Any
     step: object
-    """How a path names it: an attribute's name, or a key or an index in a list."""
+    """The last step of the path: an attribute's name, or a list that holds a key or an index."""
     outer: Spot | None
     depth: int
     _path: str | None = None
 
     def path(self) -> str:
-        """As an operator writes it. The step of the root is its whole path."""
+        """Return the path as an operator writes it. The step of the root is its whole path."""
         if self.outer is None:
             return str(self.step).removeprefix(".")
         if self._path is None:
@@ -91,7 +92,8 @@ def key_text(key: object) -> str:
 
 
 def unfolded(value: Any, info: Info = None, unfolding: Unfolding | None = None) -> Any:
-    """The value itself, if it is a tree of declared types or of JSON's."""
+    """Return a tree that shows a value, or the value itself if it is already a tree of declared
+    types or of JSON's."""
     is_open = info is not None and isinstance(expanded(info), inspect.AnyType)
     if type(value) in JSON_SCALARS or not (is_open or may_be_in_graph(value)):
         return value
@@ -101,15 +103,16 @@ def unfolded(value: Any, info: Info = None, unfolding: Unfolding | None = None) 
 
 
 def glimpsed(value: Any, items_max: int, depth_max: int) -> Any:
-    """Like `unfolded`, with only the first items of each container, and with None for what lies deeper.
-    Its cost does not grow with the graph."""
+    """Unfold only the first items of each container, with None for what lies deeper. The cost does
+    not grow with the graph."""
     if not may_be_in_graph(value):
         return value
     return unfolded(value, None, Unfolding(items_max=items_max, depth_max=depth_max))
 
 
 def may_be_in_graph(value: object) -> bool:
-    """What has no identity has no owner, although it may hold something that has."""
+    """Tell whether a value may be or hold a part of a graph. A value without identity has no owner,
+    but may hold something that has one."""
     if not _native.count_owned() or _native.has_owner(value):
         return _native.has_owner(value)
     cls = type(value)
@@ -119,12 +122,14 @@ def may_be_in_graph(value: object) -> bool:
 
 
 def encode_unfolded(value: Any) -> bytes:
-    """For comparing and showing. That of an actor is a map of its fields, even if it is a heap."""
+    """Encode a value for comparing and showing. An actor becomes a map of its fields, even if it is
+    stored as a graph."""
     return encode(unfolded(value))
 
 
 def holds_objects(value: Any) -> bool:
-    """Whether it has an object in two places, or one of a class that its place does not name."""
+    """Return whether a value holds an object with two references, or one of a class that its field
+    does not name."""
     unfolding = Unfolding()
     if may_be_in_graph(value):
         unfolding.of(value, None)
@@ -137,12 +142,13 @@ class Unfolding:
 
     root_path: str = ""
     elsewhere: Callable[[Any, Spot], str | None] | None = None
-    """Given an object and where it would be shown, it may return the path of another place instead."""
+    """A function that gets an object and where it would be shown, and may return another path to
+    refer to instead."""
     members: Members = Factory(dict)
     items_max: int | None = None
     depth_max: int | None = None
     values_max: int | None = None
-    """With more attributes and items than this, the walk raises TooManyValues."""
+    """The most attributes and items to show. Beyond that, the walk raises TooManyValues."""
     has_marks: bool = False
     has_objects: bool = False
     has_met_graph: bool = False
@@ -365,7 +371,7 @@ def member_for(value: Any, info: Info) -> Info:
 
 @lru_cache(1_024)
 def declared_types(cls: type) -> dict[str, inspect.Type] | None:
-    """Those of a record's fields; None if msgspec cannot describe them."""
+    """Return the types of a record's fields, or None if msgspec cannot describe them."""
     try:
         info: Any = inspect.type_info(cls)
     except TypeError, NameError:

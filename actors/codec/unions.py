@@ -42,11 +42,11 @@ class TaggedUnion(metaclass=_AcceptsMembers):
     """Stands for one union. It has no instances."""
 
     classes: ClassVar[dict[str, type]]
-    """By tag."""
+    """The union's classes, by tag."""
     alternatives: ClassVar[tuple[Any, ...]]
     """All of the union's types, including the classes."""
     others: ClassVar[Any]
-    """The union of those that are not classes; None if there are none."""
+    """The union of the types that are not classes; None if there are none."""
 
     exists: ClassVar[bool] = False
     """Whether this process has any such union."""
@@ -105,7 +105,8 @@ def tagged(value: Any) -> Any:
 
 
 def _tagged(value: Any, above: set[int], is_member: bool = True) -> Any:
-    """`above`: the ids of the value's containers. A cycle is left for the encoder to refuse."""
+    """Tag the members of unions in a value. `above` has the ids of the value's containers. A cycle
+    is left for the encoder to refuse."""
     cls = cast("type[Any]", type(value))  # Quoted, as subscripting is slow.
     if cls in UNTOUCHED or (identity := id(value)) in above:
         return value

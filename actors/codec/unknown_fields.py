@@ -43,7 +43,7 @@ class UnknownField(NamedTuple):
 
     @property
     def dotted_name(self) -> str:
-        """Its name after those of the fields around it, without any index or key."""
+        """The field's name after those of the fields around it, without any index or key."""
         return ".".join([*(step.label for step in self.path if step.is_field), str(self.name)])
 
 
@@ -92,12 +92,12 @@ def _containers(
 
 
 def _entries(data: dict[Any, Any], mapping: inspect.DictType) -> Iterator[Part]:
-    """In msgpack, the keys may hold records too."""
+    """Yield a dict's keys and values. In msgpack, the keys may hold records too."""
     for key, item in data.items():
         yield key, key, mapping.key_type
         yield key, item, mapping.value_type
 
 
 def _pairs(data: list[Any], mapping: inspect.DictType) -> Iterator[Part]:
-    """JSON has such a dict as an array."""
+    """Yield the pairs of a dict that JSON has as an array."""
     return zip(count(), data, repeat(inspect.TupleType((mapping.key_type, mapping.value_type))))

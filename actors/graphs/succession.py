@@ -34,7 +34,7 @@ class Fate(Enum):
 
     GONE = auto()
     CHANGED = auto()
-    """Its name has other content, and the App does not follow it."""
+    """The constant's name has other content, and the App does not follow it."""
     UNNAMED = auto()
     """The build is from before constants had paths, so it gets a copy."""
 

@@ -70,7 +70,7 @@ class Adaptation:
 
     cls: type
     former: type | None
-    """Their class in the build that wrote them, if that is known."""
+    """The objects' class in the build that wrote them, if that is known."""
     names: Names
     """The stored attributes, under their new names."""
     stored_names: Names

@@ -66,7 +66,8 @@ def adopt_decoded(app: App, actor: ActorType, instances: Table[bytes, Any]) -> N
 
 
 def release_all(app: App, state: State) -> None:
-    """The cluster returns to older rules, which use only plain containers."""
+    """Stop tracking all actors, since the cluster returns to older rules, which use only plain
+    containers."""
     for id, actor in app.actor_types.items():
         if id in state.actors:
             app.shapes.classes[actor.cls].track(state.actors[id], False)

@@ -134,7 +134,8 @@ class Answers:
         return None
 
     def check_request(self, id: int, size: int) -> Answer | None:
-        """The refusal of arguments of this size, if any. execution.c leaves all such to Python."""
+        """Return the refusal of arguments of this size, if any. execution.c leaves all large
+        arguments to Python."""
         if size > MESSAGE_BYTES_MAX and self._rules.messages_enlarged:
             limit = max(MESSAGE_BYTES_MAX, self._limits.message_bytes_max)
             if size > limit:

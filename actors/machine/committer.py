@@ -1,7 +1,8 @@
 """Gives effect to what a handler leaves behind: its outputs, or the timer or result that it failed on.
 
-It runs when the outcome is settled, and nothing that it does can be rolled back. Outputs take effect
-in the order in which they were made. execution.c does the same for plain events and timers.
+The committer runs when the outcome is settled, and nothing that it does can be rolled back. Outputs
+take effect in the order in which they were made. execution.c does the same for plain events and
+timers.
 """
 
 import sys

@@ -35,9 +35,10 @@ from .recording.activities import Activity
 from .requests.effects import Effects
 
 ENTRY_ROOM = 1 << 16
-"""The room in a paced entry, in units so small that every timer takes at least one."""
+"""The capacity of a paced entry, in units so small that every timer takes at least one. A *pace*
+says how many timers of each method fit into one entry."""
 OUT_OF_TURN_MAX = 128
-"""A full entry also ends this many leases and backoffs."""
+"""How many leases and backoffs a full entry still ends."""
 
 
 class Turn(NamedTuple):
@@ -144,7 +145,7 @@ class DueTimers:
         return Turn(state.time_ns, state.timers.next_id, rooms * self.count_max, *sizes_at(pace))
 
     def _fire_in_order(self, turn: Turn, room: int) -> bool:
-        """Returns whether the entry is full."""
+        """Fire the due timers in order, and return whether the entry is full."""
         fired = self.fired
         while (timer := self._next(turn)) and room > 0 and len(fired) < turn.count_max:
             room_left = self._fire_in_c(timer, turn, room)
@@ -217,7 +218,8 @@ class DueTimers:
         return bool(overrun_ns) and self._is_any_due(overrun_ns)
 
     def _is_any_due(self, time_ns: int) -> bool:
-        """Replicas differ in which timers of quarantined actors they still see, so none counts."""
+        """Tell whether any timer is due. The timers of quarantined actors do not count, since
+        replicas differ in which of them they still see."""
         table = self.state.timers.by_id
         while (timer := table.first(False)) and timer.deadline_ns <= time_ns:
             if timer.owner not in self.state.quarantined:

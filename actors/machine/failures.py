@@ -132,7 +132,7 @@ class Failures:
         """How many queries of each handler have failed, and the last one's answer. Queries are in
         no log, so only this replica knows of them. An item is removed once it is reported."""
         self.raised = deque[Raised](maxlen=RECENT_MAX)
-        """Oldest first, until logic takes them."""
+        """The exceptions, oldest first, until the logic process takes them."""
         self.interruption: BaseException | None = None
         """The last error that has ended an entry, after a complete rollback of its handler."""
         self._text_bytes_max = text_bytes_max

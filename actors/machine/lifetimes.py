@@ -47,7 +47,8 @@ def orphan_jobs(app: App, state: State, owner: tuple[int, bytes]) -> None:
 
 
 def end_admissions(app: App, state: State, name: tuple[int, bytes]) -> None:
-    """A user who was present in a deleted actor has no access to the next one with its key."""
+    """End the admissions of wills to a deleted actor. A user who was present in it has no access to
+    the next actor with its key."""
     actor_type, key = name
     ids = {id for id, route in app.commands.items() if route.actor.id == actor_type}
     state.wills.forget_admissions_to(key, ids)

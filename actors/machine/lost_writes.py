@@ -1,4 +1,8 @@
-"""Fails a command or a query whose writes no commit would keep, and keeps what a nested query returns.
+"""Fails a command or a query that has made writes which no commit would keep.
+
+Such a write would be lost silently: a query stores nothing, and neither does a write to an actor
+after its deletion. The one exception is a default of a defaultdict that a nested query returns.
+That is stored, so that the caller can change it.
 
 lost_writes.c reads the undo log, and calls these functions with the writes whose owner it cannot
 find. Their verdicts are replicated, so each search is complete, and asks only which objects lead to
@@ -21,7 +25,7 @@ from ..table import Table
 
 CONTAINERS = (list, tuple, dict, set, deque, Table)
 SEARCHED_MAX = 10_000
-"""The objects that `may_hold` looks at."""
+"""The most objects that `may_hold` looks at."""
 
 Logged = list[tuple[int, object]]
 """Positions in the undo log, each with the object that was written to or deleted."""
@@ -30,7 +34,8 @@ Default = tuple[defaultdict[Any, Any], object, Any]
 
 
 def check_query_writes(writes: Logged, actors: Iterable[object]) -> None:
-    """Raise if a query has written to a part of one of these actors. Inside of a plain object it may."""
+    """Raise if a query has written to a part of one of these actors. A query may write inside a
+    plain object."""
     written = {id(owner) for _, owner in writes}
     for actor in {id(actor): actor for actor in actors}.values():
         if changed := _changed_part(actor, written, enters_plain=False):
@@ -100,7 +105,8 @@ def _mutable_ids(roots: Iterable[object]) -> set[int]:
 
 
 def _exposed_ids(answer: object) -> set[int]:
-    """The state holds nothing that a query has made, so the search does not enter it."""
+    """Return the ids of the objects that an answer leads to. The state holds nothing that a query
+    has made, so the search does not enter it."""
     return {id(part) for part in _parts([answer], enters_state=False)}
 
 

@@ -319,8 +319,8 @@ class Machine:
         )
 
     def drop_holds(self) -> bool:
-        """The last step of each entry: drop the holds that have reached a limit. Returns whether
-        one has yet to be reported to the operator."""
+        """Drop the holds that have reached a limit, as the last step of each entry. Returns whether
+        a dropped hold has yet to be reported to the operator."""
         state = self.state
         self.dropped_holds |= state.streams.drop_holds(state.events, state.time_ns, state.clock_ns)
         return bool(self.dropped_holds)
@@ -369,7 +369,7 @@ class Machine:
         self.preparation.advance(actors, is_late)
 
     def stop_preparing(self) -> None:
-        """Expect no build any more."""
+        """Stop expecting a build, and discard what was prepared for it."""
         self.preparation = None
         if self._executor.transaction is not None:
             self._executor.transaction.mark_changes({})
@@ -381,8 +381,8 @@ class Machine:
         self._note_writer(names, self.state.build)
 
     def _note_writer(self, names: bytes, otherwise: bytes = b"") -> None:
-        """Up to cluster version 6, give the next entries the results of the Python that wrote them.
-        Where the log does not say which that is, they get the running Python's results."""
+        """Record which Python wrote the next entries. Up to cluster version 6, they get the results
+        of that Python, or of the running one if the log does not say which it was."""
         writer = (
             None if self.active_rules.pythons_agree else python_of(names) or python_of(otherwise)
         )
@@ -391,7 +391,7 @@ class Machine:
             self.renew_executor()
 
     def name_build(self, record: BuildRecord) -> None:
-        """Record which build has applied the entries so far, since the snapshot does not."""
+        """Record which build has applied the entries so far, since the snapshot does not say."""
         assert self.build is None
         self.state.build = record.encode()
         if Rules(record.rules).transactions:
@@ -485,10 +485,14 @@ class Machine:
         self._executor.collect_garbage(generation)
 
     def observe(self, *, reads: set[Any] | None = None, changed: set[Any] | None = None) -> None:
-        """Have (actor type id, key as bytes) added to `reads` for each actor that a query reaches, and
-        to `changed` for each that a command, timer or result may have changed. The caller empties the
-        sets. In strict mode, `reads` also gets the actors that commands reach. Under older rules
-        `reads` stays empty, and `changed` is complete only in a machine that has a `watch`."""
+        """Collect the actors that executions read and change, each as (actor type id, key as
+        bytes).
+
+        `reads` gets each actor that a query reaches, and `changed` each that a command, timer or
+        result may have changed. The caller empties the sets. In strict mode, `reads` also gets the
+        actors that commands reach. Under older rules `reads` stays empty, and `changed` is complete
+        only in a machine that has a `watch`.
+        """
         self._observers.reads, self._observers.changed = reads, changed
         self._executor.observe(reads, changed)
 

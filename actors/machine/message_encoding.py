@@ -55,7 +55,7 @@ class HandlerEncoders:
         return lambda message: of_class(type(message), of_others)(message)
 
     def for_only(self, classes: Iterable[type]) -> Encode:
-        """Return an encoder for just these classes. That saves a call if they share one encoder, as
+        """Return an encoder for just these classes. This saves a call if they share one encoder, as
         they usually do."""
         encoders = {self._by_class[cls] for cls in classes}
         return encoders.pop() if len(encoders) == 1 else self.for_all()
@@ -91,6 +91,7 @@ def _encode_reduced(encode: Encode, message: object) -> bytes:
         return body
     refuse_emptied(message, WrongValue)
     reduced = without_subclasses(message)
-    # Unlike the classes that a process has loaded, the instances are the same on each replica.
+    # Ask about the instances, which are the same on each replica. The subclasses that a process has
+    # loaded are not.
     is_reduced = reduced is not message and holds_subclass(message)
     return encode(reduced) if is_reduced else body

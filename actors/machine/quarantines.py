@@ -211,7 +211,8 @@ def _pages_of(items: list[Dropped], bytes_max: int) -> Iterator[DroppedPage]:
 
 
 def _adopt_page(state: State, name: tuple[int, bytes], page: DroppedPage) -> None:
-    """An actor that is back in service may have newer items, so a late page changes nothing."""
+    """Replace an actor's dropped items with those of a page. An actor that is back in service may
+    have newer items, so a late page changes nothing."""
     if name in state.quarantined:
         state.timers.forget_dropped_if(name, page.replaces)
         for item in page.items:
@@ -264,8 +265,8 @@ def _replace_timers(state: State, record: QuarantineRecord) -> None:
 
 
 def marked(quarantine: Quarantine, actor: ActorType, instance: Any) -> Quarantine:
-    """The quarantine of an actor whose handler failed. A state that no snapshot can hold is
-    lost at the next one, so the actor must not be released."""
+    """Return the quarantine of an actor whose handler failed, marked if its state is lost. A state
+    that no snapshot can hold is lost at the next one, so the actor must not be released."""
     if instance is None or survives_serialization(ActorCodec(actor), instance):
         return quarantine
     return evolve(quarantine, code=str(Code.LOST_STATE))

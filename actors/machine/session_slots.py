@@ -1,8 +1,8 @@
 """Opens and closes clients' sessions, as the OPEN and CLOSE slots of an entry ask.
 
-It refers to the state, not the machine: a machine that is replaced must be freed at once, and an
-object that refers back to it would wait for a garbage collection, which never visits frozen
-objects.
+`SessionSlots` refers to the state, and not to the machine, to avoid a reference cycle. A machine
+that is replaced must be freed at once. In a cycle it would wait for a garbage collection, which
+never visits frozen objects.
 """
 
 import sys

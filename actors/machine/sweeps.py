@@ -1,13 +1,14 @@
 """Applies a sweep (machine_state/forgetting.py): removes the state's copies of past data.
 
-Events, stored replies, the dropped items of deleted actors, ended jobs and the reasons of dead letters
-go once they are older than a quarter of the period. The rest is for the snapshots and the log that hold
-them too (runtime/consensus/compaction/forgetting_schedule.py).
+Events, stored replies, the dropped items of deleted actors, ended jobs and the reasons of dead
+letters are removed once they are older than a quarter of the period. The rest of the period is the
+time for removing the snapshots and the log, which hold them too
+(runtime/consensus/compaction/forgetting_schedule.py).
 
 A reply loses only its content. Its request stays answered, so a retry never runs again (I9). Events
 that an exporter still needs stay. All that is owed stays too: parked timers, jobs that are debts,
-and the dropped items and given-up effects of living actors. The state then says which is the
-oldest.
+and the dropped items and given-up effects of living actors. The state then records which of these
+is the oldest.
 """
 
 import sys
@@ -77,7 +78,8 @@ def proceed(state: State) -> None:
 
 
 def _expire_dropped(state: State, cutoff_ns: int, rules: Rules) -> int:
-    """Returns the date of the oldest dropped item or given-up effect that is left."""
+    """Remove expired items, and return the date of the oldest dropped item or given-up effect that
+    is left."""
     timers = state.timers
     if rules.debts_outlast_cleanups:
         timers.expire_orphans(cutoff_ns, OWED_PER_ENTRY)
@@ -111,8 +113,8 @@ def _last_cutoff_ns(forgetting: Forgetting) -> int:
 
 
 def note_jump(state: State, index: int, time_ns: int) -> None:
-    """Log time is about to jump, as it does after an outage. Marks on both sides let the next sweep
-    remove all that has expired meanwhile."""
+    """Note that log time is about to jump, as it does after an outage. Marks on both sides of the
+    jump let the next sweep remove all that has expired meanwhile."""
     forgetting = state.forgetting
     if forgetting.period_ns and time_ns - state.time_ns >= forgetting.period_ns // MARKS_PER_PERIOD:
         before = _mark(state, state.index, forgetting.swept.oldest_ns)
@@ -139,7 +141,7 @@ def _expire_reasons(state: State, mark: Mark) -> None:
 
 
 def _expire_replies(state: State, cutoff_ns: int) -> int:
-    """Returns a time before which no remaining reply was made."""
+    """Erase the expired replies, and return a time before which no remaining reply was made."""
     forgetting = state.forgetting
     expired = [mark for mark in forgetting.marks if mark.time_ns <= cutoff_ns]
     if not expired:
@@ -154,7 +156,8 @@ def _expire_replies(state: State, cutoff_ns: int) -> int:
 
 
 def _oldest_copy(state: State, replies_ns: int, cutoff_ns: int) -> int:
-    """The date of the oldest other copy that is left. Notes what keeps it, if it should be gone."""
+    """Return the date of the oldest other copy that is left. If that copy should be gone, record
+    what keeps it."""
     forgetting = state.forgetting
     forgetting.exporter, forgetting.parked_timer = "", 0
     events_ns = state.events.oldest_ns or state.time_ns

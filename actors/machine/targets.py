@@ -122,7 +122,8 @@ class Targets:
         }
 
     def of(self, routes: dict[int, Route], *, known_fields: bool = False) -> dict[int, Target]:
-        """`known_fields`: refuse messages with fields that their class lacks."""
+        """Return the targets of these routes. With `known_fields`, they refuse messages with fields
+        that their class lacks."""
         targets: dict[int, Target] = {}
         for id, route in routes.items():
             shapes = None if route.method.kind == "query" else self._shapes.get(route.actor.id)
@@ -212,7 +213,8 @@ def _rows(app: App, metrics: memoryview | None) -> dict[int, int]:
 
 
 def _without_draws(decode: Decode, body: bytes) -> Any:
-    """A sender whose class lacks a field leaves its default to each replica."""
+    """Decode a request, and refuse it if a default is not deterministic. If the sender's class
+    lacks a field, each replica computes that field's default for itself."""
     if not RUNNING_ENTRY.rules.sources_logged:
         return decode(body)
     try:

@@ -1,8 +1,8 @@
 """The parts of the state that log time changes: when each next needs a TIME entry, and what that
 entry does to it.
 
-Guarantees: `CONSUMERS` is the only list of them, so none can have a deadline that no entry serves.
-Its order is replicated. An entry with a batch of jobs reaches none of them (machine.py).
+`CONSUMERS` is the only list of these parts, so none can have a deadline that no entry serves. Its
+order is replicated. An entry with a batch of jobs reaches none of them (machine.py).
 """
 
 from collections.abc import Callable
@@ -21,7 +21,8 @@ from .replay_only.listed_timers import fire_listed
 from .requests.web_requests import WebRequests
 
 EXPIRIES_PER_TIMEOUT = 8
-"""Sessions and receipts may expire late, and then all together: this often in a session's timeout."""
+"""How often sessions and receipts are expired within one session timeout. They may expire late, so
+that many expire together."""
 
 
 @define(eq=False)

@@ -1,9 +1,9 @@
 """The context of handlers that run as transactions (cluster version 6 and later).
 
-`send`, `emit`, `ask`, `set_timer`, `cancel_timer`, `start` and `delete` are C (the files *_calls.c),
-which leaves all but the common case to the methods here. transaction.c also calls this class whenever
-it needs Python: it must not refer to the executor, or a machine that is replaced would wait for a
-garbage collection.
+`send`, `emit`, `ask`, `set_timer`, `cancel_timer`, `start` and `delete` are C (the files
+*_calls.c), which leaves all but the common case to the methods here. transaction.c also calls this
+class whenever it needs Python. So the context must not refer to the executor: that would be a
+reference cycle, and a machine that is replaced would be freed only by a garbage collection.
 """
 # pyright: reportPrivateUsage=false
 
@@ -79,7 +79,8 @@ UNKNOWN_SAFETY = SafeUUID.unknown
 NESTED_QUERY_REMEDY = (
     "to skip a nested query's guard, the handler must use `context.query(..., guarded=False)`"
 )
-"""A page gets this too, so it is the same for every actor, whether or not that exists."""
+"""The remedy for a refused nested query. A page sees this text too, so it must not reveal whether
+the actor exists."""
 _new_object, _set_field = object.__new__, object.__setattr__
 
 
@@ -178,7 +179,8 @@ class TransactionContext(Context):
         route, encoded, copy = self._prepare_call("query", key, query)
         if not route.actor.is_keyless and not self._exists(route.actor.cls, key):
             if self._checks_queries and not route.method.internal:
-                self._check_query(route.message, encoded)  # A refusal hides that it is missing.
+                # The guard comes first, so that a refusal hides that the actor is missing.
+                self._check_query(route.message, encoded)
             raise Rejected(f"there is no {route.actor.name} {key!r}")
         return _unboxed(_native.call_actor(encoded, copy))
 
@@ -264,7 +266,7 @@ class TransactionContext(Context):
         return self._encode_kept(message)
 
     def _encode_kept(self, message: object) -> bytes:
-        """The body of a message that outlasts its call, and so counts among the outputs."""
+        """Encode a message that outlasts its call, and so counts among the outputs."""
         body = self._encode(message)
         if len(body) > SMALL_MESSAGE_BYTES_MAX:
             self._count_large_output(body)
@@ -336,7 +338,7 @@ class TransactionContext(Context):
     def _prepare_call(
         self, kind: str, key: Key, message: object, *, is_kept: bool = False
     ) -> tuple[Route, bytes, object]:
-        """The route, the key as bytes, and the message as its receiver would decode it."""
+        """Return the route, the key as bytes, and the message as its receiver would decode it."""
         route = self._app.route_for(type(message))
         if route.method.kind != kind:
             verbs = {"handler": "ask or send", "query": "query"}
@@ -416,7 +418,8 @@ class TransactionContext(Context):
         return encoded in self._state.actors[actor.id]
 
     def _subclasses(self, cls: type) -> list[type]:
-        """The App's classes that a base stands for; none if the App lists the base itself."""
+        """Return the App's classes that a base stands for, or none if the App lists the base
+        itself."""
         if cls in self._app._types or not self._rules.bases_stand_for_subclasses:
             return []
         return [listed for listed in self._app._types if cls in listed.__mro__]
@@ -504,7 +507,7 @@ class TransactionContext(Context):
                 raise Rejected(str(error)) from None
 
     def _note_creation(self, actor: ActorType, key: bytes, caller: str | None) -> None:
-        """`caller` is None unless a handler has created the actor."""
+        """Record that an actor was created. `caller` is None unless a handler has created it."""
         if caller:
             self._creations.add(self.position, caller, self._position[2])
             _native.on_rollback(CreationLog.undo, self._creations)
@@ -565,7 +568,7 @@ class TransactionContext(Context):
         self._depths.pop(name, None)
 
     def _copy_answer(self, answer: object, touched: Touched) -> object:
-        """A copy in which the actors are still themselves."""
+        """Return a deep copy of an answer that still refers to the same actors."""
         return deepcopy(answer, {id(instance): instance for _, _, instance in touched})
 
     def _check_deletions(self, deletions: lost_writes.Logged, writes: lost_writes.Logged) -> None:
@@ -682,7 +685,7 @@ class ContextOf:
 
 
 def _outgoing_classes(app: App) -> Iterator[type]:
-    """The classes that `_encode_readable` gets."""
+    """Yield the classes of events, timers and replies."""
     for actor in app.actor_types.values():
         yield from actor.emits
     yield from (route.message for route in app.timers.values())
@@ -705,7 +708,8 @@ def _unboxed(reply: Any) -> Any:
 
 
 def check_actor(shape: _native.Shape, name: str, instance: object) -> int:
-    """The depth of an actor. Raises WrongValue, with the path, if no snapshot can hold it."""
+    """Check an actor, and return its depth. Raises WrongValue, with the path, if no snapshot can
+    hold it."""
     path: list[Any] = []
     try:
         return shape.check(instance, path)
@@ -719,7 +723,8 @@ def check_actor(shape: _native.Shape, name: str, instance: object) -> int:
 
 
 def _path_text(path: list[Any]) -> str:
-    """C lists the steps from the inside out: a field's name, or a key or an index in a tuple."""
+    """Return a path as text. C lists the steps from the inside out. Each is a field's name, or a
+    tuple that holds a key or an index."""
     steps = [f".{step}" if type(step) is str else f"[{shown(step[0])}]" for step in path[::-1]]
     if path and type(path[0]) is not str and _is_secret(path[0][0]):
         steps[-1] = "[a key]"
@@ -733,7 +738,8 @@ def _wrong_value_at(path: list[Any], text: str) -> WrongValue:
 
 
 def _is_secret(key: object) -> bool:
-    """Whether a key is the value that has violated a constraint. A number may be a list's index."""
+    """Return whether a key is the value that has violated a constraint. An int never counts, since
+    it may be a list's index."""
     is_culprit = any(type(each) is type(key) and each == key for each in StateCheck.culprits)
     return is_culprit and type(key) is not int and RUNNING_ENTRY.rules.access_offered
 

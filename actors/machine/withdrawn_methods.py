@@ -44,8 +44,9 @@ def is_withdrawn(app: App, state: State, message_id: int, stamp: int) -> bool:
 
 
 def cancel_withdrawn_wills(wills: Wills, old: App, new: App, rules: Rules) -> None:
-    """Cancel the wills of the methods that a release withdraws. Any user can register one, and it
-    would meet only the new guard. So would an admitted one, once its actor is deleted."""
+    """Cancel the wills of the methods that a release withdraws. Any user can register a will, and
+    only the new build's guard would check it. The same holds for an admitted will, once its actor
+    is deleted."""
     guarded = {id for id in old.commands if _names_callers(old, id)}
     withdrawn = {id for id in guarded - new.web_ids if not _keeps_wills(old, new, id)}
     if rules.open_wills_cancelled:

@@ -39,7 +39,7 @@ class Form(NamedTuple):
     details: object = None
     is_mutable: bool = False
     convert: Callable[[Any], object] | None = None
-    """For a container that C cannot read: makes the list or dict as which it is written."""
+    """A function that makes the list or dict to write, for a container that C cannot read."""
 
 
 class Place(NamedTuple):

@@ -43,7 +43,7 @@ class ObjectTexts:
     former: FormerParts = field(factory=FormerParts)
     """The parts to show instead of the present ones (`Update.former`)."""
     former_numbers: dict[int, int] = field(factory=dict[int, int])
-    """By `id`, the numbers of the values that the graph no longer has."""
+    """The numbers of the values that the graph no longer has, by `id`."""
     has_met_large: bool = field(default=False, init=False)
     """Whether a text has left out most of a container."""
 

@@ -20,7 +20,7 @@ from .values import ABSENT, decoded, is_container, size_of, text_of
 SortKey = tuple[int, Decimal | int | float | str]
 MISSING, NUMBER, TEXT, CONTAINER, LARGE = range(5)
 TOO_LARGE: SortKey = LARGE, 0
-"""Of a field that is too large for the index."""
+"""The sort key of a field that is too large for the index."""
 KNOWN_MAX = 1_024
 EPOCH = datetime.fromtimestamp(0, UTC)
 

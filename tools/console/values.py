@@ -42,7 +42,7 @@ _SPACE_BEFORE_SPACE = re.compile(" (?= )")
 SET_EXTENSION = 127
 """The msgpack extension that holds the array of a set's members in a fingerprint."""
 PREVIEW_EXTENSION = 126
-"""The one that holds the text of a field with objects."""
+"""The msgpack extension that holds the text of a field with objects."""
 ARRAY_32, MAP_32 = b"\xdd", b"\xdf"
 
 

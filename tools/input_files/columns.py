@@ -97,7 +97,7 @@ class ColumnReader:
     """Why each refused column cannot be read, by position."""
     _units: dict[int, str] = field(factory=dict[int, str], init=False)
     _bare_numbers: dict[int, str] = field(factory=dict[int, str], init=False)
-    """By position, the first number other than zero that had no unit."""
+    """The first number other than zero that had no unit, by the position of its column."""
     _sign: DecimalSign | None = field(init=False)
     _order: DateOrder | None = field(init=False)
 

@@ -255,7 +255,7 @@ _SCALARS = (
 SCALARS: dict[type | None, ColumnType] = {each.classes[0]: each for each in _SCALARS}
 TEXT = SCALARS[str]
 JSONB = ColumnType("jsonb", (object,), _json)
-"""For values that are trees already."""
+"""The column type for values that are trees already."""
 
 
 def column_type(kind: info.Type) -> ColumnType:

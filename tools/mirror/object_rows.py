@@ -40,7 +40,7 @@ class ObjectRows:
 
     layout: Layout
     pending: dict[str, Cells | None] = field(factory=dict[str, Cells | None], init=False)
-    """By id. A row that is gone has None."""
+    """The pending rows, by id. A row that is gone has None."""
     long_keys: dict[str, str] = field(factory=dict[str, str], init=False)
     """It stays empty, since an id is never long."""
     misfits: set[str] = field(factory=set[str], init=False)

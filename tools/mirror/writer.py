@@ -318,7 +318,7 @@ class Writer:
         return [*self._tables, *self._object_tables]
 
     def _statements(self, session: Session) -> list[Statements]:
-        """For each table, in the order in which to write them."""
+        """Return the statements for each table, in the order in which to write the tables."""
         tables = {rows.layout.name: rows for rows in self._all_tables}
         constraints = prepare_constraints(session, self._locks, tables)
         return [Statements(session, tables[name], its) for name, its in constraints.items()]

@@ -95,7 +95,7 @@ class Update:
     former_classes: dict[Node, type] = field(factory=dict[Node, type])
     """The former class of each object that has been given another."""
     former: FormerParts = field(factory=FormerParts)
-    """By `id`, the former attributes and items of each value that was compared as a whole."""
+    """The former attributes and items of each value that was compared as a whole, by `id`."""
 
 
 class Graph:
@@ -105,7 +105,7 @@ class Graph:
         self.values = values
         self.root = Node(actor, type(actor), 0, None)
         self.nodes: dict[int, Node] = {id(actor): self.root}
-        """By the `id` of their values. At first, they are in breadth-first order."""
+        """The nodes, by the `id` of their values. At first, they are in breadth-first order."""
         self._by_namespace: dict[int, Node] = {}
         self._buffers: dict[Place, Any] = {}
         """A copy of the buffer in each place that holds one. The undo log does not name those."""

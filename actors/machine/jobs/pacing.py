@@ -25,12 +25,12 @@ PACE_MAX = 480
 """The most steps in a batch, however cheap they have been. A batch cannot end early, so this is how
 many slow visits a client waits for when expensive actors follow cheap ones."""
 BATCH_JOBS_MAX = 32
-"""Naming this many jobs keeps an offer under a kilobyte."""
+"""The most jobs in a batch, which keeps an offer under a kilobyte."""
 FIRST_STEPS = 4
 """The size of the first batch of a command, whose cost is not known yet."""
 CHANGE_MAX = 2
-"""One batch changes an estimate by at most this factor, since it may only have lost its core, or met
-unusual actors."""
+"""The largest factor by which one batch changes an estimate. A slow batch may only have lost its
+CPU core, or met unusual actors."""
 OVERRUN_MAX = 4
 """The most that a batch like the last one may overrun. An estimate always rises far enough for
 this, despite CHANGE_MAX."""
@@ -175,8 +175,9 @@ class Pacer:
 
 
 def _in_turn(waits: Waits, is_held: Callable[[StoredJob], bool]) -> Iterator[StoredJob]:
-    """Yield the jobs for a batch that takes each to its end before the next. So the later runs of a
-    schedule can follow in the same batch, or small jobs would need a commit each."""
+    """Yield the jobs in the order for a batch that finishes each job before the next. The later
+    runs of a schedule can then follow in the same batch. Otherwise small jobs would need a commit
+    each."""
     jobs = waits.state.jobs
     planned = set[int]()
     for job in waits.ready_jobs():

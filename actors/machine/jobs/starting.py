@@ -229,7 +229,8 @@ def _check_no_paging(actor: ActorType, filters: dict[str, Any]) -> None:
 
 
 def _check_none_can_match(actor: ActorType, filters: dict[str, Any]) -> None:
-    """Unlike an empty result of `find`, a job that visits nobody looks like a success."""
+    """Refuse a filter for None on a field that is never None. Unlike an empty result of `find`, a
+    job that visits nobody looks like a success."""
     for name, domain in actor.domains.items():
         is_never_none = NoneType not in domain.classes and None not in domain.choices
         if is_never_none and filters.get(name, ...) is None:

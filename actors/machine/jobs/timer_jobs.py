@@ -73,8 +73,8 @@ def count_postponed(timers: Timers) -> int:
 
 
 def wake_after(state: State, ended: StoredJob) -> None:
-    """Wake the timers for which the end of this job has made room. They wait for much more room than
-    one job needs, or each would be rolled back again and again."""
+    """Wake the timers for which the end of this job has made room. They wait for much more room
+    than one job needs, since otherwise each would be rolled back again and again."""
     _wake(state.timers, ended.postponed_ids, QUEUE_FULL)
     ended.postponed_ids.clear()
     if len(state.jobs.running) == QUEUES_SHARE:

@@ -37,7 +37,8 @@ from .code_reading import (
 CONTAINERS = (list, dict, set, deque)
 VARIABLE_STORES = ("STORE_GLOBAL", "STORE_DEREF")
 TESTS = ("POP_JUMP", "JUMP_IF", "TO_BOOL", "UNARY_NOT")
-"""How the instructions begin that test a value for truth or for None, on any version of Python."""
+"""The prefixes of the instructions that test a value for truth or for None, on any version of
+Python."""
 
 
 class _Use(NamedTuple):

@@ -59,9 +59,10 @@ OTHER_SCALARS: dict[object, object] = {
     SCALARS["time"]: "13:00:00",
     SCALARS["timedelta"]: "PT2S",
 }
-"""For each of those values, another one of its type."""
+"""A second value of the same type for each value in SCALARS."""
 VARIANTS = 8
-"""Samples of each class. They differ in their booleans, enums and unions, to reach more branches."""
+"""The number of samples of each class. They differ in their booleans, enums and unions, to reach
+more branches."""
 DEPTH_MAX = 6
 SAMPLE_BYTES_MAX = 1 << 14
 """A larger actor is not used as a sample, since a trial converts it about a hundred times."""
