@@ -34,7 +34,8 @@ from . import timer_jobs
 from .waits import Waits
 
 RECENT_MAX = 256
-"""Replicas compare their outputs within a few entries, so older steps are never asked for."""
+"""How many runs of steps are remembered. Replicas compare their outputs within a few entries, so
+older steps are never asked for."""
 
 KeyAt = Callable[[int], bytes]
 """Returns a step's key, given its offset from the first step of its `JobSteps`."""
@@ -119,7 +120,8 @@ class Visits:
         first_ordinal = self.next_ordinal
         end_ordinal = first_ordinal + steps
         if self.rules.jobs_accounted:
-            # Beyond the jobs' share, a job goes on for as long as it adds nothing.
+            # Once the jobs' share of the table is used up, a job goes on for as long as it adds no
+            # timers.
             timers = len(self.state.timers.by_id)
             self._timers_ceiling = max(timers, self._waits.timers_share - 1)
         job.needs_timers = False

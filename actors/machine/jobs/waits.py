@@ -3,8 +3,8 @@
 A backfill waits for the earlier ones, and a schedule's job waits for the jobs of its earlier runs.
 A job whose visits add timers or effects waits while their table is nearly full, and a job whose
 visits start jobs waits while many are running. All of this follows from the state alone, and a
-batch that names such a job leaves it alone. So it holds whatever the leader had planned, and in
-`Folded` too.
+batch that names such a job leaves it alone. So a job waits whatever the leader had planned, and it
+waits in `Folded` too.
 """
 
 from bisect import bisect_right
@@ -35,7 +35,7 @@ class Waits:
 
     @property
     def timers_share(self) -> int:
-        """The number of timers and effects from which on jobs add no more."""
+        """The number of timers and effects at which jobs stop adding more."""
         return max(1, self.timers_max * TIMERS_PERCENT // 100)
 
     @property

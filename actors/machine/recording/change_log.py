@@ -19,8 +19,8 @@ REPORTED_MAX = 4_000
 ENTRIES_MAX = 1_024
 """An index stops collecting at this many changed entries, since nobody may be asking any more."""
 ENTRIES_BYTES_MAX = 24 * 1024
-"""The size limit for the entries in one report. With its actors, a report must still fit into an
-answer of one part."""
+"""The size limit for the entries in one report. Together with its actors, a report must still fit
+into an answer that is not split into parts."""
 ENTRY_OVERHEAD_BYTES = 3
 """What MessagePack adds to an entry."""
 BATCHES_MAX = 256
@@ -63,11 +63,11 @@ class ChangeLog:
         return number
 
     def forget(self) -> None:
-        """The state has changed outside of a transaction."""
+        """Forget the recorded changes, since the state has changed outside a transaction."""
         self._known_after = None
 
     def note_load(self, load: WebLoad | None) -> None:
-        """A web server has asked for changes."""
+        """Record the load that a web server reports when it asks for changes."""
         if load is not None and len(self.web_loads) < WEB_SERVERS_MAX:
             self.web_loads[load.server] = load
 

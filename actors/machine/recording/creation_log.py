@@ -17,7 +17,7 @@ from ...system_messages.web_requests import Creations, actor_hash
 
 RECORDS_MAX = 16_384
 REPORTED_MAX = 128
-"""Pairs of a caller and a command in one answer, which has to fit into a frame."""
+"""The most pairs of a caller and a command in one answer, which has to fit into a frame."""
 DELETIONS_MAX = 2_048
 """The most deletions in one answer, which they share with the creations."""
 

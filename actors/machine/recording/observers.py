@@ -62,7 +62,8 @@ class Observers:
 
 
 def _whole_rows(words: memoryview | None) -> memoryview | None:
-    """Programs for 0.6.0 or earlier size this memory for shorter rows, and for no activities."""
+    """Return the memory as whole rows, or None if it has too few. Programs for 0.6.0 or earlier
+    size this memory for shorter rows, and for no activities."""
     if words is None or (rows := len(words) // HANDLER_WORDS) <= len(Activity):
         return None
     return words[: rows * HANDLER_WORDS]

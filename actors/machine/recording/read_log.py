@@ -1,7 +1,7 @@
 """What the running live query has read, for requests/tracked_queries.py and live_queries.c.
 
-This is not replicated state. It must not refer to its executor, or a machine that is replaced would
-wait for a garbage collection.
+This is not replicated state. The log must not refer to its executor: that would be a reference
+cycle, and a machine that is replaced would be freed only by a garbage collection.
 """
 
 from collections.abc import Collection
@@ -22,8 +22,8 @@ from ...system_messages.web_requests import IndexRange, Outcome, Tracked, TrackQ
 from .change_log import OBSERVED_MAX, ChangeLog
 
 READS_MAX = 2_048
-"""A query that reads more actors and ranges depends on their whole types, since the web server keeps
-each of them in memory."""
+"""The most actors and ranges that are reported one by one, since the web server keeps each of them
+in memory. A query that reads more depends on their whole types."""
 
 
 @define
@@ -67,7 +67,7 @@ class ReadLog:
         return self._numbers[index], start, end
 
     def describe(self, context: Context) -> dict[str, Any]:
-        """A `struct live_calls`."""
+        """Describe this log as a `struct live_calls`."""
         noting_class, has_read = noting_reads(type(context))
         return {
             "reads": self.reads,

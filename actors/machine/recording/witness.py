@@ -18,7 +18,8 @@ Position = tuple[int, int]
 
 
 class Witness:
-    """A timer or a result has succeeded unless `failed` follows at the same position."""
+    """Receives reports of executions, and ignores them. A timer or a result has succeeded unless
+    `failed` follows at the same position."""
 
     def command(
         self,
@@ -48,5 +49,6 @@ class Witness:
         """Receive the migrations that have just run, as one transaction."""
 
     def failed(self, position: Position, status: Status, reason: object) -> None:
-        """What is at this position did not take effect. Only the first call for it names the
-        cause: an importer's request also passes on the failure of its command."""
+        """Note that the execution at this position did not take effect. Only the first call for a
+        position names the cause, since an importer's request also passes on the failure of its
+        command."""

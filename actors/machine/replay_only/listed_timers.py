@@ -9,7 +9,7 @@ from ...protocol.time_bodies import Pace
 from ..due_timers import ENTRY_ROOM, DueTimers, sizes_at
 
 GROUP_MAX = 16
-"""Quick timers are taken this many at a time. Slow ones among them overfill the entry."""
+"""The most quick timers that are taken at a time. Slow ones among them overfill the entry."""
 
 
 def fire_listed(timers: DueTimers, pace: Pace | None) -> None:

@@ -42,7 +42,8 @@ def checked(method: Method, cls: type, shapes: dict[str, Shape] | None) -> Metho
 
 
 def _shape(info: inspect.Type, parts: dict[type, dict[str, Shape]]) -> Shape:
-    """`parts`: the classes seen so far, which may be recursive."""
+    """Return the shape of a type. `parts` has the classes seen so far, since they may be
+    recursive."""
     if hint := table_hint(info):
         return {
             Table: tuple(_shape(inspect.type_info(argument), parts) for argument in get_args(hint))

@@ -89,7 +89,7 @@ class QuarantiningExecutor(Executor):
             reply_id = replies.get(type(result))
             if reply_id is None:
                 raise WrongReply(f"returned {type(result).__name__}, which it does not promise")
-            # Before the sends, which may change what the reply refers to.
+            # Encode the reply before the sends run, since they may change what it refers to.
             text = self.encode(result) if reply_id else b""
             if self.outputs:
                 self.commit()
@@ -181,7 +181,7 @@ class QuarantiningExecutor(Executor):
     # Outputs
 
     def commit(self) -> None:
-        """First deliver the sends, and what they send in turn."""
+        """Deliver the sends, and what they send in turn, and then commit the other outputs."""
         for output in self.outputs:  # The list grows during the loop.
             if type(output) is Send:
                 self._deliver(output)
@@ -248,8 +248,8 @@ class QuarantiningExecutor(Executor):
         return self.answers.text(Status.REJECTED, reason_of(error))
 
     def _save(self, actor: ActorType, key: bytes, is_new: bool) -> None:
-        """A shared limit is reached: ensure that the command can be undone, or may use the
-        reserve."""
+        """Ensure that the command can be undone or may use the reserve, now that a shared limit is
+        reached."""
         assert self._saved is not None
         if self._has_reserve:
             is_saved = self._saved.add(actor, key)

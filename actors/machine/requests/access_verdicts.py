@@ -159,7 +159,8 @@ class AccessRequests:
     def _named_at_once(
         self, actor: ActorType, rule: AudienceRule, key: bytes, callers: list[str]
     ) -> set[str] | None:
-        """Run the function of a large audience only once. None: each caller needs a run."""
+        """Return the callers that an audience's function names, from a single run of it. Returns
+        None if each caller needs a run of its own."""
         guard = _audience_guard(self.executor, rule, key)
         if guard is None or key not in self.state.actors[actor.id]:
             return None
@@ -175,7 +176,7 @@ def _admitted(verdicts: Verdicts) -> list[str]:
 def verdict(
     app: App, executor: Executor, body: bytes, caller: str, reads: set[tuple[int, bytes | None]]
 ) -> Answer:
-    """OK or FORBIDDEN, for the `FindActor` in `body`. Adds its actor to `reads`."""
+    """Answer the `FindActor` in `body` with OK or FORBIDDEN, and add its actor to `reads`."""
     try:
         request = _decode(body)
         actor, id, key = app.actor_types[request.actor_type], request.message_id, request.key
@@ -225,7 +226,8 @@ def _named_by(
 def _may_read(
     executor: Executor, actor: ActorType, rule: AudienceRule, key: bytes, caller: str
 ) -> bool | None:
-    """The verdict without a known sender."""
+    """Return whether a caller may read an event whose sender is unknown, or None if that cannot be
+    told."""
     if rule.admits is Admits.OWNER:
         return caller == str(actor.decode_key(key))
     guard = _audience_guard(executor, rule, key)
@@ -266,7 +268,7 @@ def _hears_some_sender(
 def _audience_of(
     executor: Executor, audience: Guard, actor: ActorType, key: bytes, sender: str
 ) -> set[str]:
-    """Whom the method names for a sender's command."""
+    """Return the users whom an @audience method names for a command of this sender."""
     named: set[str] = set()
 
     def collect(instance: object) -> None:

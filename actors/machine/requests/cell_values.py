@@ -57,7 +57,8 @@ def kind_of(info: inspect.Type, labels: Sequence[str] = ()) -> CellKind:
 def cell_readings(
     text: str | None, info: inspect.Type, *, is_json: bool
 ) -> Iterator[tuple[object, bool]]:
-    """What the cell may mean, the likeliest first, and whether to take that strictly."""
+    """Yield what the cell may mean, the likeliest reading first, each with whether to convert it
+    strictly."""
     for plain in _parsed(text, info, is_json):
         translated = _from_sql(plain, info)
         yield translated, True
@@ -67,7 +68,7 @@ def cell_readings(
 def _parsed(text: str | None, info: inspect.Type, is_json: bool) -> Iterator[object]:
     if text is None:
         yield None
-        yield ""  # A spreadsheet does not keep the two apart.
+        yield ""  # A spreadsheet does not tell an empty string from a missing value.
     elif is_json:
         yield decode_exactly(text)
     else:
@@ -78,7 +79,8 @@ def _parsed(text: str | None, info: inspect.Type, is_json: bool) -> Iterator[obj
 
 
 def _sole_member(info: inspect.Type) -> inspect.Type | None:
-    """The type without `| None`. SQL holds any other union as the JSON of `leftfold state`."""
+    """Return the type without `| None`, or None for any other union. SQL holds such a union as the
+    JSON of `leftfold state`."""
     members = _members(info)
     return members[0] if len(members) == 1 else None
 
@@ -88,7 +90,8 @@ def _members(info: inspect.Type) -> list[inspect.Type]:
 
 
 def _from_sql(plain: object, info: inspect.Type) -> object:
-    """The value as `leftfold state` prints it. One that does not fit is left to be refused."""
+    """Convert a value from SQL's form to the form that `leftfold state` prints. A value that does
+    not fit its type is returned unchanged, and is refused later."""
     member = _sole_member(info)
     if member is None:
         return plain
@@ -122,7 +125,7 @@ def _are_texts(keys: list[object]) -> bool:
 
 
 def _from_name(name: str, info: inspect.Type) -> object:
-    """The key of a MAP. Unless it is a scalar of one type, SQL writes it as JSON."""
+    """Convert the key of a MAP. Unless it is a scalar of one type, SQL writes it as JSON."""
     member = _sole_member(info)
     is_mixed = isinstance(member, inspect.LiteralType) and len({*map(type, member.values)}) > 1
     if member is None or is_mixed or item_types([member]) or field_types(member) is not None:

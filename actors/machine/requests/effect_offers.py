@@ -45,7 +45,8 @@ def awaits_purpose(state: State) -> bool:
 
 
 def _only_receiver(state: State, id: int) -> Receiver | None:
-    """The receiver of a class whose ready effects have no group, so that there are no turns."""
+    """Return the only receiver of a class whose ready effects have no group, and so take no turns.
+    Returns None for any other class."""
     groups = state.timers.effects.ready[id]
     group = groups.ahead.get("")
     return group[""] if group is not None and group.effects == groups.effects else None
@@ -89,7 +90,8 @@ class Offers:
     state: State
     rules: Rules
     signs: Collection[str]
-    """The last errors that make a suspect of an effect with several attempts."""
+    """The values of `last_error` that make an effect with several attempts a *suspect*: one that
+    may be what kills its workers."""
 
     def answer(self, request: ReadyEffects) -> Keys:
         """The effects of the receivers whose turn it is."""
@@ -131,7 +133,7 @@ class Offers:
         return [turn._replace(most=min(turn.most, shares[turn.message_id])) for turn in chosen]
 
     def _turns_of(self, id: int, full: Collection[str]) -> Iterator[_Turn]:
-        """The first receiver of each group, then the second, and so on."""
+        """Yield the first receiver of each group, then the second, and so on."""
         groups = islice(_open_groups(self.state, id, full), OFFERED_MAX)
         return round_robin(self._turns_in(id, name, group, full) for name, group in groups)
 
@@ -153,8 +155,9 @@ class Offers:
         return self.state.timers.throttles.allowance(id, interval_ns, self.state.time_ns)
 
     def _with_suspects(self, turns: list[_Turn], most: int) -> Keys:
-        """Workers report every error, so an attempt that ended without one has lost its worker. Once
-        may be chance."""
+        """Make an offer that lists the suspects apart from the other effects. Workers report every
+        error, so an attempt that ended without one has lost its worker. A single such attempt may
+        be chance."""
         timers, others = self.state.timers, list[ReadyGroup]()
         suspects: list[tuple[int, ReadyGroup]] = []
         for turn in turns:

@@ -79,7 +79,7 @@ def count_effects(app: App, state: State) -> list[EffectCount]:
 
 
 def backlog_warning(count: EffectCount) -> str:
-    """What to tell operators if `count.outlasts_period`."""
+    """Return the warning for operators that applies if `count.outlasts_period`."""
     return (
         f"{count.pending:,} {count.name} effects take {count.backlog_s:,.0f} s at "
         f"{count.per_second:g} a second, so some will be given up untried after "

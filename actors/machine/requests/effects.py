@@ -91,7 +91,8 @@ class Effects:
         return Offers(self.app, self.state, rules, signs).answer(request)
 
     def find_cancelled(self, request: requests.FindCancelled) -> requests.Keys:
-        """Deleting an actor removes its effects, so one that is gone counts as well."""
+        """Return the keys of the effects that were cancelled. Deleting an actor removes its
+        effects, so an effect that is gone counts as cancelled too."""
         timers = self.state.timers
 
         def is_cancelled(key: str) -> bool:
@@ -122,7 +123,8 @@ class Effects:
         if request.is_alone:
             effect.last_error = TRIED_ALONE
         self._keep(timer, effect, now_ns + _lease_ns(options, is_renewed=request.renews))
-        # Encoded as the active build writes it: a worker refuses fields that its class lacks.
+        # Encode the message as the active build writes it, since a worker refuses fields that its
+        # class lacks.
         message, _ = self.app.decode_effect(timer.actor_type, effect)
         effect.body = encode_body(message)
         effect.version = self.app.versions.get(effect.message_id, 0)
@@ -260,12 +262,12 @@ class Effects:
         return requests.Affected(count)
 
     def give_up_many(self, request: effect_requests.GiveUpEffects) -> requests.Affected:
-        """`give_up` for each."""
+        """Give up each of these effects, as `give_up` does."""
         replies = [self.give_up(requests.GiveUpEffect(key)) for key in request.keys]
         return requests.Affected(sum(reply.changed for reply in replies))
 
     def rows(self, request: requests.ListEffects) -> requests.EffectRows:
-        """A page for operators."""
+        """Return a page of the unfinished effects, for operators."""
         return self._page(self.state.timers.effects.by_key, request.skip, request.count or ROWS_MAX)
 
     def rows_of_class(self, request: effect_requests.ListEffectsOf) -> requests.EffectRows:
@@ -279,11 +281,12 @@ class Effects:
         return effect_requests.EffectCounts(counts, awaits_purpose(self.state))
 
     def fire(self, timer: Timer, *, results_wait: bool) -> None:
-        """Handle an effect's timer that is due. While `results_wait` for timers at the leader, this
-        effect's may be among them."""
+        """Handle an effect's timer that is due. `results_wait` says that the leader holds results
+        back until timers have fired. This effect's result may be among them."""
         effect = decode_effect(timer.body)
         if (timer.actor_type, timer.key) in self.state.quarantined:
-            return  # Since an earlier timer of this entry. This one is woken with the actor.
+            # An earlier timer of this entry has quarantined the actor. This timer is woken with it.
+            return
         if later_ns := self._put_off(timer, effect, results_wait=results_wait):
             self._keep(timer, effect, later_ns)
         elif effect.phase is Phase.RUNNING:
@@ -314,7 +317,9 @@ class Effects:
         return without_truth(result) if is_refused else nullcontext()
 
     def _is_end_of_retries(self, timer: Timer, effect: PendingEffect) -> bool:
-        """A late end of a backoff gives up nothing, since timers may be due before the retries end."""
+        """Return whether this timer ends the effect's retries. Where timers fire in order, a
+        backoff that ends late gives nothing up, since other timers may be due before the retries
+        end."""
         is_ordered = self.executor.rules.timers_ordered
         return effect.give_up_ns <= (timer.deadline_ns if is_ordered else self.state.time_ns)
 
@@ -344,7 +349,8 @@ class Effects:
         return 0
 
     def _error_of_silence(self, effect: PendingEffect) -> str:
-        """The error of an attempt whose lease has ended. `effect` still has that of the one before."""
+        """Return the error of an attempt whose lease has ended. `effect` still has the error of the
+        attempt before."""
         if effect.last_error == TRIED_ALONE:
             return DIED_ALONE
         is_repeated = effect.last_error in DEATHS and self.executor.rules.repeated_deaths_noted
@@ -398,7 +404,9 @@ class Effects:
     def _deliver_outcome(
         self, timer: Timer, effect: PendingEffect, message: Any, result: Any
     ) -> None:
-        """A webhook that was refused has not done its work. If no method learns that, it is given up."""
+        """Deliver an effect's result, or give up a webhook that its receiver has refused. Such a
+        webhook has not done its work, so it is kept for an operator if no method would learn of
+        that."""
         is_refused = (
             is_unwatched_webhook(self.app.results[timer.actor_type, effect.message_id])
             and self.executor.rules.lost_work_noticed

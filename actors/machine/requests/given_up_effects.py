@@ -22,14 +22,14 @@ from .pages import ROWS_MAX
 
 @define(eq=False)
 class GivenUpEffects:
-    """Lists, retries and discards them."""
+    """Lists, retries and discards given-up effects."""
 
     app: App
     state: State
     executor: Executor
 
     def rows(self, request: effect_requests.ListGivenUp) -> requests.EffectRows:
-        """A page of one class."""
+        """Return a page of the given-up effects of one class."""
         shelf = self.state.timers.given_up.get(request.message_id)
         if shelf is None:
             return requests.EffectRows([], 0)
@@ -70,7 +70,8 @@ class GivenUpEffects:
         return ""
 
     def _message_to_retry(self, item: Dropped) -> object:
-        """The effect as the active build reads it. Raises Rejected if it cannot be retried."""
+        """Return the effect's message as the active build reads it. Raises Rejected if it cannot be
+        retried."""
         timer, timers = item.timer, self.state.timers
         effect = decode_effect(timer.body)
         if item.is_orphaned or timer.key not in self.state.actors.get(timer.actor_type, ()):

@@ -76,7 +76,7 @@ class Imports:
     executor: Executor
 
     def read(self, request: ReadSource) -> SourceState:
-        """The source's position."""
+        """Return the source's position."""
         source = self.state.streams.sources.get(request.name) or Source()
         rules = self.executor.context._rules  # pyright: ignore[reportPrivateUsage]
         tracking = self.state.streams.tracking_of(request.name)
@@ -86,7 +86,7 @@ class Imports:
         )
 
     def forget(self, request: ForgetSource) -> Done:
-        """The next import of this name begins with the first message."""
+        """Forget a source, so that the next import of this name begins with the first message."""
         was_there = self.state.streams.sources.pop(request.name, None) is not None
         self.state.streams.forgotten += was_there
         self.state.streams.set_tracking(request.name, None)
@@ -141,7 +141,8 @@ class Imports:
         return Done(True)
 
     def note_stored(self, request: StoredDeadLetters) -> Done:
-        """Make room for further dead letters."""
+        """Record that an importer has stored these dead letters, which makes room for further
+        ones."""
         source, tracking = self._tracked(request.source, request.series)
         before = tracking.stored
         tracking.stored = max(before, min(request.up_to, source.set_aside))
@@ -185,7 +186,7 @@ class Imports:
         return request.source, request.position, request.checksum, self.state.streams.forgotten
 
     def _execute(self, request: ImportMessage | RetryDeadLetter, source: Source) -> str | None:
-        """Returns the reason to dead-letter the message, or None."""
+        """Run a message, and return the reason to dead-letter it, or None."""
         streams = self.state.streams
         post = request.post
         if post is None:

@@ -24,7 +24,7 @@ from ..jobs.waits import Waits
 from .operator_commands import FORBIDDEN_BY_THE_APP, check_action
 
 ROWS_MAX = 16
-"""A page of this many jobs, with the reasons for their misses, fits into one reply."""
+"""The most jobs on a page. With the reasons for their misses, they must fit into one reply."""
 
 
 @define(eq=False)

@@ -16,7 +16,8 @@ from ...machine_state.state import State
 from ...protocol.rules import Rules
 
 GRACE_NS = 5 * SECOND_NS
-"""Long enough for a worker to connect again, and short enough to delay a dead one's effects little."""
+"""The grace period. It is long enough for a worker to connect again, and short enough to delay a
+dead worker's effects only a little."""
 STALL_NS = SECOND_NS // 4
 """A timer that fires this late shows that the cluster has stalled, and workers may be waiting."""
 
@@ -35,7 +36,8 @@ def put_off(state: State, deadline_ns: int, grace_ns: int, *, allows_backlog: bo
     """Return the new deadline of a timer that is due, or None if it has to fire.
 
     With `allows_backlog`, a timer that was due within the grace period, but whose turn comes only
-    after it, gets one of its own. Workers may have had no chance yet, as during a long replay.
+    after it, gets a grace period of its own. Workers may have had no chance yet, as during a long
+    replay.
     """
     now_ns = state.time_ns
     end_ns = state.resumed_ns + grace_ns

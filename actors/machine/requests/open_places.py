@@ -22,7 +22,8 @@ MARKS = (b"$class", b"$ref", b"$name", b"$$")
 
 
 class Attribute(str):
-    """The label of a plain object's attribute, which is no key, even if the object is a dict."""
+    """The name of a plain object's attribute. Its type tells it from a key, since the object may be
+    a dict too."""
 
     __slots__ = ()
 
@@ -58,7 +59,8 @@ def has_parts(value: object) -> bool:
 
 
 def typed_value(text: str) -> Any:
-    """JSON, or else the text itself. Raises ValueError for what cannot be set."""
+    """Parse what an operator has typed as JSON, or else take it as a string. Raises ValueError for
+    a value that cannot be set."""
     try:
         shown = msgspec.json.decode(text)
     except msgspec.DecodeError:
@@ -70,7 +72,7 @@ def typed_value(text: str) -> Any:
 
 
 def step_for(label: str, value: Any) -> Step:
-    """What a label means in this value. Raises ValueError."""
+    """Return the step that a label stands for in this value. Raises ValueError."""
     if label in attributes(value) or not isinstance(value, list | deque | dict):
         return label
     shown = typed_value(label)

@@ -42,14 +42,15 @@ value."""
 
 
 def check_action(attribution: requests.Attribution, action: str) -> None:
-    """The audit log shows what the attribution says, so that must be true."""
+    """Refuse a request whose attribution names another action. The audit log shows what the
+    attribution says, so that must be true."""
     if attribution.action != action:
         raise Rejected(wordings.WRONG_ATTRIBUTION.text(RUNNING_ENTRY.rules, action=action))
 
 
 @define(eq=False)
 class OperatorCommands:
-    """An instance lives for one request."""
+    """Runs one call or correction. An instance lives for one request."""
 
     app: App
     state: State
@@ -72,7 +73,8 @@ class OperatorCommands:
         )
 
     def call(self, request: requests.CallAsOperator) -> Answer:
-        """A guard applies to an operator too. A migration runs only with its upgrade."""
+        """Run a command for an operator. Its guard applies to an operator too. A migration is
+        refused, since it runs only with its upgrade."""
         command = request.command
         route = self.app.commands.get(command.message_id)
         if route in self.app.release_routes:
@@ -104,7 +106,7 @@ class OperatorCommands:
         return answer
 
     def pass_rows(self, request: requests.PassRows) -> Done:
-        """Rows that need no correction count as done too, whatever happens to their actors later."""
+        """Count rows that need no correction as done, whatever happens to their actors later."""
         self._consume(request.progress)
         return Done(True)
 
@@ -159,7 +161,8 @@ def _refusal(route: Route | None, command: EncodedCommand) -> Answer | None:
 
 
 def _scalar_write(instance: object, change: requests.Change) -> Write | None:
-    """The usual change, which is valid and sets a scalar field. Any other is left to `_checked`."""
+    """Return the write for the usual change, which is valid and sets a scalar field. Returns None
+    for any other, which is left to `_checked`."""
     cls = type(instance)
     try:
         (name,) = change.path

@@ -28,7 +28,7 @@ from .imports import check_name
 
 @define(eq=False)
 class Origins:
-    """An instance lives for one request."""
+    """Finds, begins and resumes sources. An instance lives for one request."""
 
     app: App
     state: State
@@ -69,7 +69,8 @@ class Origins:
         return Begun(name)
 
     def resume(self, request: ResumeSource) -> Done:
-        """Note where a source is now. One without an origin adopts that of the request."""
+        """Record where a source is read from now. A source without an origin adopts the
+        request's."""
         source = self.state.streams.sources.get(request.name)
         if source is None:
             return Done(False)

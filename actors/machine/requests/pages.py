@@ -11,5 +11,6 @@ ROWS_MAX = 1_000
 
 
 def page_of(items: Iterable[T], skip: int, count: int = PAGE_ROWS) -> Iterable[T]:
-    """Pass a view of a dict, which is skipped in C, and make rows only of the result."""
+    """Return one page of the items. Callers should pass a view of a dict, which is skipped in C,
+    and make rows only of the result."""
     return islice(islice(items, skip, None), min(count, ROWS_MAX))

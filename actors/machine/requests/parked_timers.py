@@ -35,7 +35,7 @@ ABOUT_TIMERS = (
 
 @define(eq=False)
 class ParkedTimers:
-    """Lists, retries and discards them."""
+    """Lists, retries and discards parked and dropped timers."""
 
     app: App
     state: State

@@ -105,7 +105,7 @@ def scalar_fields(cls: type) -> dict[str, ScalarField]:
 
 
 def read(holder: Any, label: Any) -> Any:
-    """A field or an item, or MISSING. A defaultdict stays as it is."""
+    """Return a field or an item, or MISSING. This adds no key to a defaultdict."""
     if type(label) is Attribute:
         return open_places.attributes(holder)[label]
     if _is_record(holder.__class__):
@@ -128,7 +128,7 @@ def write(holder: Any, label: Any, value: Any) -> None:
 
 
 def digest_of(value: object) -> bytes:
-    """Equal on all replicas, as the snapshot of the value is."""
+    """Return a digest of a value. It is equal on all replicas, as the value's snapshot is."""
     if type(value) in PLAIN and not value:
         return _digest_of_blank(value)
     if value is MISSING:
@@ -142,12 +142,14 @@ def digest_of(value: object) -> bytes:
 
 @lru_cache(typed=True)
 def _digest_of_blank(value: object) -> bytes:
-    """A correction in bulk mostly fills in fields that hold "", 0 or the like."""
+    """Return the cached digest of a false scalar. A correction in bulk mostly fills in fields that
+    hold "", 0 or the like."""
     return blake2b(encode([value]), digest_size=16).digest()
 
 
 def field_refusing(value: object, path: Sequence[Place]) -> str:
-    """The innermost field along a path, if the value has a number that is too extreme for it."""
+    """Return the name of the innermost field along a path if the value has a number that is too
+    extreme for it, or else ""."""
     if type(value) in PLAIN:
         return ""
     fields = [(cls, place.label) for place in path if _is_record(cls := place.holder.__class__)]
@@ -257,7 +259,7 @@ def list_hint_of(info: inspect.Type) -> Any:
 
 
 def hint_of(info: inspect.Type) -> Any:
-    """The annotation that msgspec describes in this way."""
+    """Return the annotation for which msgspec gives this description."""
     if table := table_hint(info):
         return cast(Any, Table)[get_args(table)]
     if isinstance(info, inspect.Metadata):

@@ -79,7 +79,8 @@ class QuarantinedActors:
             return False
 
     def _refill(self, actor: ActorType) -> None:
-        """Under older rules, the indexes may hold what quarantined actors had before."""
+        """Rebuild an actor type's indexes under older rules, where they may hold what quarantined
+        actors had before."""
         if not self._context._rules.quarantined_unindexed:
             instances = indexes.in_service(actor, self.state)
             for index in self._context._indexes[actor.id].values():

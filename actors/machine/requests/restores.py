@@ -15,7 +15,8 @@ def mark(state: State, entry: Restored, rules: Rules) -> None:
     """Apply the entry that a restore has appended."""
     copy_id = state.restore.copy_id if state.restore else ""
     state.restore = Restore(entry.cluster_id.hex(), None, copy_id).with_purpose(entry.purpose)
-    # Whatever the original has posted at this index is forgotten, as from the next term's on.
+    # The original may have posted at this index too. Those posts are forgotten, like those of all
+    # later terms.
     state.streams.note_term(state.index, NEVER_NS, rules)
 
 

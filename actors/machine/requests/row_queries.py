@@ -55,7 +55,7 @@ _encode_json = msgspec.json.Encoder().encode
 
 @define(eq=False)
 class RowQueries:
-    """An instance lives for one request."""
+    """Answers a query about the rows of a file. An instance lives for one request."""
 
     app: App
     state: State
@@ -129,8 +129,8 @@ class RowQueries:
 
 
 def _scalar_reader(cls: type, request: PrepareRows) -> Callable[[object, list[Cell]], list[Change]]:
-    """A function for the changes of the usual row, whose cells all set scalar fields. It gives none
-    for any other row."""
+    """Return a function that gives the changes of the usual row, whose cells all set scalar fields.
+    For any other row, the function gives no changes."""
     fields, is_json, overwrites = scalar_fields(cls), request.is_json, request.overwrites
     default = cache(partial(default_of, cls))
 
@@ -199,7 +199,8 @@ def _check_usual(value: object, path: list[Place], name: str) -> None:
 
 
 def _check_keeps_dicts(current: object, value: object, name: str) -> None:
-    """SQL leaves a record's dicts out of its column, since they have tables of their own."""
+    """Refuse a value that would empty a record's dict. SQL leaves a record's dicts out of its
+    column, since they have tables of their own."""
     if not is_record(current.__class__) or value.__class__ is not current.__class__:
         return
     for field in field_names(current.__class__):
@@ -213,8 +214,9 @@ def _check_keeps_dicts(current: object, value: object, name: str) -> None:
 
 
 def _is_same(current: Any, value: Any) -> bool:
-    """SQL pads decimals and turns times into UTC, so equal values count as the same. A record is
-    compared field by field, since its `==` may ignore some."""
+    """Return whether a location already has this value. SQL pads decimals and turns times into UTC,
+    so equal values count as the same. A record is compared field by field, since its `==` may
+    ignore some fields."""
     if is_record(cls := current.__class__):
         return cls is value.__class__ and all(
             _is_same(getattr(current, name), getattr(value, name)) for name in field_names(cls)

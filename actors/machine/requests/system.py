@@ -95,7 +95,7 @@ def answer(
         reply = method(state if owner is None else owner(app, state, executor), request)
     except Rejected as rejected:
         return Status.REJECTED, 0, shortened(rejected.reason).encode()
-    if type(reply) is tuple:  # The answer of the application's message within it.
+    if type(reply) is tuple:  # This is the answer to the application's message inside the request.
         return cast(Answer, reply)
     if type(reply) is web_requests.Outcome:  # The most frequent reply, which C can mostly write.
         return OK, SYSTEM, record_codec(type(reply)).encode(reply) or encode_64_bits(reply)
@@ -178,7 +178,7 @@ class Holds:
         return requests.HoldPosition(position)
 
     def release(self, request: requests.ReleaseHold) -> Done:
-        """Remove a hold. That takes no memory."""
+        """Remove a hold. This takes no memory."""
         state = self.state
         if request.checked is not None:
             newer = events_of(state.events.read(request.checked, HOLD_BYTES))
@@ -250,8 +250,8 @@ Methods = dict[
     type, tuple[Callable[[App, State, Executor], object] | None, Callable[[Any, Any], object]]
 ]
 """What answers each request: a class and its method, or None and a function of the state. The
-class's instance lives for one request. A long-lived one and the executor would refer to each other,
-and a machine that is replaced has to be freed without a garbage collection."""
+class's instance lives for one request. A long-lived instance would form a reference cycle with the
+executor, but a machine that is replaced has to be freed without a garbage collection."""
 
 COMMANDS: Methods = {
     requests.LeaseEffect: (Effects, Effects.lease),

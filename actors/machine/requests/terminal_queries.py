@@ -55,7 +55,7 @@ from .places import MISSING, NoSuchPlace, Place
 from .typed_keys import key_from_text, unquoted
 
 ROWS_MAX, TEXT_MAX = 32, 400
-"""This many methods, with texts of this length, fit in one answer."""
+"""The most methods in one answer, and the most characters in each of their texts."""
 SHOWN_MAX = 2_000
 """The most characters, and items, of a value that a preview shows."""
 NAMED = re.compile(r"([^\W\d]\w*)=(.*)", re.DOTALL)
@@ -64,7 +64,7 @@ BARE_LABEL = re.compile(r"\.([^.\[=]+)|\[([^\]\"\[{]*)\]")
 
 @define(eq=False)
 class TerminalQueries:
-    """An instance lives for one request."""
+    """Answers a query from an operator's terminal. An instance lives for one request."""
 
     app: App
     state: State
@@ -129,7 +129,7 @@ class TerminalQueries:
     def prepare_correction(
         self, request: requests.PrepareCorrection
     ) -> requests.PreparedCorrection:
-        """The changes, with the values that they replace."""
+        """Return the changes that an operator has typed, with the values that they replace."""
         if not self.app.corrections:
             raise Rejected(FORBIDDEN_BY_THE_APP)
         actor = self.actor_named(request.actor, ())
@@ -196,7 +196,7 @@ def _short_name(route: Route) -> str:
 
 
 def key_of(actor: ActorType, text: str) -> bytes:
-    """The encoded key. Raises Rejected."""
+    """Encode a key that an operator has typed. Raises Rejected."""
     try:
         key = encode_key(actor.key, key_from_text(actor, text))
     except (ValueError, OverflowError) as error:
@@ -218,10 +218,11 @@ def _type_text(info: inspect.Type) -> str:
 
 
 def _readings(text: str, info: inspect.Type) -> Iterator[tuple[object, bool]]:
-    """What the text may mean, the likeliest first, and whether to take that strictly."""
+    """Yield what the text may mean, the likeliest reading first, each with whether to convert it
+    strictly."""
     if (string := unquoted(text)) != text:
         yield string, True
-        yield string, False  # As the name in an object, a number has quotes too.
+        yield string, False  # A number has quotes too where it is a key of a JSON object.
         return
     if not all(isinstance(member, inspect.StrType) for member in alternatives(info)):
         with suppress(msgspec.DecodeError):
@@ -251,7 +252,8 @@ def first_fitting(
     name: str,
     read: Callable[..., Any] = from_plain,
 ) -> Any:
-    """The first reading that has this type. Raises Rejected, with the error of the first of all."""
+    """Return the first reading that has this type. If none has, raise Rejected with the error of
+    the first reading."""
     hint, errors = places.list_hint_of(info), list[str]()
     try:
         for plain, is_strict in readings:

@@ -24,7 +24,7 @@ Refusals = dict[str, Outcome]
 
 @define(eq=False)
 class TrackedQueries:
-    """An instance lives for one request."""
+    """Runs one live query. An instance lives for one request."""
 
     app: App
     state: State
@@ -60,7 +60,8 @@ class TrackedQueries:
         for caller in callers:
             if caller not in named and (refusal := self._refusal(request, caller)):
                 refusals[caller] = self._outcome(request, refusal)
-        has_read.caller = False  # A guard may read it, and then runs for each caller.
+        # A guard's read of the caller does not count, since guards run for each caller.
+        has_read.caller = False
         for caller in callers:
             if caller not in refusals:
                 return self._outcome(request, self._run_body(request, caller)), refusals

@@ -37,7 +37,7 @@ run it. The exception is a handler that has raised `Forbidden`."""
 
 @define(eq=False)
 class WebRequests:
-    """An instance lives for one request."""
+    """Answers a web server's request. An instance lives for one request."""
 
     app: App
     state: State
@@ -132,7 +132,7 @@ class WebRequests:
         done: dict[Bequest, bool] = {}
         for testator in due:
             for number, command in enumerate(testator.commands):
-                # A later build may have removed the mark.
+                # A later build may have removed the method's `leaves` mark.
                 is_admitted = testator.has_admitted(command) and self._leaves(command)
                 if rules.wills_wait_for_last_page and testator.caller:
                     bequest = bequest_of(testator.caller, command)

@@ -9,7 +9,8 @@ from ...message import needs_key
 from ...system_messages.access_requests import AccessRules
 
 build_checksum = lru_cache(1)(crc32)
-"""Every poll asks for that of the active build, whose record may have megabytes."""
+"""The cached checksum of the active build's record. Every poll asks for it, and the record may have
+megabytes."""
 
 
 def access_rules(app: App, stamp: int = 0, build: int = 0) -> AccessRules:
