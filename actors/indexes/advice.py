@@ -11,7 +11,8 @@ from .indexes import KEY, DeclaredIndex
 def advice_for(
     search: Search, declared: Iterable[DeclaredIndex], scan_max: int, rules: Rules
 ) -> str:
-    """Names the index with which a page of this search costs only what it holds."""
+    """Return advice that names the index with which a page of this search examines only the actors
+    on that page."""
     collections = [test.field for test in search.conditions if test.operator == CONTAINS]
     left_out = KEY, *collections[1:]  # An index takes only one collection.
     tests = [test for test in search.conditions if test.field not in left_out]

@@ -54,7 +54,8 @@ def receiver_of(effect: PendingEffect, field: str | None) -> str:
     """The name of the effect's receiver. `field` is the one that its class declares as the group."""
     if field is not None:
         return f"{effect.message_id}/{field}={_text_of_field(effect.body, field)}"
-    if effect.body.find(b"://") < 0:  # `in` first tries to read it as an integer, which raises.
+    # `in` would first try to read its operand as an integer, which raises.
+    if effect.body.find(b"://") < 0:
         return ""
     host = _host_of(effect)
     return _receiver_on_host(effect, host) if host else ""
@@ -68,7 +69,8 @@ def _host_of(effect: PendingEffect) -> str:
 
 
 def _receiver_on_host(effect: PendingEffect, host: str) -> str:
-    """The name reveals neither the URL's path nor the credentials."""
+    """Return the name of a receiver on this host. It reveals neither the URL's path nor the
+    credentials."""
     try:
         call = _decode_call(effect.body)
     except UNREADABLE:

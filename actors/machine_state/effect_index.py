@@ -19,7 +19,7 @@ from .effect_turns import Groups, Receiver, Turns
 from .pending_effects import FINISHED, READY, PendingEffect
 
 REGROUPED_MAX = 200
-"""The effects that one slice moves, in a few milliseconds."""
+"""The most effects that one slice moves, which takes a few milliseconds."""
 
 
 def _shelf() -> defaultdict[int, Groups]:
@@ -28,7 +28,8 @@ def _shelf() -> defaultdict[int, Groups]:
 
 @define
 class EffectIndex:
-    """Whatever is kept for each class is found by its message id."""
+    """The index of a machine's effects. Whatever is kept for each class is found by its message
+    id."""
 
     by_key: Table[str, int] = Factory(Table[str, int])
     """The ids of the timers."""
@@ -131,8 +132,9 @@ class EffectIndex:
         return self.ready[id], group_name
 
     def pass_over(self, id: int, name: str) -> bool:
-        """Move a receiver that a worker cannot take to the end of the second line. Its group follows once
-        it has no other in the first. Returns whether the receiver was in the first line."""
+        """Move a receiver that a worker cannot take to the end of the second line
+        (effect_turns.py). Its group follows once it has no other receiver in the first line.
+        Returns whether the receiver was in the first line."""
         groups, group_name = self.ready[id], group_in(name)
         if group_name not in groups or name not in groups[group_name]:
             return False
@@ -219,7 +221,7 @@ class EffectIndex:
     def _regroup_first(
         self, id: int, group_name: str, effect_with: Callable[[str], PendingEffect]
     ) -> bool:
-        """Returns whether this group began with an effect that belongs in another."""
+        """Move a group's first effect if it belongs in another group, and return whether it did."""
         groups, found_name = self._place_of(id, group_name)
         if found_name not in groups:
             return False

@@ -30,8 +30,8 @@ from .effect_index import EffectIndex
 from .pending_effects import NEVER_NS, PendingEffect
 
 BURST_NS = SECOND_NS // 2
-"""Leases that a failover delays reach the provider together with the next ones. Two such bursts still
-fit into one second's allowance."""
+"""The most unused time that a rate makes up for. Leases that a failover delays reach the provider
+together with the next ones, and two such bursts still fit into one second's allowance."""
 PAUSE_MAX_NS = 300 * SECOND_NS
 """The longest pause. A provider that still refuses after this time gets one call, and can ask for
 another pause."""
@@ -161,7 +161,7 @@ class Throttles:
         return True
 
     def pause(self, id: int, name: str, span_ns: int, now_ns: int, rules: Rules) -> None:
-        """An attempt was refused: begin a wait, or prolong it."""
+        """Begin a wait after an attempt was refused, or prolong the current one."""
         current = self._find(id, name)
         if current is None:
             if len(self.pauses.get(id, ())) >= PAUSES_MAX:
@@ -208,7 +208,8 @@ class Throttles:
         return min(times_ns, default=None)
 
     def follow_rates(self, intervals_ns: Mapping[int, int], now_ns: int) -> None:
-        """A build with these intervals has taken over. No class waits for a rate that it has lost."""
+        """Adapt the rates to the intervals of a new build, so that no class waits for a rate that
+        it no longer has."""
         self.not_before_ns = {
             id: min(at_ns, now_ns + intervals_ns[id])
             for id, at_ns in self.not_before_ns.items()

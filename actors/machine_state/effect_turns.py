@@ -1,7 +1,8 @@
 """The order in which the groups of a class, or the receivers of a group, take turns.
 
-What a worker had to pass over, such as a dead receiver, waits in a second line. So however much waits
-there, it hides nothing in the first.
+Items wait in one of two queues, called *lines*. An item that a worker had to pass over, such as a
+dead receiver, moves to the second line. So however many items wait there, they do not delay those
+in the first.
 """
 
 from collections.abc import Callable, Iterable, Iterator

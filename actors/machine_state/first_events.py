@@ -22,7 +22,8 @@ SEARCHED_MAX = 1_000
 
 @define
 class FirstEvents:
-    """Oldest first. It is a Table, since a dict would pause as it grows."""
+    """The first events of all recorded actors, oldest first. They are in a Table, since a dict
+    would pause as it grows."""
 
     table: Table[bytes, bytes] = Factory(Table[bytes, bytes])
 

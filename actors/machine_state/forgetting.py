@@ -39,7 +39,7 @@ class Forgetting:
     exporter: str = ""
     """The hold that kept the oldest copy at the last sweep, if one did."""
     parked_timer: int = 0
-    """The parked timer or the job that did; no id belongs to both."""
+    """The parked timer or the job that kept the oldest copy, if one did. No id belongs to both."""
     absent: dict[int, int] = Factory(dict[int, int])
     """The date of the oldest copy on each absent member."""
     dropped_item: int | UnsetType = UNSET

@@ -44,7 +44,8 @@ ENDED_MAX = 1_000
 ENDED_KEYS_MAX = 2_000_000
 """Ended jobs that are not debts keep this many keys for a retry, which is some tens of megabytes."""
 BATCH_STEPS_MAX = 4_096
-"""Each step has an ordinal, which must fit into a timer's id (timers.py)."""
+"""The most steps in a batch. Each step has an ordinal, which must fit into a timer's id
+(timers.py)."""
 
 Origin = tuple[int, bytes, int]
 """The type and the key of an actor, and the message id of an effect or a job that it starts."""
@@ -340,7 +341,7 @@ class Jobs:
     debts: dict[int, StoredJob] = Factory(dict[int, StoredJob])
     """The ended jobs that are debts."""
     _expiring: dict[int, StoredJob] = Factory(dict[int, StoredJob])
-    """The other ended jobs, in the order in which they ended."""
+    """The ended jobs that are not debts, in the order in which they ended."""
     by_owner: dict[tuple[int, bytes], set[int]] = Factory(dict[tuple[int, bytes], set[int]])
     """The ids of the jobs with a final method, by the type and the key of that method's actor."""
     queues: dict[bytes, list[StoredJob]] = Factory(dict[bytes, list[StoredJob]])

@@ -21,7 +21,7 @@ UNITS_LOW = 300_000
 """Above this total a caller may hold no more than QUOTA_WHEN_LOW."""
 QUOTA_WHEN_LOW = 100
 EXPIRED_PER_STEP_MAX = 1_000
-"""Bounds the work per entry. A receipt may therefore outlive its hour."""
+"""The most receipts that expire in one entry. A receipt may therefore outlive its hour."""
 NOBODY = "\0"
 """The caller of a receipt whose reply was erased."""
 GUEST = "\0guest "

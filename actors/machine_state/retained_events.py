@@ -118,7 +118,8 @@ class ReaderCheck:
                     verdicts[audience] = self.may_read(caller, *audience)
                 verdict = verdicts[audience]
             if verdict is None:
-                if not readable:  # After events, an older client would read on past the gap.
+                # If the gap came after some events, an older client would read on past it.
+                if not readable:
                     self.undecided = position_of(slot)
                 return readable, False
             if verdict:
@@ -242,7 +243,8 @@ class RetainedEvents:
         head = SUBSCRIBED.pack(
             SUBSCRIBED.size, SUBSCRIBED_TYPE, has_more, session, request, index, len(run), count
         )
-        if undecided > floor:  # Ahead of SUBSCRIBED, a new subscriber would take it for its start.
+        # If this came before SUBSCRIBED, a new subscriber would take the position for its start.
+        if undecided > floor:
             run += EVENTS_LOST.pack(
                 EVENTS_LOST.size, EVENTS_LOST_TYPE, False, session, request, *undecided
             )

@@ -135,8 +135,8 @@ class Sessions:
         self.table.close(id)
 
     def expire(self, clock_ns: int) -> None:
-        """End every session that has timed out. So that this is no pause, it may leave some for the
-        next call to remove; `next_check_ns` is then in the past."""
+        """End every session that has timed out. To avoid a pause, this may leave some for the next
+        call to remove, and `next_check_ns` is then in the past."""
         self.table.expire(clock_ns)
 
     def erase_replies(self, index: int, text: bytes) -> None:

@@ -155,7 +155,7 @@ class Shelf(MutableMapping[Name, "Dropped"]):
         return self[name] if deadline_ns < first.timer.deadline_ns else first
 
     def forget_oldest(self) -> None:
-        """Remove that item."""
+        """Remove the item that was added first."""
         del self[next(iter(self))]
 
     def oldest_orphan(self) -> tuple[int, Name] | None:

@@ -73,7 +73,7 @@ class SinkEnd:
 
 @frozen
 class Hold:
-    """The events after `position` are kept."""
+    """A retention hold: the events after `position` are kept for an exporter."""
 
     start: Position
     """Where the export began. An empty sink is filled from there."""
@@ -124,7 +124,8 @@ class Origin:
     digest: Digest = 0
     """The running hash of all consumed messages."""
     stamp: str = ""
-    """Set if the operator has declared it new. It tells a repetition of that run from a new one."""
+    """Set if the operator has declared the source new. It tells a repetition of that run from a new
+    run."""
     claimed_index: Digest = 0
     """The entry at which it was last begun or resumed."""
     early_taken: Digest = 0
@@ -226,7 +227,7 @@ class Streams:
         return self.returns
 
     def note_term(self, index: int, time_ns: int, rules: Rules) -> None:
-        """A term starts, which may be the first after a restore."""
+        """Record the start of a term, which may be the first after a restore."""
         if rules.posts_returned_once:
             self.returned_posts().note_term(index, time_ns)
 

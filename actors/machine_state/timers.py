@@ -434,7 +434,8 @@ class Timers:
             self._cancel_effect(timer)
 
     def _cancel_effect(self, timer: Timer) -> None:
-        """The timer stays, to deliver the result: at once, or when the running attempt has ended."""
+        """Cancel an effect. Its timer stays, to deliver the result: at once, or when the running
+        attempt has ended."""
         effect = decode_effect(timer.body)
         if effect.phase is Phase.FINISHED:
             return

@@ -87,7 +87,8 @@ class Wills:
     running: list[WillOwner] = field(factory=list[WillOwner], init=False, eq=False)
     """The due owners while their wills run, since one will may delete the actor of the next."""
     _retry_ns: int = field(default=0, init=False, eq=False)
-    """Spaces the TIME entries while wills wait for the leader's queue. It is not replicated."""
+    """The earliest time for the next TIME entry while wills wait for the leader's queue. It is not
+    replicated."""
 
     @property
     def next_deadline_ns(self) -> int | None:

@@ -54,7 +54,7 @@ class Group:
     prefix: int = 0
 
     def encode(self) -> bytes:
-        """The inverse of `read`."""
+        """Encode the group as the body of a CHECK entry, which `read` decodes."""
         return _GROUP.pack(self.bits, self.prefix)
 
     @classmethod
@@ -217,6 +217,7 @@ def _timers(state: State) -> Timers:
             healthy.put(timer)
     schedules = StateTable((id, each) for id, each in timers.schedules.items() if id in healthy)
     compared = Timers(0, healthy, schedules=schedules)
-    if not state.quarantined:  # The effects of an actor that has diverged may have left their mark.
+    # The effects of an actor that has diverged may have changed the rates and pauses.
+    if not state.quarantined:
         compared.throttles = timers.throttles
     return compared

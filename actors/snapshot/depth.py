@@ -11,7 +11,8 @@ from contextlib import contextmanager
 from .. import _native
 
 CALLS_MAX = _native.DEPTH_MAX * 5 // 2
-"""msgspec needs two calls for each level, and the stack has room for twice as many."""
+"""The recursion limit for a state. msgspec needs two calls for each level, and the stack has room
+for twice as many calls."""
 
 
 @contextmanager

@@ -149,7 +149,8 @@ ORDER: tuple[int, ...] = (
     Kind.EVENTS,
     Kind.END,
 )
-"""Holds come before the events, since they determine how many of them are kept."""
+"""The order of the records. Holds come before the events, since they determine how many events are
+kept."""
 
 
 @frozen
@@ -262,7 +263,7 @@ class Digest:
         self._hash = blake2b(digest_size=DIGEST_BYTES)
 
     def add(self, record: bytes | memoryview) -> None:
-        """The next record."""
+        """Add the next record."""
         self.records += 1
         self._hash.update(record)
 
@@ -284,7 +285,7 @@ class Digest:
 
 
 def record(kind: Kind, *payload: bytes) -> bytes:
-    """A whole record."""
+    """Encode a record with its length, kind and checksum."""
     length = RECORD.size + sum(map(len, payload))
     if length >= 1 << 32:
         raise OverflowError(f"a record of {length} bytes is longer than 4 GiB")

@@ -26,7 +26,8 @@ from .round_trip import class_of
 
 SPLIT_ITEMS = 4_096
 CLASSES_MAX = 256
-"""The analyses of this many classes are kept, since a preparation writes a few actors at a time."""
+"""The most classes whose analyses are cached. A preparation writes only a few actors at a time, so
+it asks for them often."""
 
 Container = dict[Any, Any] | Table[Any, Any] | list[Any]
 

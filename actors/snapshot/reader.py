@@ -222,7 +222,7 @@ class Reader:
         if build is not None:
             self._rules = Rules(build.rules)
             RUNNING_ENTRY.rules = self._rules
-            if not self.is_upgrade:  # An upgrade chooses them.
+            if not self.is_upgrade:  # In an upgrade, the caller chooses the zone files.
                 RUNNING_ENTRY.zone_files = zone_files_of(state.build, self._rules)
             if self.load is not None:
                 self.app = self.load(build)
@@ -235,7 +235,7 @@ class Reader:
         written_schema = header.schema
         if not self.compares_types:
             header = evolve(header, schema=self.app.schema_json())
-        # An upgrade has made that guess already, if its rules call for one.
+        # An upgrade has already guessed at renamed fields, if its rules call for that.
         for warning in check_fits(self.app, header, guesses_renames=not self.is_upgrade):
             if self.warn is not None:
                 self.warn(warning)
@@ -361,7 +361,7 @@ class Reader:
         timers, versions = self.state.timers, self._timer_versions
         current = {id for id in versions if versions[id] == self.app.versions.get(id, 0)}
         put = timers.by_id.put
-        others = timers.by_id.load(payload, current)  # These need a second look.
+        others = timers.by_id.load(payload, current)  # The timers that C has not loaded.
         for timer in records.decode_timers(payload) if others is None else others:
             id = timer.message_id
             if id in current:
@@ -520,7 +520,8 @@ def check_fits(app: App, header: Header, *, guesses_renames: bool = True) -> lis
 
 
 def _shown(id: int, name: str) -> str:
-    """An id that the log has assigned means nothing to an app's author."""
+    """Name a class for a message. An id that the log has assigned is left out, since it means
+    nothing to an app's author."""
     return name if id >= FIRST_ASSIGNED else f"{id} ({name})"
 
 

@@ -98,7 +98,7 @@ def class_of(value: object) -> type[Any]:
 
 
 def _same_types_within(cls: type, live: list[Any], decoded: list[Any], seen: Seen | None) -> bool:
-    """Do what `same_types` does, for the contents of values of one class."""
+    """Compare the contents of values of one class, as `same_types` does."""
     if is_record(cls):
         for name in field_names(cls):
             get = attrgetter(name)

@@ -107,7 +107,8 @@ class Actors:
     """A run of actors of one type, encoded."""
 
     keys: list[bytes]
-    # As written: an actor with large fields, or a quarantined one, is replaced by another object.
+    # The actors as they are written. One with large fields, or a quarantined one, may be replaced
+    # by another object.
     states: list[Any]
     split_fields: list[tuple[bytes, large_fields.LargeField, large_fields.Container]]
     encoded_keys: bytes
@@ -145,11 +146,11 @@ class Writer:
         RUNNING_ENTRY.rules = rules = Rules(build.rules if build else FIRST)
         RUNNING_ENTRY.sorts_sets = self.app.sorts_sets(rules)
         RUNNING_ENTRY.makes_utc = self.app.makes_utc(rules)
-        if self.heir is None:  # An upgrade chooses them.
+        if self.heir is None:  # In an upgrade, the caller chooses the zone files.
             RUNNING_ENTRY.zone_files = zone_files_of(self.state.build, rules)
 
     def records(self) -> Iterator[bytes]:
-        """Everything but the end."""
+        """Yield all records except END."""
         state = self.state
         self._take_rules()
         if state.build:
@@ -508,7 +509,7 @@ def _not_encodable(problem: str, culprit: tuple[int, bytes] | None) -> StateNotE
 
 
 def named(actor: ActorType, key: bytes) -> str:
-    """How messages refer to an actor."""
+    """Return the name by which error messages refer to an actor."""
     return f"{actor.name} {decode_key(actor.key, key)!r}"
 
 
