@@ -92,7 +92,8 @@ def names_in(code: types.CodeType) -> Iterator[str]:
 
 
 def _target(placeholder: object) -> str:
-    """The dotted name that it imports. Only its `repr` tells, short of importing it."""
+    """Return the dotted name that a lazy import stands for. Only the placeholder's `repr` tells
+    that without importing it."""
     return repr(placeholder).partition("'")[2].rpartition("'")[0]
 
 

@@ -68,7 +68,8 @@ class ReadTime:
         return self.obstacle and f"{self.obstacle}, {NO_TIME_FOR_GUARDS}"
 
     def check(self) -> None:
-        """A read asks for the time. Raises TimeHidden."""
+        """Raise TimeHidden if the time is hidden. This is called whenever a read asks for the
+        time."""
         if self._is_hidden:
             self._refusals += 1
             raise TimeHidden
@@ -87,7 +88,8 @@ class ReadTime:
         return result
 
     def judge(self, guard: Callable[..., bool], *arguments: object) -> bool:
-        """Run a guard that alone may not know the time. It refuses if it asks for it."""
+        """Run a guard while the time is hidden only from guards. The guard refuses if it asks for
+        the time."""
         self._is_hidden, self.must_judge = True, False
         try:
             return self.run(guard, *arguments)

@@ -131,8 +131,8 @@ def check_zones(state: State, build: bytes) -> None:
 
 
 def follow_new_zones(state: State, former_build: bytes, rules: Rules) -> None:
-    """Another build has taken effect. Move each pending run to where its rules put the same local
-    time: otherwise they could make that time come again, or have it pass unnoticed."""
+    """Move each pending run to where a new build's zone rules put the same local time. Otherwise
+    the new rules could make that time come again, or have it pass unnoticed."""
     old, new = environment_of(former_build).zones, environment_of(state.build).zones
     timers = state.timers
     for id, schedule in (

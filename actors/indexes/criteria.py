@@ -28,7 +28,8 @@ ORDERED_AS_THEY_ARE = frozenset({int, str, bytes, bool, date, datetime, timedelt
 COMPARED_IN_C = ORDERED_AS_THEY_ARE | {float, Decimal, time, UUID, NoneType}
 PLAIN_KEYS = frozenset({int, str, bytes})
 OPERATIONS = {"lt": 0, "lte": 1, "": 2, "gt": 4, "gte": 5, IN: 6, CONTAINS: 7, STARTS_WITH: 8}
-"""How conditions.c knows the operators: as Python's C API does, and then the others."""
+"""The numbers by which conditions.c knows the operators. The comparisons have those of Python's C
+API."""
 IN_PYTHON = 9
 OPERATORS: dict[str, Callable[[Any, Any], bool]] = {
     "": operator.eq,
@@ -49,7 +50,7 @@ class Condition(NamedTuple):
 
     @property
     def choices(self) -> tuple[Any, ...] | None:
-        """The values or items that it admits; None for a range or a prefix."""
+        """The values or items that the condition admits; None for a range or a prefix."""
         if self.operator == IN:
             return self.value
         return (self.value,) if self.operator in ("", CONTAINS) else None
@@ -232,7 +233,7 @@ def incomparable(field: str, value: object, error: Exception) -> ContextMisuse:
 
 
 def check_has_order(field: str, value: object) -> None:
-    """Python compares NaN and sets without an error, but not in a total order."""
+    """Refuse a NaN or a set. Python compares them without an error, but not in a total order."""
     if is_nan(value) or issubclass(type(value), set | frozenset):
         raise ContextMisuse(
             wordings.NO_ORDER.text(RUNNING_ENTRY.rules, field=field, value=shown(value))
@@ -240,7 +241,8 @@ def check_has_order(field: str, value: object) -> None:
 
 
 def comparable(value: Any) -> Any:
-    """An enum compares as its value does, and a datetime as its instant, also inside a tuple."""
+    """Return the form in which a value is compared. An enum compares as its value does, and a
+    datetime as its instant, also inside a tuple."""
     if value.__class__ in MOMENTS and value.tzinfo is not UTC and RUNNING_ENTRY.keeps_zones:
         return at_fixed_offset(value)
     if issubclass(value.__class__, tuple) and RUNNING_ENTRY.rules.lookups_by_item:

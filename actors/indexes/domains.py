@@ -61,7 +61,7 @@ class Domain(NamedTuple):
         """Raise if the field never equals this value."""
         kind = type(value)
         if self.items is not None and not issubclass(kind, list | tuple | set | frozenset | dict):
-            return  # criteria.py names `__contains`.
+            return  # criteria.py raises a better error, which suggests `__contains`.
         if self.admits(value):
             return
         if issubclass(kind, _native.ActorBase):
@@ -97,7 +97,7 @@ class Domain(NamedTuple):
             )
 
     def admits(self, value: Any) -> bool:
-        """An enum compares as its value does."""
+        """Return whether the field can equal this value. An enum compares as its value does."""
         value = value.value if isinstance(value, Enum) else value
         if value is None or type(value) is Unset or is_nan(value):
             return True

@@ -20,7 +20,8 @@ from .keys import TOP, KeyOrder, Span
 from .sortable import END, PRESENT, is_nan
 
 RANGES_MAX = 1_000
-"""Several `__in` multiply. Beyond this, a later one is checked for each actor instead."""
+"""The most ranges in a path. Several `__in` conditions multiply, and beyond this number a later one
+is checked for each actor instead."""
 FIRST_BATCH = 256
 
 

@@ -40,7 +40,7 @@ from .sortable import (
 )
 
 NUMBERS: dict[type, tuple[type, ...]] = {int: (bool, float, Decimal), Decimal: (int,)}
-"""The other types that an index compares exactly with its own."""
+"""For each type of index, the other types that it compares exactly with its own."""
 IMMUTABLE = (*ENCODERS, Enum)
 
 
@@ -131,7 +131,8 @@ class IndexedField:
         return start, prefix_end(start)
 
     def compares_exactly(self, value: Any) -> bool:
-        """The index converts a value to its own type, which may make unequal values equal."""
+        """Return whether the index compares this value exactly. The index converts a value to its
+        own type, which may make unequal values equal."""
         if self.parts and issubclass(value.__class__, tuple):
             pairs = zip(self.parts, value, strict=False)
             return all(type(comparable(given)) is part.kind for part, given in pairs)

@@ -28,7 +28,7 @@ lazy from ..machine_state.state import State
 T = TypeVar("T")
 DUPLICATES_SHOWN_MAX = 5
 KEY = "key"
-"""Every index ends with it. This is also the name of the index without fields."""
+"""The field with which every index ends. This is also the name of the index without fields."""
 
 
 @attrs.frozen

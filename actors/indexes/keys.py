@@ -31,7 +31,7 @@ NONE_PART, TEXT_PART = b"\1", b"\2"
 """The first byte of a tuple's part, unless it is an integer. In an entry, a zero follows the last."""
 INT_KEYS = range(-(1 << 63), 1 << 63)
 TOP = END * (Limits().key_bytes_max + 1)
-"""Above every rank. Only a key of bytes can begin with END."""
+"""A bound above every rank. Only a key of bytes can begin with END."""
 NUMBERS = int, float, Decimal
 
 Span = tuple[bytes, bytes]
@@ -110,7 +110,7 @@ class KeySet(NamedTuple):
 
     order: KeyOrder
     spans: list[Span]
-    """Sorted, and disjoint."""
+    """The spans of the keys' ranks, sorted and disjoint."""
     listed: list[bytes] | None
     """The keys as they are stored, if the condition names each."""
 
@@ -145,7 +145,8 @@ def _json_types(info: inspect.Type) -> Iterable[type]:
 
 
 def rank_of_parts(stored: bytes) -> bytes:
-    """Dates and UUIDs sort as their strings do. Text that is no tuple's comes first."""
+    """Return the rank of a tuple key from its JSON. Dates and UUIDs sort as their strings do, and
+    text that is not a tuple comes first."""
     return b"".join(map(_rank_of_part, _parts_of(stored) or ()))
 
 

@@ -356,7 +356,8 @@ class Lookup:
     def _by_former_shortcut(
         self, form: Form | None, filters: dict[str, Any], limit: int | None
     ) -> tuple[list[Any], int] | None:
-        """The actors, and how many were examined."""
+        """Serve a lookup as cluster versions 7 to 9 did. Returns the actors and how many were
+        examined, or None if the lookup had no shortcut."""
         if not form or not self.is_planned or self._misread.isdisjoint(filters):
             return None
         if limit is None:
@@ -446,7 +447,8 @@ class Lookup:
         return None
 
     def _unplanned(self, search: Search) -> list[Any]:
-        """Up to cluster version 6: the same results, but other lookups reach the limit."""
+        """Serve a lookup as cluster versions up to 6 did. The results are the same as with a plan,
+        but other lookups reach the limit."""
         conditions, field = search.conditions, "".join(search.order.fields)
         declared = {name: one for name, one in self._declared.items() if one.collection_at is None}
 
@@ -578,7 +580,7 @@ def _tuple_rank(key: Any) -> Any:
 
 
 def _first(actors: Iterable[Any], search: Search) -> list[Any]:
-    # First the conditions, which may exclude values that have no order.
+    # Test the conditions first, since they may exclude values that have no order.
     conditions, order, limit, after = search
     return order.sorted([*filter(matcher(conditions), actors)], after)[:limit]
 

@@ -61,7 +61,8 @@ class Outline:
 def outline_of(
     keys: KeyOrder, name: str, declared: DeclaredIndex, index: _native.Index, terms: Sequence[Term]
 ) -> Outline:
-    """Raises Unplannable for combinations that are rare, and whose paths depend on the values."""
+    """Return the outline of a path through an index. Raises Unplannable for combinations that are
+    rare, and whose paths depend on the values."""
     fixed = list[Term]()
     limits = list[Term]()
     for field in declared.fields:
@@ -96,7 +97,7 @@ class Plan:
     def of(
         cls, terms: Sequence[Term], order: Order, chosen: Candidates, outlines: Sequence[Outline]
     ) -> Plan:
-        """`chosen` has the paths of some of the outlines."""
+        """Make a plan from the chosen paths, each of which belongs to one of the outlines."""
         paths = [chosen.direct] if chosen.direct else [*chosen.ordered, *chosen.narrowed]
         used = [outline for outline in outlines if any(outline.path is path for path in paths)]
         at = {id(outline.path): position for position, outline in enumerate(used)}

@@ -52,7 +52,7 @@ def reader_for(
 
 
 def _term(term: Term, keys: KeyOrder, rules: Rules) -> tuple[Any, ...]:
-    """A `struct term`."""
+    """Describe a term as a `struct term`."""
     name, field, operator, domain = term
     if field == KEY:
         return name, KEY, IN_PYTHON, None, None, None, partial(_key_set, keys, operator)
@@ -72,7 +72,7 @@ def _key_set(keys: KeyOrder, operator: str, value: Any) -> KeySet | None:
 
 
 def _outline(outline: Outline, index: _native.Index, plan: Plan) -> tuple[Any, ...]:
-    """A `struct outline`."""
+    """Describe an outline as a `struct outline`."""
 
     def positions(terms: Iterable[Term]) -> bytes:
         return bytes(map(plan.terms.index, terms))

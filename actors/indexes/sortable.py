@@ -36,7 +36,8 @@ def prefix_end(prefix: bytes) -> bytes:
 
 
 def encode_integer(number: int) -> bytes:
-    """0x80 plus the length (minus, for a negative number), then the two's complement."""
+    """Encode an integer as 0x80 plus its length (minus, for a negative number), and then its two's
+    complement."""
     length = ((~number | 1 if number < 0 else number).bit_length() + 7) // 8
     digits = (number % (1 << 8 * length)).to_bytes(length)
     if length <= 8:

@@ -47,7 +47,7 @@ def prepare_barriers() -> None:
 
 
 def _complete(watched: Any, base: Any) -> None:
-    """Give a subclass its barriers, and the looks of its base."""
+    """Give a subclass its barriers, and make it print and pickle as its base does."""
 
     def show(container: object) -> str:
         return base.__repr__(container) if base is list else repr(base.copy(container))  # pyright: ignore

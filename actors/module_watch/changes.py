@@ -51,7 +51,7 @@ class Write(NamedTuple):
 
 
 def lasting_writes(writes: Iterable[Write]) -> Iterator[Write]:
-    """Yield the first write to each place that no longer has its old value."""
+    """Yield the first write to each location that no longer has its old value."""
     first: dict[tuple[int, int, object], Write] = {}
     for write in writes:
         first.setdefault((id(write.subject), write.saved, write.key), write)
@@ -85,7 +85,8 @@ def _has_moved(write: Write) -> bool:
 
 
 def _is_empty_default(mapping: object, value: Any) -> bool:
-    """Reading a defaultdict adds an entry. If that failed, a lookup would fail for some keys only."""
+    """Return whether an entry of a defaultdict holds only its default. Reading a defaultdict adds
+    such an entry. If that counted as a change, a lookup would fail for some keys only."""
     factory = mapping.default_factory if isinstance(mapping, defaultdict) else None
     if factory is None:
         return False
@@ -100,7 +101,8 @@ def _are_same(old: Any, new: Any) -> bool:
 
 
 def _is_same(old: Any, new: Any) -> bool:
-    """An equal value is no change, since a hook may compute it again for a constant that is stored."""
+    """Return whether two objects are identical, or are equal values. An equal value is no change,
+    since a hook may compute it again for a constant that is stored."""
     if old is new:
         return True
     cls = type(old)
@@ -117,7 +119,8 @@ def _is_same(old: Any, new: Any) -> bool:
 
 
 def content_of(subject: Any) -> Any:
-    """Copy what `put_back` needs. True lets C restore the object's memory, and None gives up."""
+    """Copy what `put_back` needs. Returns True if C can restore the object's memory, and None if
+    nothing can restore it."""
     if isinstance(subject, OrderedDict):
         return [part for item in OrderedDict.items(subject) for part in item]
     if isinstance(subject, set):

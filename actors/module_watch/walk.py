@@ -43,7 +43,7 @@ from .barriers import MUTATORS, OBSERVERS, OWN
 
 LISTED, CACHED, NAMESPACE, CACHE, IGNORED = 1, 2, 4, 8, 16
 ORIGIN_SHIFT = 8
-"""These six are `watch_flags` in module_watch.h."""
+"""These six constants repeat `watch_flags` in module_watch.h."""
 
 SKIPPED_PACKAGES = OBSERVERS | {
     *(OWN, "typing", "typing_extensions", "dataclasses", "attr", "pydantic", "pydantic_core"),
@@ -56,7 +56,8 @@ HOLDERS = (dict, frozendict, tuple, frozenset, MappingProxyType, SimpleNamespace
 WRAPPERS = (MethodType, staticmethod, classmethod, property, partial)
 CODE = (FunctionType, BuiltinFunctionType, MethodWrapperType, _native.Method, kinds.CACHE)
 WITHOUT_BARRIER = (OrderedDict, list, set, deque, bytearray, array)
-"""An instance is compared around each section, unless it is a plain list, set or deque."""
+"""The types that have no barrier, so that an instance is compared before and after each section. A
+plain list, set or deque is the exception."""
 STORE_DEREF, IMPORT_NAME = opmap["STORE_DEREF"], opmap["IMPORT_NAME"]
 
 type Member = tuple[str, object]
@@ -69,7 +70,7 @@ class Plan(IntEnum):
     ASK_PYTHON = 1
     ENTER = 2
     ENTER_AND_MARK = 3
-    """They equal only themselves, so an actor can store one only by its name."""
+    """The instances equal only themselves, so an actor can store one only by its name."""
 
 
 class Walk:
@@ -82,7 +83,8 @@ class Walk:
         is_watched: Callable[[str], bool],
         declared: Collection[type],
     ) -> None:
-        """`is_watched` takes the name of a module. `declared` has the classes that fields declare."""
+        """Set up a walk. `is_watched` takes the name of a module, and `declared` has the classes
+        that fields declare."""
         self._watch = watch
         self._listed = listed
         self._prefixes = tuple(f"{name}." for name in listed)
@@ -222,7 +224,8 @@ class Walk:
         return Plan.ENTER_AND_MARK if is_unique else Plan.ENTER
 
     def _ignore_globals_of(self, library: str) -> None:
-        """Django's `settings` fills itself when it is read, and is Django's although the app imports it."""
+        """Leave the objects in a library's globals unwatched. For example, Django's `settings`
+        fills itself when it is read, and is Django's although the app imports it."""
         if library not in self._libraries:
             self._libraries.add(library)
             for value in [*_native.attributes_of(sys.modules.get(library)).values()]:
@@ -284,7 +287,8 @@ class Walk:
             self._watch.add_compared(value, _compared_size(value))
 
     def _enter_cache(self, function: Any, number: int) -> Iterable[object]:
-        """Only the garbage collector sees its dict of entries: the last dict, apart from its `__dict__`."""
+        """Watch the entries of a cached function. Only the garbage collector sees their dict: it is
+        the function's last dict, apart from its `__dict__`."""
         dicts = (each for each in reversed(gc.get_referents(function)) if type(each) is dict)
         entries = next(each for each in dicts if each is not vars(function))
         if not number & CACHED:
@@ -308,7 +312,7 @@ class Walk:
         cls = type(value)
         if issubclass(cls, BuiltinFunctionType | MethodWrapperType):
             owner = value.__self__
-            # As `note = LOG.append`, which the container's new class comes too late for.
+            # After `note = LOG.append`, the bound method bypasses the container's new class.
             bases = (base for base in MUTATORS if issubclass(type(owner), base))
             if any(value.__name__ in MUTATORS[base] for base in bases):
                 self._compare([owner], number)
@@ -329,7 +333,8 @@ def _is_array(cls: type) -> bool:
 
 
 def _is_iterator(cls: type) -> bool:
-    """A file is left alone, since logging writes to one."""
+    """Return whether a class is a compiled iterator. A file does not count, since logging writes to
+    one."""
     return kinds.is_compiled(cls) and hasattr(cls, "__next__") and not hasattr(cls, "fileno")
 
 

@@ -37,7 +37,7 @@ class ModuleWatch(_native.WatchedObjects):
         packages: Iterable[str],
         scratch: Iterable[str],
     ) -> None:
-        """`namespace` has the globals of the module that creates the App."""
+        """Set up a watch. `namespace` has the globals of the module that creates the App."""
         self._names = names
         self._namespace = namespace
         self._shapes = shapes

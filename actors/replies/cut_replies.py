@@ -69,7 +69,8 @@ def _overridden_method(sent: type, base: Any) -> str | None:
 
 
 def _fields_and_validators(cls: Any) -> set[str]:
-    """List the names that are no methods for a client. pydantic's have run before an object is sent."""
+    """List the names that a client does not call as methods: fields, and pydantic's validators,
+    which have run before an object is sent."""
     if not is_pydantic(cls):
         return {*field_names(cls)}
     decorators = cls.__pydantic_decorators__

@@ -76,7 +76,8 @@ def _codec(module: str, name: str, hint: object) -> FieldCodec:
 
 
 def _codec_in_c(box: type) -> _native.MessageCodec | None:
-    """C only saves time, so it must not decide whether a field is sent."""
+    """Return a field's codec in C, or None. C only saves time, so it must not decide whether a
+    field is sent."""
     try:
         return codec_for(box)
     except TypeError, NameError:  # For example, a type is not defined yet.
@@ -148,8 +149,9 @@ def encode_rejection(
     is_filtered: bool = True,
     is_exact: bool = False,
 ) -> bytes:
-    """The body of the reply. `is_filtered`: the records in its fields lose what they do not declare.
-    `is_exact`: raise WrongReply if a client would take a field's default for its value."""
+    """Return the body of the reply for a rejection. With `is_filtered`, the records in its fields
+    lose what they do not declare. With `is_exact`, raise WrongReply if a client would take a
+    field's default for its value."""
     supply_reason(error)
     reason, cls = encoded_text(reason_of(error), reason_bytes_max), type(error)
     if cls is Rejected:
