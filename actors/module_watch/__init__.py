@@ -4,6 +4,10 @@ Whatever a handler changes in a module is undone when the handler ends, so a rep
 query or restarted agrees with all others. That alone would turn a counter into a silent error. So a
 handler that leaves a change also fails, unless `App(scratch=[...])` lists the object.
 
+A *section* is a stretch of time in which the machine runs the app's code: a transaction, an
+upcaster, or the hooks of a message. A *barrier* is a hook that sees a write to an object before it
+happens.
+
 watch.py       the watch of one App, and the error for a change
 walk.py        finds the objects that the modules hold, and which of them are listed; with walk.c
 changes.py     tells a change from a write that was taken back, and restores objects without a barrier

@@ -38,7 +38,8 @@ class Constants:
         return self  # Old logs hold the error that a handler got from copying its context.
 
     def _records_in(self, level: list[object]) -> Iterator[object]:
-        """Breadth first, and by class, since a catalog may have very many values."""
+        """Yield the records that these objects lead to. The search is breadth first, and judges the
+        values by their class, since a catalog may have very many."""
         seen = {id(vars(builtins))}
         while level:
             entered = {

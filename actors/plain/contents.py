@@ -41,7 +41,7 @@ class Contents:
         namespace: dict[str, Any],
         listed_for_web: tuple[type, ...] = (),
     ) -> None:
-        """`namespace`: the globals of the module that creates the App."""
+        """Collect the classes. `namespace` has the globals of the module that creates the App."""
         classes = list(classes)
         modules = [sys.modules.get(cls.__module__) for cls in classes]
         import_own_modules([namespace, *map(vars, filter(None, modules))])
@@ -108,7 +108,8 @@ class Contents:
 
 
 def _check_names_differ(names_by_class: dict[type, tuple[str, ...]]) -> None:
-    """Refuse namesakes from two modules. The table of ids would too, but it knows no modules."""
+    """Refuse two classes of the same name from different modules. The table of ids would refuse
+    them too, but could not name the modules."""
     owners: dict[str, type] = {}
     for cls, names in names_by_class.items():
         other = owners.setdefault(names[0], cls) if names else cls

@@ -46,6 +46,7 @@ def _has_handlers(base: type) -> bool:
 
 
 def _is_marked(member: object) -> bool:
-    """Look only at functions: any other member may run a library's code when it is asked."""
+    """Return whether a member is a function with one of leftfold's marks. Other members are not
+    asked, since that may run a library's code."""
     function = function_of(member.__func__ if type(member) is staticmethod else member)
     return type(function) is FunctionType and any(mark in vars(function) for mark in METHOD_MARKS)

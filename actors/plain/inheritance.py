@@ -77,7 +77,7 @@ def with_mixin_fields(cls: type, fields: list[Any], reserved: tuple[str, ...]) -
 
 
 def _fields_of(mixin: type) -> list[Any]:
-    """attrs reads a copy, since it would change the class."""
+    """Return a mixin's fields. attrs reads a copy of the mixin, since it would change the class."""
     annotations = own_annotations(mixin)
     body = {name: vars(mixin)[name] for name in annotations if name in vars(mixin)}
     copy = type(mixin.__name__, (), {**body, "__annotations__": annotations})
@@ -92,8 +92,12 @@ def _fields_of(mixin: type) -> list[Any]:
 
 
 def keep_state_in_slots(cls: Any) -> None:
-    """A mixin gives instances a `__dict__`, which neither a rollback nor a snapshot covers. And its
-    default for a field of an actor base would hide that field's slot."""
+    """Keep all state of a class with mixins in its slots.
+
+    A mixin gives instances a `__dict__`, which neither a rollback nor a snapshot covers, so the
+    class must refuse attributes that are not fields. And a mixin's default for a field of an actor
+    base would hide that field's slot, so the slot is put back.
+    """
     if not cls.__dictoffset__:
         return
     for name in field_names(cls):

@@ -295,8 +295,8 @@ def make_method(
     owners: Iterable[str],
     key: type | None,
 ) -> _native.Method:
-    """A method of this class, or a function without one. `owners`: the names that the class has had,
-    the current one first."""
+    """Wrap a method of this class, or a function if `cls` is None. `owners` has the names that the
+    class has had, the current one first."""
     names = [f"{owner}.{method_name}" for owner in owners for method_name in (name, *mark.was)] or [
         name,
         *mark.was,
@@ -368,8 +368,8 @@ def make_method(
 
 
 def _with_own_defaults(function: FunctionType, signature: inspect.Signature) -> Callable[..., Any]:
-    """Gives each call a copy of a default such as `[]`, as a message has. A shared one would keep what
-    calls do to it, and no snapshot holds that."""
+    """Wrap a function so that each call gets a copy of a default such as `[]`, as a message does. A
+    shared default would keep what calls do to it, and no snapshot holds that."""
     mutable = [
         parameter for parameter in signature.parameters.values() if can_change(parameter.default)
     ]
@@ -393,7 +393,8 @@ def _with_constraints(
     function: Callable[..., Any], signature: inspect.Signature, message: type
 ) -> Callable[..., Any]:
     """Rejects a call whose arguments violate a constraint, as its message would be."""
-    # A type that is not defined yet may have some. One that is refused has been reported.
+    # A type that is not defined yet may have constraints. A type that is refused has been reported
+    # already.
     with suppress(NameError, AttributeError, ImportError, TypeError):
         if checker(message, True) is None:
             return function

@@ -50,7 +50,8 @@ def _call_of(message: Any) -> str:
 
 
 def check_messages_are_sent(function: object, where: str) -> None:
-    """`where` is used in the error message."""
+    """Raise DefinitionError if a function builds a message and drops it. `where` is used in the
+    error message."""
     if isinstance(function, FunctionType):
         _check_code(function.__code__, globals_of(function), where)
 

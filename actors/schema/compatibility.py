@@ -120,7 +120,7 @@ def of_stored(
 
 
 def _revived(old: Schema, new: Schema, kind: str, table: str) -> Iterator[Incompatibility]:
-    """Report the ids of removed classes that another class now uses."""
+    """Report each id that belonged to a removed class, and that another class now uses."""
     for id, name in sorted(retired(old)[table].items(), key=lambda item: int(item[0])):
         now = new[table].get(id)
         if now is not None and now["name"] != name:
@@ -304,7 +304,7 @@ def decode_schema(text: bytes, *, only: Selection | None = None) -> Schema:
     schema: Schema = {}
     try:
         schema = msgspec.json.decode(text, type=Schema)
-        # This reads every part that is of interest.
+        # The comparisons read every part of the schema that is of interest.
         is_valid = kept(schema, schema) == schema and not compare(schema, schema, only=only)
     except KeyError, TypeError, ValueError, AttributeError, msgspec.MsgspecError:
         is_valid = False

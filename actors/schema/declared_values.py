@@ -28,7 +28,8 @@ from ..protocol.entry_rules import RUNNING_ENTRY
 
 
 def as_declared(value: object, message: type) -> Any:
-    """A message of this class, or the value that this box carries. Raises if a record does not fit."""
+    """Reduce a message of this class, or the value that this box carries, to what its type
+    declares. Raises if a record does not fit."""
     if not may_gain_fields(message):
         return value
     info: Any = type_info(message)
@@ -36,10 +37,13 @@ def as_declared(value: object, message: type) -> Any:
 
 
 def without_subclasses(message: object) -> object:
-    """A message in which each instance of a subclass has become its declared class. One with a union
-    of classes needs that before it is encoded, since only declared classes are written with tags.
+    """Return a message in which each instance of a subclass has become its declared class. A
+    message with a union of classes needs that before it is encoded, since only declared classes are
+    written with tags.
 
-    Any other message is returned as it is, and so is one with a wrong value, for its encoder to name."""
+    Any other message is returned as it is, and so is one with a wrong value, for its encoder to
+    name.
+    """
     cls = type(message)
     if not RUNNING_ENTRY.rules.union_subclasses_accepted or "__union_fields__" not in vars(cls):
         return message
@@ -70,7 +74,7 @@ def _has_nested_default(field: inspect.Field) -> bool:
 
 
 def _reduced(value: Any, info: inspect.Type) -> Any:
-    """Returns the value itself if it has nothing to lose."""
+    """Reduce a value to its declared type. Returns the value itself if it has nothing to lose."""
     cls = value.__class__
     if cls in UNTOUCHED or issubclass(cls, Enum) or isinstance(expanded(info), inspect.AnyType):
         return value

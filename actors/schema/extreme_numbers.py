@@ -119,7 +119,8 @@ def _find(value: Any, hint: Any = None) -> tuple[str, float | Decimal] | None:
 
 
 def _container_in(hint: Any, is_mapping: bool) -> Any:
-    """The one mapping among a hint's alternatives, or the one list, tuple or set; else None."""
+    """Return the only mapping among a hint's alternatives, or the only list, tuple or set. Returns
+    None unless there is exactly one."""
     found = [
         choice
         for choice in _alternatives(hint)

@@ -92,7 +92,7 @@ def _encoded_again(message: object) -> bytes | None:
 
 
 def _decode_unless_marked(scalar: bytes) -> object:
-    """A name with a mark becomes empty."""
+    """Decode a scalar, or return "" for a name that has a mark."""
     return "" if scalar.startswith(MARK_START) else decode_untyped(scalar)
 
 

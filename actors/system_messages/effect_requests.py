@@ -67,7 +67,7 @@ class EffectCounts:
 
 @system_message(150, since=11)
 class CountEffects(Command[EffectCounts]):
-    """A query."""
+    """A query: the counts of the effects of each class."""
 
 
 @system_message(151, since=11)
@@ -123,7 +123,7 @@ class RestoreState:
 
 @system_message(200)
 class ReadRestore(Command[RestoreState]):
-    """A query."""
+    """A query: the cluster's latest restore, if any."""
 
 
 @system_message(201)

@@ -33,7 +33,7 @@ class AskAs(Command[None]):
 
 @system_message(101, since=8, role="gateway")
 class QueryAs(Command[None]):
-    """A query: the same for one of the application's queries."""
+    """A query: run one of the application's queries as if a session of this caller had sent it."""
 
     caller: Caller
     command: EncodedCommand
@@ -159,7 +159,7 @@ class ShowAnswer(Command[Json]):
 
 @system_message(109, since=8, role="gateway")
 class ShowAnswerAs(Command[Json]):
-    """A query: the same for a caller."""
+    """A query: run one of the application's queries for a caller, as `ShowAnswer` does."""
 
     caller: Caller
     command: EncodedCommand

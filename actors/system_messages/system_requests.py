@@ -77,7 +77,7 @@ class Done:
 # Effects
 
 OFFERED_MAX = 100
-"""The groups and receivers in one answer to a worker."""
+"""The most groups and receivers in one answer to a worker."""
 
 
 @attrs.frozen
