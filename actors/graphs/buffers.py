@@ -13,8 +13,8 @@ import sys
 from collections.abc import Iterable
 from contextlib import suppress
 from importlib import import_module
-from itertools import combinations
 from typing import Any
+from warnings import catch_warnings
 
 from attrs import define
 
@@ -104,22 +104,36 @@ def find_conflict(placed: list[tuple[Any, int]], is_complete: bool) -> bool:
     for group in (group for group in by_root.values() if len(group) > 1):
         if not is_complete:
             return True
-        for one, other in combinations(group.values(), 2):
-            _refuse_sharing(one, other)
+        _refuse_two_owners(group.values())
+        _refuse_overlap(group.values())
     return False
 
 
-def _refuse_sharing(one: Any, other: Any) -> None:
-    if one is other:
-        raise TypeError(
-            f"two actors hold one {type(one).__name__}: move it, or give one of them its `.copy()`"
-        )
-    views = (memoryview(each) if type(each) is bytearray else each for each in (one, other))
-    if sys.modules["numpy"].shares_memory(*views):
-        raise TypeError(
-            "two stored arrays share their memory, and a restart would separate them: store the "
-            "`.copy()` of one, or take the view where it is used"
-        )
+def _refuse_two_owners(buffers: Iterable[Any]) -> None:
+    seen: set[int] = set()
+    for buffer in buffers:
+        if id(buffer) in seen:
+            raise TypeError(
+                f"two actors hold one {type(buffer).__name__}: move it, or give one of them its "
+                "`.copy()`"
+            )
+        seen.add(id(buffer))
+
+
+def _refuse_overlap(buffers: Iterable[Any]) -> None:
+    """Compare only the views whose ranges of addresses meet, since a matrix may have many rows."""
+    numpy: Any = import_module("numpy")
+    bounds_of = import_module("numpy.lib.array_utils").byte_bounds
+    reaching: list[tuple[Any, int]] = []
+    for array in sorted(map(numpy.asarray, buffers), key=bounds_of):
+        start, end = bounds_of(array)
+        reaching = [(other, its_end) for other, its_end in reaching if its_end > start]
+        if any(numpy.shares_memory(array, other) for other, _ in reaching):
+            raise TypeError(
+                "two stored arrays share their memory, and a restart would separate them: store "
+                "the `.copy()` of one, or take the view where it is used"
+            )
+        reaching.append((array, end))
 
 
 # Records
@@ -231,13 +245,23 @@ def _restore_bytes(buffer: bytearray, data: bytes) -> None:
 
 def _restore_array(array: Any, parts: Parts, present: Parts) -> None:
     """Keep the array's memory if its size allows, since a view may still point there."""
-    data, dtype, shape, order, is_writable = parts
+    _, dtype, shape, order, is_writable = parts
+    former = from_parts(parts)
     array.flags.writeable = True
-    if parts[1:4] != present[1:4]:
-        is_reshaped = (len(data), dtype, order) == (len(present[0]), present[1], present[3])
-        if is_reshaped:
-            array.resize(shape, refcheck=False)
-        else:
-            array.__setstate__((1, shape, from_parts(parts).dtype, order == "F", data))
-    array[...] = from_parts(parts)
+    if (dtype, order) != (present[1], present[3]):
+        _reset_layout(array, former.dtype, order)
+    if array.shape != shape:
+        array.resize(shape, refcheck=False)
+    array[...] = former
     array.flags.writeable = is_writable
+
+
+def _reset_layout(array: Any, dtype: Any, order: str) -> None:
+    """Give an array this dtype and order, in the smallest shape that has an order.
+
+    `__setstate__` copies only a little data. It would make a larger array a view of the bytes.
+    """
+    array.__setstate__((1, (2, 2), dtype, order == "F", bytes(4 * dtype.itemsize)))
+    if array.dtype != dtype:  # It has chosen the machine's byte order.
+        with catch_warnings(action="ignore"):
+            array.dtype = dtype
