@@ -336,6 +336,8 @@ static int can_be_taken(const struct shape *shape, PyObject *value)
         return adoption.is_loading && !owner_of_function(value);
     if (shape->kind == OBJECT && Py_TYPE(value) != shape->type)
         return 0;
+    if (PyDict_CheckExact(value) && is_actors(owner_number(value))) /* a former __dict__ is watched, and would log each write twice */
+        return 0;
     return Py_REFCNT(value) == 1 || (adoption.is_loading && !owner_number(value));
 }
 

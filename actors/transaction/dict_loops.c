@@ -4,8 +4,8 @@
  *         self.stock[shelf + 10] = self.stock.pop(shelf)
  *
  * Python notices only a change of size. Which keys this loop meets depends on the holes that earlier deletions have left, and
- * a restart closes those. So the iterators over stored dicts are listed from their first step until they are freed, and a new
- * key *spoils* those of its dict.
+ * a restart closes those. So the iterators over stored dicts are listed from their first step until they end or are freed, and
+ * a new key *spoils* those of its dict.
  */
 #include "graph.h"
 #include "type_object.h"
@@ -37,7 +37,7 @@ static int list_iterator(struct dict_iterator *iterator)
     return 1;
 }
 
-static void end_iterator(PyObject *object)
+static void unlist_iterator(const PyObject *object)
 {
     size_t kept = running.count;
     while (kept && (PyObject *)running.all[kept - 1] != object)
@@ -46,6 +46,11 @@ static void end_iterator(PyObject *object)
         memmove(running.all + kept - 1, running.all + kept, (running.count - kept) * sizeof *running.all);
         running.count--;
     }
+}
+
+static void end_iterator(PyObject *object)
+{
+    unlist_iterator(object);
     plain_end(object);
 }
 
@@ -66,7 +71,12 @@ static inline PyObject *next_of(PyObject *object, iternextfunc next)
 {
     struct dict_iterator *iterator = (struct dict_iterator *)object;
     int is_special = iterator->remaining == iterator->size || iterator->size == SPOILED;
-    return is_special && !begin_or_refuse(iterator) ? NULL : next(object);
+    if (is_special && !begin_or_refuse(iterator))
+        return NULL;
+    PyObject *new_item = next(object);
+    if (!new_item) /* `__reduce__` drains a copy on the C stack, which is never freed */
+        unlist_iterator(object);
+    return new_item;
 }
 
 #define DEFINE(kind) \
