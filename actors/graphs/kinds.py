@@ -64,6 +64,7 @@ CONTAINERS: dict[type, Kind] = {
     Counter: Kind.DICT,
 }
 CACHE = type(cache(str))
+QUEUES = Queue, LifoQueue, PriorityQueue
 STANDARD_CLASSES = (
     OrderedDict,
     StoredOrder,
@@ -75,9 +76,7 @@ STANDARD_CLASSES = (
     *STAND_INS,
     *LOCKS,
     *ALL_STAND_INS.values(),
-    Queue,
-    LifoQueue,
-    PriorityQueue,
+    *QUEUES,
 )
 """The plain classes of the standard library that can be stored."""
 LIBRARIES = ("sortedcontainers",)
@@ -101,7 +100,8 @@ REMEDIES = {
     "lock": "remove it, since one thread runs all handlers",
     "RLock": "remove it, since one thread runs all handlers",
     "ReferenceType": "refer to the object itself",
-    "SimpleQueue": "use a Queue or a deque",
+    "Queue": "use a deque",
+    "PriorityQueue": "use a list with `heapq`",
 }
 """The advice for each class that cannot be stored, by the name of the class."""
 VIEW_REMEDY = "store a list of its items"

@@ -186,6 +186,12 @@ static int check_open_entries(struct check *check, const struct shape *shape, Py
 
 static int check_open_object(struct check *check, const struct shape *shape, PyObject *object)
 {
+    if (shape->function && !check->placement) {
+        PyObject *new_none = PyObject_CallOneArg(shape->function, object);
+        if (!new_none)
+            return 0;
+        Py_DECREF(new_none);
+    }
     for (const struct part *field = shape->parts; field < shape->parts + shape->count; field++) {
         PyObject *value = get_field(object, field);
         if (value && !check_value(check, field->shape, value, 0))

@@ -155,7 +155,8 @@ class OpenShapes(dict[type, Shape | None]):
         if kinds.is_model(cls):
             _log_fields_set(cls)
         parts = tuple((self.place, sys.intern(name), owner) for name, owner in slots.items())
-        return self._new(Kind.OBJECT, cls, parts, traits=traits)
+        check = _check_queue if cls in kinds.QUEUES else None
+        return self._new(Kind.OBJECT, cls, parts, check, traits)
 
     def keep_constant(self, constant: object) -> None:
         """Mark an object of a module as a constant, so that a command which changes it fails."""
@@ -227,7 +228,7 @@ class OpenShapes(dict[type, Shape | None]):
         if not RUNNING_ENTRY.rules.more_kinds_stored:
             if cls is FunctionType:
                 self.names.name_of(value)
-            raise TypeError(f"a {cls.__qualname__} cannot be stored: {_remedy_for_library(cls)}")
+            _refuse_later_kind(cls)
         if cls is FunctionType:
             check_new_function(value)
             closure = Closure(value)
@@ -267,6 +268,16 @@ class OpenShapes(dict[type, Shape | None]):
                 "defaultdict(lambda: deque(maxlen=2))"
             )
         self._check_code(factory)
+
+
+def _refuse_later_kind(cls: type) -> None:
+    raise TypeError(f"a {cls.__qualname__} cannot be stored: {_remedy_for_library(cls)}")
+
+
+def _check_queue(queue: object) -> None:
+    """Before the rule `more_kinds_stored`, the error has to name the queue, and not its lock."""
+    if not RUNNING_ENTRY.rules.more_kinds_stored:
+        _refuse_later_kind(type(queue))
 
 
 def _is_later_kind(value: object) -> bool:

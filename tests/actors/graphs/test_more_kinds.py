@@ -209,6 +209,8 @@ def views() -> Any:
         (tally, "nonlocal"),
         (held_lock, "only while it is free"),
         (views, "share their memory"),
+        (lambda: [data := bytearray(8), np.frombuffer(data)], "share their memory"),
+        (lambda: [*(matrix := np.eye(3)), matrix[::-1, 1]], "share their memory"),
         (lambda: TABLE[1:], "in a module"),
         (lambda: np.array(["a"]), "numbers"),
         (lambda: np.ma.array([1]), "MaskedArray cannot be stored"),
@@ -219,12 +221,64 @@ def test_what_a_restart_would_change_is_refused(make: Any, reason: str) -> None:
         stored(make)
 
 
+def test_the_rows_of_a_matrix_are_not_compared_in_pairs(monkeypatch: pytest.MonkeyPatch) -> None:
+    assert run(stored(lambda: [*np.eye(2).T]), lambda box: len(box.content)) == "2"
+    monkeypatch.delattr(np, "shares_memory")
+    assert run(stored(lambda: [*np.eye(9)]), lambda box: len(box.content)) == "9"
+
+
+@pytest.mark.parametrize("make", [bytearray, lambda: np.zeros(0), lambda: np.zeros(2)])
+def test_two_actors_cannot_hold_one_buffer(make: Any) -> None:
+    with pytest.raises(ActorFailed, match="two actors hold one"):
+        run(stored(make), lambda box: Box.at("other").receive(box.content))
+
+
 def test_a_view_may_replace_its_array_but_not_join_it() -> None:
     fold = stored(lambda: [np.arange(4)])
     with pytest.raises(ActorFailed, match="share their memory"):
         run(fold, lambda box: box.content.append(box.content[0][1:]))
     run(fold, lambda box: box.content.append(box.content.pop()[1:]))
     assert run(fold, lambda box: box.content[0].tolist()) == "[1, 2, 3]"
+
+
+@pytest.mark.parametrize("shape", [(30, 30), (600,), (30, 20), (0,)])
+@pytest.mark.parametrize(("dtype", "order"), [("<f8", "C"), ("<f8", "F"), (">i4", "F")])
+def test_a_large_array_gets_its_shape_and_its_own_memory_back(
+    dtype: str, order: Any, shape: tuple[int, ...]
+) -> None:
+    def describe(box: Box) -> Any:
+        return box.content.tolist(), box.content.dtype, box.content.strides, box.content.base
+
+    fold = stored(lambda: np.arange(600).reshape(20, 30).astype(dtype, order))
+    before = run(fold, describe)
+    run(fold, lambda box: box.content.resize(shape, refcheck=False), fails=True)
+    run(fold, lambda box: box.content.fill(7), fails=True)
+    assert run(fold, describe) == before
+
+
+@pytest.mark.parametrize(
+    ("cls", "remedy"),
+    [
+        (queue.Queue, "use a deque"),
+        (queue.PriorityQueue, "use a list with `heapq`"),
+        (queue.LifoQueue, "store the data"),
+        (queue.SimpleQueue, "store the data"),
+    ],
+)
+def test_version_17_refuses_a_queue_in_the_words_of_its_release(cls: type, remedy: str) -> None:
+    with pytest.raises(ActorFailed, match=f"content: a {cls.__name__} cannot be stored: {remedy}"):
+        stored(cls, rules=17)
+
+
+def test_a_dict_of_attributes_may_outlive_its_object_and_move() -> None:
+    def move(box: Box) -> None:
+        box.counts, box.content = box.content.pop(), None
+
+    fold = stored(lambda: [thing := Thing(size=1), vars(thing)])
+    run(fold, lambda box: box.content.pop(0) and None)
+    run(fold, move)
+    run(fold, lambda box: box.counts.update(added=2), fails=True)
+    assert run(fold, lambda box: box.counts) == "{'size': 1}"
 
 
 def test_a_dict_of_attributes_cannot_have_a_declared_place() -> None:
