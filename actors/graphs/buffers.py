@@ -125,7 +125,8 @@ def _refuse_overlap(buffers: Iterable[Any]) -> None:
     numpy: Any = import_module("numpy")
     bounds_of = import_module("numpy.lib.array_utils").byte_bounds
     reaching: list[tuple[Any, int]] = []
-    for array in sorted(map(numpy.asarray, buffers), key=bounds_of):
+    arrays: list[Any] = [numpy.asarray(each) for each in buffers]
+    for array in sorted(arrays, key=bounds_of):
         start, end = bounds_of(array)
         reaching = [(other, its_end) for other, its_end in reaching if its_end > start]
         if any(numpy.shares_memory(array, other) for other, _ in reaching):
