@@ -104,6 +104,8 @@ ALLOWED = {  # Random is seeded from the position.
     ("indexes/domains.py", "datetime"),
     ("inspecting/upcaster_comparisons.py", "datetime"),
     ("judging/value_changes.py", "datetime"),
+    ("heaps/differences.py", "datetime"),
+    ("fields/validators.py", "datetime"),
     # They read the recorded zone files from bytes in memory.
     ("protocol/zone_files.py", "io"),
     ("determinism/logged_zones.py", "io"),
@@ -112,8 +114,13 @@ ALLOWED = {  # Random is seeded from the position.
     ("transaction/open_shapes.py", "random"),
     ("graphs/leaves.py", "logging"),
     ("heaps/plain_fields.py", "datetime"),
-    # It caches facts about classes, which never change.
+    ("graphs/stored_locks.py", "threading"),
+    ("module_watch/walk.py", "threading"),
+    # They cache facts about classes and builds, which never change.
     ("graphs/kinds.py", "weakref"),
+    ("graphs/names.py", "weakref"),
+    # It remembers the order of a local set, without keeping that set alive.
+    ("codec/local_sets.py", "weakref"),
     # A `Folded` that recovers discards what its replay prints.
     ("machine/interruptions.py", "io"),
     # They cache what warnings and reports say about a build, which is not replicated.

@@ -164,8 +164,8 @@ MUTANTS = (
     Mutant(
         "a second change begins while one is under way",
         "core.py",
-        "        if self.commit < max(self._term_start_index, self.membership_index):\n            # §5.4.2",
-        "        if self.commit < self._term_start_index:\n            # §5.4.2",
+        "        if self.commit < max(self._term_start_index, self.membership_index):\n            # As with",
+        "        if self.commit < self._term_start_index:\n            # As with",
     ),
     Mutant(
         "a removed leader keeps leading",
@@ -334,8 +334,8 @@ MUTANTS = (
     Mutant(
         "a wiped replica confirms reads",
         "core.py",
-        "confirmed = 0  #",
-        "pass  #",
+        "            confirmed = 0\n",
+        "            pass\n",
         in_episodes=True,
     ),
     Mutant(

@@ -389,7 +389,7 @@ REPLYING = "@query\ndef get(self) -> {}: ..."
         (case(member="keys: Final = []"), "write ClassVar for a constant"),
         (case(member="@command\ndef put(self, n: int | Decimal | str) -> None: ..."), "wrap the"),
         (case("class Van(list): ...", "vans: list[Van] = []"), "UserList"),
-        (case("import numpy", "ticks: numpy.int64 = 0"), "declare an int"),
+        (case("import numpy", REPLYING.format("numpy.int64")), "declare an int"),
         (case("from fractions import Fraction", REPLYING.format("Fraction")), "use a Decimal"),
         (case(base="Actor[Literal['main']]"), "A Literal.* use an enum of strings"),
     ],
