@@ -59,9 +59,15 @@ class Excerpt:
         return f"a shared {value.__class__.__qualname__}" + (f" #{serial}" if serial else "")
 
     def _identify(self, value: object, spot: Spot) -> str | None:
+        """Return a text that tells a shared object from all others. A list has no serial, for
+        example. Unless it is on the path, it gets None, and so is compared by its content."""
         if not self._is_outside(value, spot):
             return None
-        return "actor" if value is self.places[0].holder else f"#{_native.serial_of(value)}"
+        if value is self.places[0].holder:
+            return "actor"
+        if serial := _native.serial_of(value):
+            return f"#{serial}"
+        return f"step {self._depths[id(value)]}" if id(value) in self._depths else None
 
     def _is_outside(self, value: object, spot: Spot) -> bool:
         if spot.outer is None or not self._is_graph:

@@ -26,6 +26,8 @@ class World:
         self.now, self.zones = 0, [Part(), Part()]
         self.bank = {id: Item(self) for id in range(600)}
         self.pair = [0], "text"
+        self.bank[2].queues = ["north"], ["south"]
+        self.bank[1].queue, self.bank[1].home = self.bank[2].queues[0], self.bank
 
 
 class Shard(Actor[str]):
@@ -35,6 +37,7 @@ class Shard(Actor[str]):
     def tick(self) -> None:
         self.world.now += 1
         self.world.zones[0].count += 1
+        self.world.bank[1000 + self.world.now] = None
 
     @command
     def use(self) -> None:
@@ -44,6 +47,10 @@ class Shard(Actor[str]):
     @command
     def move(self) -> None:
         self.world.bank[1].zone = self.world.zones[1]
+
+    @command
+    def requeue(self) -> None:
+        self.world.bank[1].queue = self.world.bank[2].queues[1]
 
 
 app = App(actors=[Shard])
@@ -71,6 +78,7 @@ def test_an_item_is_removed_although_what_it_refers_to_has_changed():
     [
         (18, "world.bank[1]", Shard.use()),
         (18, "world.bank[1]", Shard.move()),
+        (18, "world.bank[1]", Shard.requeue()),
         (18, "world.pair", Shard.use()),
         (17, "world.bank[1]", Shard.tick()),
     ],
