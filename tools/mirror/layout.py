@@ -16,7 +16,7 @@ from msgspec import inspect as info
 from ...actors import App
 from ...actors.codec.former_names import former_names_of
 from ..objects.cells import ItemRow, named_attributes
-from ..objects.values import Values
+from ..objects.values import UNNAMED, Values
 from ..sql.actor_tables import ActorTable, actor_tables
 from ..sql.declared_types import JSON, simplified
 from ..sql.names import Names
@@ -44,7 +44,7 @@ class Column:
     """Whether it shows an actor's field as the tables of objects would."""
 
 
-OTHERS = "_other"
+OTHERS = UNNAMED
 OTHERS_COLUMN = Column(OTHERS, JSONB, (OTHERS,), OTHERS)
 """The attributes of an object that its class's code does not name."""
 
@@ -119,7 +119,9 @@ def layouts_of(app: App) -> list[Layout]:
     counts = Counter([*(cls.__name__ for cls in classes), *(each.labels[0] for each in layouts)])
     for cls in classes:
         module = f"{cls.__module__}." if counts[cls.__name__] > 1 else ""
-        labels = tuple(module + name for name in class_names(app, cls))
+        # After `import Card as Account`, naming the class Account must not select Card too.
+        former = (name for name in class_names(app, cls) if name not in counts)
+        labels = tuple(module + name for name in (cls.__name__, *former))
         name = names.spare(cls.__name__, f"{cls.__module__}.{cls.__qualname__}")
         layouts.append(_class_layout(app, name, cls, labels))
     return layouts

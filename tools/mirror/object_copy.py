@@ -175,7 +175,9 @@ def _put_item(
 
 
 def _put_row(rows: ObjectRows, cells: Cells, holder: str, row: ItemRow) -> str:
-    name = repr((holder, row.item_key, row.inner_key)).encode(errors="backslashreplace")
+    # `repr` refuses an integer of thousands of digits, and `hex` does not.
+    keys = [[hex(key)] if type(key) is int else key for key in (row.item_key, row.inner_key)]
+    name = repr((holder, *keys)).encode(errors="backslashreplace")
     id = blake2b(name, digest_size=16).hexdigest()
     rows.pending[id] = id, holder, cells.key, *row, {}
     return id

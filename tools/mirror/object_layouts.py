@@ -11,6 +11,7 @@ from msgspec import inspect as info
 
 from ...actors import App
 from ...actors.fields.constraints import all_members
+from ...actors.graphs import kinds
 from ...actors.schema.routes import ActorType
 from ...runtime.errors import OperatorError
 from ..sql.actor_tables import ActorTable
@@ -20,6 +21,9 @@ from ..sql.statement import EVERYTHING
 from .column_types import TEXT
 from .layout import Column, Layout, ObjectTable, class_names, field_labels, items_layout
 from .selection import Selection
+
+BESIDE_FIELDS = "__pydantic_private__", "__pydantic_extra__"
+"""The dicts in which a pydantic model keeps the attributes that are not its fields."""
 
 
 @define(eq=False)
@@ -58,7 +62,10 @@ class ObjectLayouts:
     def hidden(self, cls: type) -> frozenset[str]:
         """Return the attributes of a class that are not mirrored, and not followed."""
         fields = {name for owner, name in self._hidden_fields if issubclass(cls, owner)}
-        return self._omitted_attributes(cls) | fields
+        hidden = self._omitted_attributes(cls) | fields
+        if not hidden.issubset(kinds.stored_fields(cls)):
+            return hidden.union(BESIDE_FIELDS)
+        return hidden
 
     def _omitted_attributes(self, cls: type) -> frozenset[str]:
         if "__actor__" in vars(cls):

@@ -17,6 +17,8 @@ from ...actors.table import Table
 ABSENT: Final[Any] = object()
 """The value of an attribute or an item that does not exist."""
 SCALAR_CLASSES = frozenset(SCALARS)
+UNNAMED = "_other"
+"""Among the hidden attributes of a class, it stands for all that the class's code does not name."""
 CONTAINERS = list, deque, set, dict, Table
 Items = list[Any] | dict[Any, Any]
 """A copy of the items of a sequence, or of a mapping. A set maps each member to itself."""
@@ -100,6 +102,9 @@ class Values:
                 self._hidden[cls] = self._hidden_of(cls)
             for name in self._hidden[cls]:
                 attributes.pop(name, None)
+            if UNNAMED in self._hidden[cls]:
+                named = kinds.attributes_named_by(cls)
+                attributes = {name: part for name, part in attributes.items() if name in named}
         if attributes.pop("__pydantic_fields_set__", None) is not None:
             for name in "__pydantic_extra__", "__pydantic_private__":
                 if attributes.get(name) is None:
@@ -123,15 +128,20 @@ class Values:
             return dict(zip(value, value, strict=True))
         return dict(value.items()) if issubclass(cls, Table) else None
 
-    def held_by(self, value: object) -> Iterator[Any]:
-        """Yield the objects and containers that a place with this value refers to."""
+    def held_by(self, value: object, seen: set[int] | None = None) -> Iterator[Any]:
+        """Yield the objects and containers that a place with this value refers to. `seen` has the
+        ids of the tuples and records that were searched, which may be shared many times over."""
         if not self.has_parts(value):
             return
         if self._has_identity(type(value)):
             yield value
             return
+        seen = set() if seen is None else seen
+        if id(value) in seen:
+            return
+        seen.add(id(value))
         for _, part in (*self.attributes(value).items(), *labeled(self.items(value))):
-            yield from self.held_by(part)
+            yield from self.held_by(part, seen)
 
     def name_of(self, value: object) -> str:
         """Return the name of a constant, an enum's member, a class or a function. Return the text of
