@@ -88,7 +88,8 @@ class Paths:
         for name, cls in classes.items():
             if name.partition(":")[0] in modules:
                 scopes += _scopes_of_class(name, cls)
-        self._search([_scope(prefix, members) for prefix, members in scopes])
+        self._roots = [_scope(prefix, members) for prefix, members in scopes]
+        self._search(self._roots)
 
     def _search(self, roots: list[Holder]) -> None:
         lasting, positional = roots, list[Holder]()
@@ -172,9 +173,27 @@ class Paths:
     def find(self, name: str) -> object | None:
         """Follow any path, whether or not it is the name of its object. No code of the app runs."""
         module, _, path = name.partition(":")
-        value, rest = self._modules.get(module), f".{path}"
-        while rest and value is not None:
-            value, rest = self._step(value, rest)
+        found = self._follow(self._modules.get(module), f".{path}")
+        return self._find_from_member(name) if found is None else found
+
+    def _find_from_member(self, name: str) -> object | None:
+        """Follow a path whose beginning is no chain of attributes. An enum's member may be called
+        `v1.0`, and a function may have defined a class."""
+        for end in re.finditer(r"[.\[]|$", name):
+            member = self._members.get(name[: end.start()])
+            if (found := self._follow(member, name[end.start() :])) is not None:
+                return found
+        return None
+
+    @cached_property
+    def _members(self) -> dict[str, object]:
+        return {
+            root.path_at(at): value for root in self._roots for at, value in enumerate(root.values)
+        }
+
+    def _follow(self, value: object, path: str) -> object | None:
+        while path and value is not None:
+            value, path = self._step(value, path)
         return value
 
     def _step(self, value: Any, path: str) -> tuple[Any, str]:

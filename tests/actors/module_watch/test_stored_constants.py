@@ -57,6 +57,8 @@ def answer(fold, module):
         ("X = Box(Box({2.5: Price(1)}))", "X.item.item[2.5]"),
         ("class Menu:\n    tea = Price(1)", "Menu.tea"),
         ("class Tea(Enum):\n    GREEN = Price(1)", "Tea.GREEN.value"),
+        ("Tea = Enum('Tea', {'v1.0 green': Price(1)})", "Tea['v1.0 green'].value"),
+        ("class Menu: pass\nsetattr(Menu, 'a-b', {1: Price(1)})", "getattr(Menu, 'a-b')[1]"),
         ("class Flat: cents = 1\ndef price(given=Flat()): return given", "price()"),
         ("@dataclass(slots=True)\nclass Slotted: item: Any\nX = Slotted(Price(1))", "X.item"),
     ],
