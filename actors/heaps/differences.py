@@ -1,13 +1,13 @@
 """Compares two object graphs of one build, and names the attributes in which they differ.
 
 It follows both graphs side by side, so it handles cycles, and notices when a shared object has become
-two. The order of attributes and of a dict's plain keys does not count.
+two. The order of attributes does not count, nor that of plain keys except in an OrderedDict.
 """
 
 # pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
 # pyright: reportUnknownVariableType=false
 
-from collections import deque
+from collections import OrderedDict, deque
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from datetime import datetime
@@ -15,11 +15,12 @@ from types import FunctionType, MethodType
 from typing import Any, NamedTuple
 
 from .. import _native
+from ..graphs import buffers, kinds
 from ..graphs.names import MISSING
 from ..protocol.plain_text import shown
 from ..table import Table
 from ..transaction.shapes import Shapes
-from .object_graph import Anatomy, Role
+from .object_graph import Anatomy, Parts, Role
 
 CONTAINERS: tuple[Any, ...] = (dict, Table, list, deque, set, frozenset, tuple)
 NOTHING = "nothing"
@@ -88,7 +89,19 @@ class _Comparison:
             role, name = label
             is_named = role is Role.ATTRIBUTE and type(one) is not MethodType
             inner = (str(one.__class__.__name__), name) if is_named else where
-            yield parts.get(label, MISSING), other_parts.get(label, MISSING), inner
+            pair = parts.get(label, MISSING), other_parts.get(label, MISSING)
+            if not (is_named and self._is_supplied_by_class(type(one), name, *pair)):
+                yield *pair, inner
+        if isinstance(one, OrderedDict) and _has_other_order(parts, other_parts):
+            self._found.setdefault(where, Difference("an OrderedDict", "one in another order"))
+
+    def _is_supplied_by_class(self, cls: type, name: str, one: object, other: object) -> bool:
+        """Tell whether one object lacks an attribute in which the other has the default of their class."""
+        if (one is not MISSING and other is not MISSING) or not kinds.has_class_default(cls, name):
+            return False
+        value = other if one is MISSING else one
+        is_whole = type(value) is tuple or not self._anatomy.has_parts(value)
+        return is_whole and _are_equal(value, kinds.class_default(cls, name))
 
     def _members(self, one: Any, other: Any, where: Attribute) -> Iterator[Pair]:
         if one == other:
@@ -122,11 +135,24 @@ def _outline(value: Any) -> object:
     return type(value)
 
 
+def _has_other_order(parts: Parts, other_parts: Parts) -> bool:
+    items, other_items = (
+        [key for role, key in each if role is Role.ITEM] for each in (parts, other_parts)
+    )
+    return items != other_items and {*items} == {*other_items}
+
+
+def _zone_of(moment: datetime) -> object:
+    return moment.utcoffset(), getattr(moment.tzinfo, "key", None)
+
+
 def _are_equal(one: Any, other: Any) -> bool:
     if type(one) is type(other) is FunctionType:
         return one.__code__ == other.__code__  # A restored lambda is compiled anew.
-    if type(one) is type(other) is datetime and one.utcoffset() != other.utcoffset():
+    if type(one) is type(other) is datetime and _zone_of(one) != _zone_of(other):
         return False
+    if type(one) is type(other) and buffers.is_buffer_class(type(one)):
+        return buffers.parts_of(one) == buffers.parts_of(other)  # NumPy's `==` returns an array.
     with suppress(Exception):  # A value's `__eq__` may be the app's code.
         is_nan = one != one and other != other  # noqa: PLR0124
         return bool(is_nan or one == other)

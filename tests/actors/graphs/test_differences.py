@@ -1,8 +1,11 @@
 """The comparison of two object graphs names what differs, and nothing else."""
 
+from collections import OrderedDict
 from datetime import UTC, datetime, timedelta, timezone
 from decimal import Decimal
+from zoneinfo import ZoneInfo
 
+import numpy as np
 import pytest
 
 from leftfold import Actor, App
@@ -10,6 +13,8 @@ from leftfold.actors.heaps.differences import differences
 
 
 class Box:
+    fee = 0
+
     def __init__(self, value):
         self.value = value
 
@@ -29,6 +34,12 @@ def cycle():
     return box
 
 
+def with_fee(fee):
+    box = Box(None)
+    box.fee = fee
+    return box
+
+
 def compiled():
     return eval("lambda: 1")
 
@@ -41,6 +52,9 @@ def compiled():
         ({"a": 1, "b": 2}, {"b": 2, "a": 1}),
         (cycle(), cycle()),
         (compiled(), compiled()),
+        (np.zeros(3), np.zeros(3)),
+        (OrderedDict(a=1, b=2), OrderedDict(a=1, b=2)),
+        (with_fee(0), Box(None)),
     ],
 )
 def test_equal_values_do_not_differ(first, second):
@@ -51,6 +65,9 @@ def test_equal_values_do_not_differ(first, second):
     ("first", "second"),
     [
         (NOON, NOON.astimezone(timezone(timedelta(hours=1)))),
+        (NOON.astimezone(ZoneInfo("Europe/London")), NOON),
+        (np.zeros(3), np.ones(3)),
+        (OrderedDict(a=1, b=2), OrderedDict(b=2, a=1)),
         ([1, 2], [2, 1]),
         ({"a": 1}, {"b": 1}),
         ({1}, {2}),
@@ -60,3 +77,7 @@ def test_equal_values_do_not_differ(first, second):
 )
 def test_a_difference_is_named_by_its_attribute(first, second):
     assert [*differences(Box(first), Box(second), app.shapes)] == [("Box", "value")]
+
+
+def test_an_attribute_that_one_object_lacks_differs_unless_it_has_the_default_of_its_class():
+    assert [*differences(with_fee(5), Box(None), app.shapes)] == [("Box", "fee")]
