@@ -4,8 +4,8 @@ They are the active build's code, so they run as one transaction of that build. 
 older build afterwards, so they run on a copy of the state, which the activation then converts.
 
 To find what the inverses lose, the migrations run once more on the result, in a transaction that is
-always rolled back. The actors that the inverses have changed, and the timers that they have removed,
-should then be as they were.
+always rolled back. Each stored actor and timer should then be as it was. That includes one that the
+inverses have skipped: the older build would misread it, and the next release would convert it twice.
 """
 
 from collections import Counter
@@ -28,11 +28,12 @@ from ..machine_state.state import State
 from ..machine_state.timers import Timer, Timers
 from ..migration import FormerTimer
 from ..protocol.rules import Rules
-from ..schema.routes import Route
+from ..schema.routes import ActorType, Route
 from ..snapshot.writer import named
 from .converting.build_change import as_written, rules_of
 from .converting.former_state import FormerFields, FormerState, serving_former_state
 from .converting.former_timers import FormerTimers, PendingTimer
+from .converting.stored_messages import timers_with
 from .converting.timer_successors import TimerSuccessors
 from .judges import transfer_for
 from .judging.build_pair import BuildPair
@@ -70,17 +71,16 @@ def undo(
     restored = inverses.restored_timers.values()
     timers = [each for each in restored if each.timer.id not in copy.timers.by_id]
     timers = [each for each in timers if each.timer.key in copy.actors[each.timer.actor_type]]
-    round_trip = _RoundTrip(active, stored, copy)
-    if round_trip.has_changes:
-        returned = evolve(copy, timers=Timers())
-        for pending in timers:
-            pending.put_into(returned.timers)
-        with serving_former_state(
-            _Rerun(*_arguments(older, active, returned), fields=inverses.fields)
-        ):
-            failure = run([active.migrations[name] for name in names], round_trip.review)
-        if not round_trip.is_complete:
-            round_trip.losses.append(f"what the inverses change {IRREVERSIBLE}, as {failure}")
+    returned = evolve(copy, timers=Timers())
+    kept = map(FormerTimers(copy).with_details, timers_with(copy, older.timers))
+    for pending in (*kept, *timers):
+        pending.put_into(returned.timers)
+    round_trip = _RoundTrip(active, stored, copy, [each.timer for each in timers])
+    rerun = _Rerun(*_arguments(older, active, returned), fields=inverses.fields)
+    with serving_former_state(rerun):
+        failure = run([active.migrations[name] for name in names], round_trip.review)
+    if not round_trip.is_complete and round_trip.has_changes():
+        round_trip.losses.append(f"what the inverses change {IRREVERSIBLE}, as {failure}")
     return UndoneMigrations(tuple(names), inverses.fields, timers, round_trip.losses)
 
 
@@ -191,36 +191,54 @@ class _Rerun(FormerState):
 class _RoundTrip:
     """Compares what the migrations make of the copy with the stored state."""
 
-    def __init__(self, app: App, stored: State, copy: State) -> None:
+    def __init__(self, app: App, stored: State, copy: State, restored: list[Timer]) -> None:
+        """`restored` has the timers that the older build gets besides those of the copy."""
         self._app = app
         self._copy = copy
         rules: Rules = rules_of(stored.build)
         with BuildPair(app, app, rules, is_rollback=True, compares_values=True).converting():
-            self._changed = dict(_changed_actors(app, stored, copy))
-        timers = stored.timers.by_id.values()
-        self._removed = {each.id: each for each in timers if each.id not in copy.timers.by_id}
+            self._stored_actors = {
+                id: as_written(actor, stored.actors[id], stored)
+                for id, actor in sorted(app.actor_types.items())
+            }
+        self._stored_timers = {each.id: each for each in stored.timers.by_id.values()}
+        self._returned_timers = [*copy.timers.by_id.values(), *restored]
         self.losses: list[str] = []
         self.is_complete = False
 
-    @property
     def has_changes(self) -> bool:
-        """Whether the inverses have changed an actor or removed a timer."""
-        return bool(self._changed or self._removed)
+        """Tell whether the inverses have changed an actor or removed a timer."""
+        timers = self._copy.timers.by_id
+        return any(self._changed_actors()) or any(id not in timers for id in self._stored_timers)
+
+    def _changed_actors(self) -> Iterator[tuple[Owner, object]]:
+        """Yield the stored actors that may differ in the copy, or are missing there."""
+        for id, instances in self._stored_actors.items():
+            actor, copies = self._app.actor_types[id], self._copy.actors[id]
+            for key, instance in instances.items():
+                if key not in copies or not _have_same_bytes(actor, instance, copies[key]):
+                    yield (id, key), instance
 
     def review(self, outputs: Iterable[Output]) -> None:
         """Find the losses, and have the transaction rolled back."""
-        self.losses = [*self._lost_values(), *self._lost_timers(outputs)]
+        timers = self._timers_after(outputs)
+        replaced_ids = self._stored_timers.keys() - {timer.id for timer in timers}
+        self.losses = [*self._lost_values(replaced_ids), *self._lost_timers(timers)]
         self.is_complete = True
         raise BuildRefused("it was only a trial")
 
-    def _lost_values(self) -> Iterator[str]:
+    def _lost_values(self, replaced_ids: set[int]) -> Iterator[str]:
+        def is_timer_id(value: object) -> bool:
+            """Tell whether an actor keeps a timer's id here, which each run of a migration renews."""
+            return type(value) is int and value in replaced_ids
+
         counts, examples = Counter[tuple[str, str]](), dict[tuple[str, str], str]()
-        for (id, key), stored in self._changed.items():
+        for (id, key), stored in self._changed_actors():
             actor = self._app.actor_types[id]
             again = self._copy.actors[id].get(key)
             found = {actor.name: f"{named(actor, key)} would be gone"}
             if again is not None:
-                differing = differences(stored, again, self._app.shapes, self._is_timer_id)
+                differing = differences(stored, again, self._app.shapes, is_timer_id)
                 found = {
                     f"{owner}.{name}": f"{before} would become {after} in {named(actor, key)}"
                     for (owner, name), (before, after) in differing.items()
@@ -232,13 +250,20 @@ class _RoundTrip:
             holders = counted(count, f"{name} actor")
             yield f"{subject} {IRREVERSIBLE} in {holders}, as {examples[subject, name]}"
 
-    def _is_timer_id(self, value: object) -> bool:
-        """Tell whether an actor keeps a timer's id here, which each run of a migration renews."""
-        return type(value) is int and value in self._removed
+    def _timers_after(self, outputs: Iterable[Output]) -> list[Timer]:
+        """Return the timers that would be pending if the migrations committed these outputs."""
+        timers = {(each.id, each.owner): each for each in self._returned_timers}
+        for output in outputs:
+            if type(output) in (Timer, SetTimer):
+                timer = _timer_of(output)
+                timers[timer.id, timer.owner] = timer
+            elif type(output) is CancelTimer and type(output.id) is int:
+                timers.pop((output.id, (output.actor_type, output.key)), None)
+        return [*timers.values()]
 
-    def _lost_timers(self, outputs: Iterable[Output]) -> Iterator[str]:
-        renewed = (_timer_of(each) for each in outputs if type(each) in (Timer, SetTimer))
-        lost = Counter(map(_call_of, self._removed.values())) - Counter(map(_call_of, renewed))
+    def _lost_timers(self, timers: list[Timer]) -> Iterator[str]:
+        lost = Counter(map(_call_of, self._stored_timers.values()))
+        lost -= Counter(map(_call_of, timers))
         for id, count in Counter(id for id, _, _ in lost.elements()).items():
             if id == EFFECT:
                 yield f"{counted(count, 'pending effect')} would be gone"
@@ -247,13 +272,11 @@ class _RoundTrip:
                 yield f"{name} {IRREVERSIBLE} in {counted(count, 'pending timer')}"
 
 
-def _changed_actors(app: App, stored: State, copy: State) -> Iterator[tuple[Owner, object]]:
-    """Yield the stored actors that differ in the copy, or are missing there."""
-    for id, actor in sorted(app.actor_types.items()):
-        copies = copy.actors[id]
-        for key, instance in as_written(actor, stored.actors[id], stored).items():
-            if key not in copies or actor.encode(instance) != actor.encode(copies[key]):
-                yield (id, key), instance
+def _have_same_bytes(actor: ActorType, one: object, other: object) -> bool:
+    try:
+        return actor.encode(one) == actor.encode(other)
+    except TypeError, ValueError:  # Some values become storable only when their transaction commits.
+        return False
 
 
 def _timer_of(output: Any) -> Timer:

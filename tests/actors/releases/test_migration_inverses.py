@@ -218,3 +218,67 @@ def test_pending_timers_go_back_with_their_ids(build, cents):
     fold.advance(seconds=3_600)
     assert fold.actor(old.Account, "a").euros == 7
     fold.check_replay()
+
+
+AMOUNTS = """
+    class Account(Actor[str]):
+        amount: int = 0
+
+        @command
+        def promise(self, amount: int) -> None:
+            self.amount = amount
+            self.context.set_timer(Account.refund(amount), after=timedelta(hours=1))
+
+        @timer
+        def refund(self, amount: int) -> None: ...
+"""
+SCALING = """
+    def scale(account, convert, amounts=True, timers=True):
+        if amounts:
+            account.amount = convert(account.amount)
+        for taken in take_timers(account, "refund") if timers else ():
+            refund = Account.refund(convert(taken.arguments["amount"]))
+            account.context.set_timer(refund, at=taken.due)
+
+    @migration
+    def to_cents() -> None:
+        for account in Account.all():
+            scale(account, lambda euros: 100 * euros)
+
+    @inverse(to_cents)
+    def to_euros() -> None:
+        for account in Account.all():
+            scale(account, lambda cents: cents // 100, OPTIONS)
+"""
+
+
+def scaled(build, options):
+    app = "app = App(actors=[Account])"
+    old = build(AMOUNTS, app)
+    fold = Folded(old.app)
+    fold.at(old.Account, "a").promise(3)
+    new = build(AMOUNTS, SCALING.replace("OPTIONS", options), app)
+    fold.upgrade(new.app)
+    fold.at(new.Account, "b").promise(400)
+    return fold, old
+
+
+def test_an_inverse_may_set_timers_of_a_method_that_both_builds_have(build):
+    fold, old = scaled(build, "")
+    fold.roll_back()
+    assert [fold.actor(old.Account, key).amount for key in "ab"] == [3, 4]
+    fold.check_replay()
+
+
+@pytest.mark.parametrize(
+    ("options", "loss"),
+    [
+        ("amounts=account.key != 'b'", "400 would become 40000 in Account 'b'"),
+        ("timers=account.key != 'b'", r"Account\.refund would not .* 1 pending timer"),
+    ],
+)
+def test_what_an_inverse_skips_needs_consent(build, options, loss):
+    fold, _ = scaled(build, options)
+    with pytest.raises(UpgradeRefused, match=loss):
+        fold.roll_back()
+    fold.check_replay()
