@@ -83,7 +83,8 @@ def _built_in_replay(
         for index, entry in enumerate(islice(log, REPLAYED_ENTRIES_MAX), 1):
             with machine.turn():
                 machine.apply_entry(index, entry.time_ns, entry.kind, entry.body)
-    return constructors.merged(built, constructors.built_by_factories(app))
+    watch = app.watch_modules(machine.active_rules)
+    return constructors.merged(built, constructors.built_by_factories(app, watch))
 
 
 def _try_on_copy(

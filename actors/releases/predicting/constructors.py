@@ -21,7 +21,9 @@ from ...graphs import kinds
 from ...heaps.differences import NOTHING, differences
 from ...heaps.object_graph import Anatomy
 from ...machine_state.state import State
+from ...module_watch.watch import ModuleWatch
 from ...schema.routes import ActorType
+from ..converting.build_change import rules_of
 from ..judging.build_pair import BuildPair
 
 Attributes = dict[str, set[str]]
@@ -79,19 +81,19 @@ def _constructor_of(cls: Any, app: App) -> CodeType | None:
     return getattr(inspect.unwrap(cls.__init__), "__code__", None)
 
 
-def built_by_factories(app: App) -> Attributes:
-    """Return the attributes of the objects that a new actor starts with. The App must be loaded."""
+def built_by_factories(app: App, watch: ModuleWatch | None = None) -> Attributes:
+    """Return the attributes of the objects that a new actor starts with. The App must be loaded. If it
+    may run commands later, give its `watch`, which undoes what the factories change in its modules."""
     with watching_constructors(app) as built:
         for actor in app.actor_types.values():
-            _new_actor(actor)
+            if actor.heaps.may_hold_undeclared:
+                with suppress(Exception):  # A factory may need a command's context.
+                    _new_actor(actor, watch)
     return built
 
 
-def _new_actor(actor: ActorType) -> object | None:
-    if actor.heaps.may_hold_undeclared:
-        with suppress(Exception):  # A factory may need a command's context.
-            return actor.blank()
-    return None
+def _new_actor(actor: ActorType, watch: ModuleWatch | None) -> object:
+    return actor.blank() if watch is None else watch.run(actor.blank)
 
 
 def stored_attributes(app: App, state: State) -> Attributes:
@@ -141,10 +143,12 @@ def unconverted_attributes(builds: BuildPair, state: State, has_migrations: bool
     has_renames = old.shapes.names.renames != new.shapes.names.renames
     if builds.is_older or has_migrations or has_upcasters or has_renames or not holds_objects(old):
         return []
-    suspects = added(_named_attributes(new), built_by_factories(new))
+    watch = new.watch_modules(builds.rules)
+    suspects = added(_named_attributes(new), built_by_factories(new, watch))
     if suspects:
         with builds.way_back.in_active_build():
-            suspects = added(built_by_factories(old), suspects)
+            watch = old.watch_modules(rules_of(state.build))
+            suspects = added(built_by_factories(old, watch), suspects)
     return lacking_attributes(suspects, stored_attributes(old, state)) if suspects else []
 
 
@@ -163,17 +167,21 @@ def factory_differences(builds: BuildPair, state: State) -> Iterator[str]:
             continue
         found: list[str] = []
         with suppress(Exception):  # The judge reports a class that cannot be converted.
-            found = [*_differences_of(builds, old, new)]
+            found = [*_differences_of(builds, state, old, new)]
         yield from found[:DIFFERENCES_SHOWN_MAX]
 
 
-def _differences_of(builds: BuildPair, old: ActorType, new: ActorType) -> Iterator[str]:
+def _differences_of(
+    builds: BuildPair, state: State, old: ActorType, new: ActorType
+) -> Iterator[str]:
     shapes = builds.new.shapes
     with builds.way_back.in_active_build():
-        earlier = [old.blank(), old.blank()]
+        watch = builds.old.watch_modules(rules_of(state.build))
+        earlier = [_new_actor(old, watch), _new_actor(old, watch)]
     with builds.converting():
         first, second = (new.heaps.take_over(each, old.heaps)[0] for each in earlier)
-        later, _ = new.heaps.take_over(new.blank(), new.heaps)
+        watch = builds.new.watch_modules(builds.rules)
+        later, _ = new.heaps.take_over(_new_actor(new, watch), new.heaps)
     drawn = differences(first, second, shapes)  # These come from the clock or from randomness.
     declared = {cls.__name__: cls for cls in shapes.classes}
     for (owner, name), (before, after) in differences(first, later, shapes).items():

@@ -55,6 +55,7 @@ def mistakes_in(machine: Upgradable, record: BuildRecord, saved: Schema | None =
         if new.written is old.written or not new.is_strict_under(rules):
             return []
         new = new.numbered(ids_with(new, old, state))
+        new.watch_modules(rules)  # What a trial leaves in them would be on this replica alone.
         try:
             upcaster_trials.try_upcasters(old, new, rules)
         except UpcastFailed as failure:

@@ -215,3 +215,15 @@ def test_one_sentence_says_whether_a_release_can_be_rolled_back(account, parts, 
     schemas = full_schema(old), full_schema(new.numbered(old.ids))
     sentence = summary(rollback_conditions(*schemas), *schemas)
     assert sentence == f"This release can be rolled back{ending}"
+
+
+@pytest.mark.parametrize("is_leader", [False, True])
+def test_watching_the_factories_leaves_nothing_in_the_modules(plant, is_leader):
+    fold, new = started(plant()), plant(plant="MEMO['plant'] = 1", migration="MEMO = {}")
+    if is_leader:
+        fold.offered.append(new.app)
+        fold.machine.load = fold.app_of
+        assert objection_to(fold.machine, BuildRecord("1", NEWEST)) == ""
+    else:
+        fold.upgrade(new.app)
+    assert new.MEMO == {}
