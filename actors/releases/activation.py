@@ -384,6 +384,8 @@ class Activation:
         self.machine.stop_preparing()
         if preparation is None or not preparation.is_for(app, self.request.build):
             return Prepared()
+        if self.request.undoes_migrations:  # It may have judged the actors as in a release.
+            return Prepared()
         return preparation.finish()
 
     def _new_indexes(self) -> Indexes | None:

@@ -275,7 +275,7 @@ class _RoundTrip:
 def _have_same_bytes(actor: ActorType, one: object, other: object) -> bool:
     try:
         return actor.encode(one) == actor.encode(other)
-    except TypeError, ValueError:  # Some values become storable only when their transaction commits.
+    except TypeError, ValueError:  # Some values become storable only at the commit.
         return False
 
 

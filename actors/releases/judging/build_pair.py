@@ -70,7 +70,8 @@ class BuildPair:
 
     @contextmanager
     def converting_back(self) -> Generator[None]:
-        """Set up for the old build's inverses, and for its upcasters in their round trip."""
+        """Set up for the old build's inverses, and for its upcasters in their round trip. They run as
+        in a release of that build, even if it has become active through a rollback."""
         rules = self.rules
         sorts_sets = self._sorts_sets or self.new.sorts_sets(rules)
         setting = converting(
@@ -79,8 +80,12 @@ class BuildPair:
             sorts_sets=sorts_sets,
             makes_utc=self.old.makes_utc(rules),
         )
-        with self.way_back.in_active_build(), setting:
-            yield
+        try:
+            with self.way_back.in_active_build(), setting:
+                prepare_modules(self.old, rules, is_rollback=False)
+                yield
+        finally:
+            self.new.watch_modules(rules)
 
     @cached_property
     def is_older(self) -> bool:

@@ -1,15 +1,19 @@
 """The inverses of upcasters take actors, objects and messages back, and lose nothing in silence."""
 
+from contextlib import suppress
 from decimal import Decimal
 
 import pytest
 from samples.builds import build_from
 
-from leftfold import DefinitionError, Folded
+from leftfold import DefinitionError, Folded, GaveUp
+from leftfold.actors.machine_state.receipts import Receipt
+from leftfold.actors.post import EncodedCommand
 from leftfold.actors.protocol.build_record import BuildRecord, dropping_values
 from leftfold.actors.protocol.rules import NEWEST
 from leftfold.actors.releases.converting.stored_messages import other_events
-from leftfold.testing import ReleaseWarning, UpgradeRefused
+from leftfold.actors.releases.judging.inventory import PARTS
+from leftfold.testing import CommandFailed, ReleaseWarning, UpgradeRefused
 
 EUROS = """
     class Account(Actor[str]):
@@ -435,3 +439,149 @@ def test_a_running_job_goes_back(build):
 def test_a_mistaken_inverse_is_refused(build, source, error):
     with pytest.raises(DefinitionError, match=error):
         build(source)
+
+
+@pytest.mark.filterwarnings("ignore::leftfold.testing.ReleaseWarning")
+def test_an_inverse_cannot_change_the_modules_of_its_build(build):
+    old = build(EUROS)
+    fold = Folded(old.app)
+    fold.at(old.Account, "a").pay(1_000)
+    helper = "\n    SEEN = []\n    def note(): SEEN.append(1)"
+    new = build(cents(f"globals()['note']() or {RIGHT}") + helper)
+    fold.upgrade(new.app)
+    with pytest.raises(UpgradeRefused, match=r"to_euros failed: .*has changed shop\.SEEN"):
+        fold.roll_back()
+    assert new.SEEN == []
+
+
+REJECTING = MESSAGES.replace(
+    "self.refunded += timer.UNIT * FACTOR", "raise Rejected('no')"
+).replace("context: Context) -> None: ...", "context: Context) -> None: raise Rejected('no')")
+
+UNAWAITED = """
+    @effect(version=VERSION)
+    class Transfer(Effect[None]):
+        UNIT: int
+        UPCASTERS
+
+    class Account(Actor[str]):
+        @command
+        def pay(self, amount: int) -> None:
+            self.context.start(Transfer(amount))
+"""
+
+
+def holding(build, noun, paid):
+    """Return a state whose part of this name has an amount of the new version."""
+    source = JOBS if noun == "leaving command" else REJECTING
+    if noun == "given-up effect":
+        source = UNAWAITED
+    old = build(in_unit(source, "euros"))
+    fold = Folded(old.app)
+    new = build(in_unit(source, "cents"))
+    fold.upgrade(new.app)
+    if noun == "leaving command":
+        id, body = fold.app.encode(new.Credit(paid))
+        will = EncodedCommand("str", b"a", id, 1, body)
+        fold.machine.state.wills.add(b"page", "ann", will, 1 << 62, is_admitted=True)
+        return fold
+    if noun == "given-up effect":
+        fold.at(new.Account, "a").pay(paid)
+        fold.finish(fold.effects[0], GaveUp())
+        return fold
+    fold.ask("a", new.Promise(paid))
+    with suppress(CommandFailed):
+        fold.finish(fold.effects[0], None)
+    with suppress(CommandFailed):
+        fold.advance(seconds=3_600)
+    return fold
+
+
+@pytest.mark.filterwarnings("ignore")
+@pytest.mark.parametrize("paid", [400, 450])
+@pytest.mark.parametrize(
+    "noun", ["leaving command", "dropped timer", "dropped result", "given-up effect"]
+)
+def test_work_that_is_owed_goes_back(build, noun, paid):
+    fold = holding(build, noun, paid)
+    if paid % 100:
+        with pytest.raises(UpgradeRefused, match=f"1 {noun}, as 450 would become 400"):
+            fold.roll_back()
+    fold.roll_back(drop_values=bool(paid % 100))
+    part = next(part for part in PARTS if part.noun == noun)
+    ((_, (message, *_)),) = part.items(fold.machine.state, fold.app.messages)
+    assert fold.app.decode(message.id, message.body, message.version).euros == 4
+
+
+PRICES = """
+    class Price:
+        def __init__(self, cents):
+            self.cents = cents
+
+    PRICES = {"tea": Price(CENTS)}
+
+    class Shop(Actor[str], version=VERSION):
+        sold: list = field(default_factory=list)
+
+        @command
+        def sell(self) -> None:
+            self.sold.append(PRICES["tea"])
+"""
+UNCHANGING = """
+        @upcast(from_version=0, of=Price)
+        @staticmethod
+        def forward(fields):
+            return fields
+
+        @inverse(forward)
+        @staticmethod
+        def backward(fields):
+            return fields
+"""
+
+
+@pytest.mark.filterwarnings("ignore::leftfold.testing.ReleaseWarning")
+@pytest.mark.parametrize("was_restored", [False, True])
+def test_a_round_trip_does_not_depend_on_how_the_build_became_active(monkeypatch, was_restored):
+    """A replica that has restarted since does not know that."""
+    older = PRICES.replace("CENTS", "1").replace("VERSION", "0")
+    newer = PRICES.replace("CENTS", "2").replace("VERSION", "1") + UNCHANGING
+    old = build_from(monkeypatch, older, "app = App(actors=[Shop], follow=['shop.PRICES'])")
+    fold = Folded(old.app)
+    new = build_from(monkeypatch, newer, "app = App(actors=[Shop])")
+    fold.upgrade(new.app)
+    fold.at(new.Shop, "a").sell()
+    new.app.shapes.names.is_restored = was_restored
+    with pytest.raises(UpgradeRefused, match="upcasting it again fails"):
+        fold.roll_back()
+
+
+ANSWERS = """
+    @message(id=1, version=VERSION)
+    class Balance:
+        UNIT: int
+        UPCASTERS
+
+    @message(id=2)
+    class Pay(Command[Balance]): ...
+
+    @actor(id=1, key=str)
+    class Account:
+        @handler
+        def pay(self, command: Pay, context: Context) -> Balance:
+            return Balance(0)
+"""
+
+
+def test_a_stored_answer_goes_back_unless_it_would_change(build):
+    fold = Folded(build(in_unit(ANSWERS, "euros")).app)
+    new = build(in_unit(ANSWERS, "cents"))
+    fold.upgrade(new.app)
+    for key, paid in (b"whole", 400), (b"odd", 450):
+        id, body = fold.app.encode(new.Balance(paid))
+        fold.machine.state.receipts.add(Receipt(key, b"", "", 1 << 62, 0, id, 1, body))
+    with pytest.warns(ReleaseWarning, match="1 stored answer. Those keep their version"):
+        fold.roll_back()
+    whole, odd = fold.machine.state.receipts.by_key.values()
+    assert fold.app.decode(id, whole.body, whole.version).euros == 4
+    assert (odd.version, odd.body) == (1, body)
