@@ -26,6 +26,7 @@ from leftfold import (
     on_result,
     query,
 )
+from leftfold.actors.folded.requests import session_of
 from leftfold.actors.limits import Limits
 from leftfold.actors.machine.quarantines import QuarantineRecord
 from leftfold.actors.message import message_version
@@ -42,7 +43,7 @@ from leftfold.actors.protocol.slot_layout import (
 from leftfold.actors.schema.routes import encode_body
 from leftfold.actors.system_messages.operator_requests import AskAs, QueryAs
 from leftfold.actors.system_messages.web_requests import RunOnce, Tracked, TrackQuery
-from leftfold.actors.testing import _session, slots_of
+from leftfold.actors.testing import slots_of
 from leftfold.runtime.client.callers import request_for
 from leftfold.runtime.client.codec import Codec
 from leftfold.runtime.logic.culprits import entry_for
@@ -157,7 +158,7 @@ def named_body(app, caller, key, message):
 def named_slot(fold, body, is_query):
     """It travels in the session of a caller whom most guards admit."""
     fold._ensure_session("ann")
-    head = 0, _session("ann"), fold._requests["ann"] + 1, 1, b"", body
+    head = 0, session_of("ann"), fold._requests["ann"] + 1, 1, b"", body
     if is_query:
         return padded(pack_command(*head, message_version(QueryAs), SlotType.QUERY))
     return padded(pack_command(*head, message_version(AskAs)))
@@ -222,7 +223,7 @@ def web_slot(fold, request, caller):
     if type(request) is RunOnce:
         kind = SlotType.COMMAND
         fold._requests[caller] += 1
-    head = 0, _session(caller), fold._requests[caller], 1, b""
+    head = 0, session_of(caller), fold._requests[caller], 1, b""
     return padded(pack_command(*head, encode_body(request), message_version(type(request)), kind))
 
 
