@@ -34,6 +34,17 @@ def tuple_enum_hint(hint: Any) -> Any:
     return cast(Any, Annotated)[stand_in, get_args(open_hint(*classes))[1]]
 
 
+def tuple_enum_in(info: inspect.Type) -> type[Enum] | None:
+    """Return the enum that msgspec's description of a type stands for, if it is one of these."""
+    cls: Any = getattr(getattr(info, "type", info), "cls", None)
+    return cls.cls if is_model_text(cls) and issubclass(cls.cls, Enum) else None
+
+
+def value_text(value: object) -> str:
+    """Write a member's value as JSON. The text is the same if the value was decoded without a type."""
+    return msgspec.json.encode(value, enc_hook=repr, order="sorted").decode()
+
+
 def forget_decoders(classes: Iterable[type]) -> None:
     """Drop what msgspec has cached on these classes, perhaps while only the state held the enum."""
     for cls in classes:

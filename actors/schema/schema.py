@@ -23,12 +23,13 @@ A type is a word ("int", "str"), or an object with one item: {"list": T}, {"dict
 {"union": [T, ...]}, {"literal": [...]}, {"class": name}, {"enum": name}. Limits are further items of
 the object: {"int": null, "ge": 0}. If a union has several classes, their values are tagged.
 A NamedTuple is a tuple with `names`, a TypedDict a class, and a deque or a Counter a list or a dict.
+An enum of tuples in a message is {"any": null, "members": name}, and `enums` has its values as JSON texts.
 
 The schema does not depend on where, or in what order, the classes are defined and listed.
 """
 
-from collections.abc import Iterable, Mapping
-from enum import EnumType
+from collections.abc import Callable, Iterable, Mapping
+from enum import Enum, EnumType
 from functools import lru_cache
 from typing import Any, cast
 
@@ -43,6 +44,7 @@ from ..codec.records import is_model
 from ..codec.unions import expanded
 from ..fields.annotations import is_generic_dataclass
 from ..fields.constraints import members
+from ..fields.tuple_enums import tuple_enum_in, value_text
 from ..message import is_boxed, message_versions
 from ..table import table_hint
 from ..versions import Versions
@@ -178,6 +180,8 @@ class Description:
 
     def type(self, info: msgspec.inspect.Type) -> Type:
         """A type. The classes in it are described as well."""
+        if enum := tuple_enum_in(info):
+            return {"any": None, "members": self._enum(enum, value_text)}
         info = expanded(info)
         if hint := table_hint(info):
             info = msgspec.inspect.type_info(hint)
@@ -212,17 +216,17 @@ class Description:
             case msgspec.inspect.LiteralType():
                 return {"literal": sorted(info.values, key=_canonical)}
             case msgspec.inspect.EnumType():
-                return {"enum": self._enum(info)}
+                return {"enum": self._enum(info.cls)}
             case msgspec.inspect.DataclassType():
                 return {"class": self._class(info)}
             case _:
                 raise AssertionError(f"a field of type {info!r} passed the checks")
 
-    def _enum(self, info: msgspec.inspect.EnumType) -> str:
-        name, is_new = self._name(info.cls, info.cls.__name__, self.enums)
+    def _enum(self, cls: type[Enum], written: Callable[[Any], object] = lambda value: value) -> str:
+        name, is_new = self._name(cls, cls.__name__, self.enums)
         if is_new:
-            members = info.cls.__members__
-            self.enums[name] = {member: constant.value for member, constant in members.items()}
+            members = cls.__members__.items()
+            self.enums[name] = {member: written(constant.value) for member, constant in members}
         return name
 
     def _class(self, info: msgspec.inspect.DataclassType) -> str:
@@ -258,7 +262,7 @@ def split_type(type_: Type) -> tuple[str, Any, dict[str, Any]]:
     """Split a type into its kind, its arguments and its limits."""
     if isinstance(type_, str):
         return type_, None, {}
-    limits = {name: type_[name] for name in (*LIMITS, "names") if name in type_}
+    limits = {name: type_[name] for name in (*LIMITS, "names", "members") if name in type_}
     (kind,) = (name for name in type_ if name not in limits)
     return kind, type_[kind], limits
 
@@ -289,6 +293,8 @@ def text_of(type_: Type) -> str:
             text = f"Literal[{', '.join(map(repr, inner))}]"
         case "class" | "enum":
             text = inner
+        case "any" if "members" in limits:
+            return limits["members"]
         case _:
             text = kind
     shown = ", ".join(f"{name}={limit!r}" for name, limit in limits.items())

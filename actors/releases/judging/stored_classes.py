@@ -141,9 +141,9 @@ class StoredClass:
         """A schema with only this class, and the classes and enums inside it."""
         classes: Schema = {}
         enums: Schema = {}
-        for kind, inner, _ in map(split_type, self._types()):
-            if kind == "enum":
-                enums[inner] = self.schema["enums"][inner]
+        for kind, inner, limits in map(split_type, self._types()):
+            if enum := inner if kind == "enum" else limits.get("members"):
+                enums[enum] = self.schema["enums"][enum]
             elif kind == "class":
                 classes[inner] = self.schema["classes"][inner]
         return {self.table: {self.key: self.body}, "classes": classes, "enums": enums}

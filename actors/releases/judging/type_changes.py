@@ -31,6 +31,7 @@ from typing import Any
 from attrs import Factory, define, evolve
 
 from ...codec.integers import encode
+from ...fields.tuple_enums import value_text
 from ...message import is_message
 from ...schema.field_compatibility import (
     FLOAT_EXACT_MAX,
@@ -362,6 +363,13 @@ class TypeChanges:
             choice.record = self._record(inner, others, where.consent)
         elif kind == other == "enum":
             choice.tests += self._compare_members(inner, others, where)
+        elif "members" in limits and self._old.is_message:  # The state stores a member's name.
+            if "members" not in new_limits:
+                return Harm.MISREAD, _always
+            for problem, test in self._compare_members(
+                limits["members"], new_limits["members"], where
+            ):
+                choice.tests.append((problem, lambda value, test=test: test(value_text(value))))
         elif kind == other == "dict":
             choice.items = self._compare_types({"tuple": inner}, {"tuple": others}, where)
         elif kind in ARRAYS and other in ARRAYS:
@@ -559,7 +567,8 @@ def _constants(schema: Schema, type_: Type) -> list[Any]:
 def _plain_classes(schema: Schema, type_: Type) -> tuple[type, ...]:
     if constants := _constants(schema, type_):
         return tuple({value.__class__ for value in constants})
-    return PLAIN_CLASSES.get(split_type(type_)[0], (str,))
+    kind, _, limits = split_type(type_)
+    return PLAIN_CLASSES.get("tuple" if "members" in limits else kind, (str,))
 
 
 def _names_by_value(members: dict[str, Any]) -> dict[Any, list[str]]:

@@ -1,6 +1,7 @@
 """An enum whose values are tuples travels as its value, also in a class that the state holds too."""
 
 import json
+import textwrap
 
 import pytest
 from samples.releases import release  # noqa: F401 (a fixture)
@@ -17,6 +18,7 @@ from leftfold.runtime.web.messages.exposure import Exposure
 from leftfold.runtime.web.messages.web_schema import web_schema
 from leftfold.runtime.web.pages.page_arguments import checked_frame
 from leftfold.runtime.web.wire.browser_protocol import Frame
+from leftfold.testing import UpgradeRefused
 from leftfold.tools.commands.types import Declarations
 
 # ruff: noqa: F811 (tests take that fixture)
@@ -117,3 +119,60 @@ def test_json_and_pages_have_its_value(shop):
         None,
     ]
     assert "plan: unknown" in Declarations(web_schema(shop.app), False).text()
+
+
+def subscription(members):
+    return f"""
+class Plan(Enum):
+{textwrap.indent(members, "    ")}
+
+@dataclass
+class Terms:
+    plan: Plan | None
+
+class Account(Actor[str]):
+    terms: Terms | None = None
+
+    @command
+    def sign(self, name: str, seconds: int) -> None:
+        later = Account.renew([Terms(Plan[name]), Terms(None)])
+        self.context.set_timer(later, after=timedelta(seconds=seconds))
+
+    @timer
+    def renew(self, terms: list[Terms]) -> None:
+        self.terms = terms[0]
+"""
+
+
+PLANS = "FREE = (0, Decimal(0))\nPAID = (1, Decimal('9.90'))"
+
+
+@pytest.mark.parametrize(
+    ("members", "error"),
+    [
+        (PLANS.replace("9.90", "12.00"), "can no longer hold Plan.PAID"),
+        ("PAID = (0, Decimal(0))\nFREE = (1, Decimal('9.90'))", "would turn from Plan.PAID"),
+    ],
+    ids=["changed", "swapped"],
+)
+def test_a_release_keeps_the_values_that_timers_hold(release, members, error):
+    old, new = release(subscription(PLANS)), release(subscription(members))
+    fold = Folded(old.app)
+    fold.at(old.Account, "a").sign("PAID", 1)
+    with pytest.raises(UpgradeRefused, match=error):
+        fold.upgrade(new.app)
+
+    fold.advance(seconds=1)
+    fold.upgrade(new.app)  # The state holds the member by its name.
+    assert fold.actor(new.Account, "a").terms.plan is new.Plan.PAID
+
+
+def test_a_release_may_change_the_values_that_no_timer_holds(release):
+    old = release(subscription(PLANS))
+    new = release(subscription(PLANS.replace("9.90", "12.00") + "\nGOLD = (2, Decimal(20))"))
+    fold = Folded(old.app)
+    fold.at(old.Account, "a").sign("FREE", 1)
+    fold.upgrade(new.app)
+    fold.advance(seconds=1)
+    assert fold.actor(new.Account, "a").terms.plan is new.Plan.FREE
+    fold.check_replay()
