@@ -191,6 +191,13 @@ def with_offset(moment: datetime) -> bytes:
     return _encode(rfc_3339(moment))
 
 
+def with_offset_as_decoded(moment: datetime) -> bytes:
+    """Write what `with_offset` gives once it is decoded and encoded again, as an event or an effect
+    is. An offset of zero is read as UTC, and so becomes a timestamp."""
+    text = rfc_3339(moment)
+    return _encode(MOMENTS[0].fromisoformat(text) if text.endswith("Z") else text)
+
+
 def rfc_3339(moment: datetime) -> str:
     """Write a datetime as RFC 3339 text. That format has no seconds in an offset, which zones had
     before they were standardized. Such an offset is rounded up, so that midnight keeps its date."""

@@ -12,7 +12,7 @@ from typing import Any
 
 from .. import _native
 from ..protocol.entry_rules import RUNNING_ENTRY
-from .datetimes import Form, read_local
+from .datetimes import Form, read_local, with_offset, with_offset_as_decoded
 from .declared_types import may_hold_datetimes
 from .message_codec import codec_for, model_codec
 from .records import CLASSES_MAX, holds_any, holds_models, is_model
@@ -35,11 +35,15 @@ def extended_codec(cls: Any) -> _native.MessageCodec | None:
 
 
 def encoded_in_c(message: object, form_of: FormOf, *, converts: bool = False) -> bytes | None:
-    """Encode a message, or return None. With `converts`, an integer becomes the declared float or
-    Decimal."""
+    """Encode a message, or return None. With `converts`, the bytes are those of its decoded copy, in
+    which an integer has become the declared float or Decimal."""
     cls = type(message)
-    codec = extended_codec(cls)
-    return codec and codec.encode_with(message, form_of(cls), converts)
+    if (codec := extended_codec(cls)) is None:
+        return None
+    form = form_of(cls)
+    if converts and form is with_offset:
+        form = with_offset_as_decoded
+    return codec.encode_with(message, form, converts)
 
 
 def is_read_by_c(cls: type, body: bytes) -> bool:

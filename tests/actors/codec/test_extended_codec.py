@@ -147,6 +147,16 @@ def test_c_writes_and_reads_what_python_does(python_decoders, form):
         assert described(decoded_in_c(cls, body)) == described(python_decoders[cls](body))
 
 
+@pytest.mark.parametrize("form", FORMS[:3])
+def test_c_converts_a_message_as_decoding_it_would(python_decoders, form):
+    in_winter = datetime(2026, 1, 5, tzinfo=ZoneInfo("Europe/London"))
+    for at in *MOMENTS, in_winter, EVENING.replace(tzinfo=timezone(timedelta(seconds=-20))):
+        message = Joined(at=at)
+        decoded = python_decoders[Joined](integers.encode(message, lambda _: form))
+        body = integers.encode(decoded, lambda _: form)
+        assert extended_codec.encoded_in_c(message, lambda _: form, converts=True) == body
+
+
 def test_an_app_in_utc_leaves_local_datetimes_to_python():
     for at in MOMENTS:
         message = Joined(at=at)
