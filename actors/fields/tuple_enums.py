@@ -59,8 +59,8 @@ def takes_none(stand_in: Any) -> bool:
 
 @cache
 def _members_by_value(cls: Any) -> dict[object, Enum]:
-    """Index the members by their values as JSON has them. Return nothing unless all values are tuples
-    that still differ there."""
+    """Index an enum's members by their values as JSON has them. The result is empty unless all
+    values are tuples that still differ in JSON."""
     members: list[Enum] = [*cls]
     if not all(isinstance(each.value, tuple) for each in members) or not is_refused_by_msgspec(cls):
         return {}

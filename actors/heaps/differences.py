@@ -55,7 +55,8 @@ class _Comparison:
         self._may_differ = may_differ
         self._found: dict[Attribute, Difference] = {}
         self._counterparts: dict[int, object] = {}
-        """By the `id` of each object of the first graph that has been compared."""
+        """The counterpart of each object of the first graph that has been compared, by that
+        object's `id`."""
 
     def run(self, roots: Pair) -> dict[Attribute, Difference]:
         waiting = deque([roots])

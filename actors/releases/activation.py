@@ -67,17 +67,17 @@ REFUSED_EARLIER = "it was refused earlier, and `leftfold upgrade --check` with i
 class Upgradable(Protocol):
     """All that an activation uses of a `Machine`, which documents these names."""
 
-    # What it reads.
+    # The activation reads these.
     build: BuildRecord | None
     active_rules: Rules
     limits: Limits
     seed: int
     load: LoadBuild | None
     preparation: Preparation | None
-    # What it replaces.
+    # The activation replaces these.
     app: App
     state: State
-    # Where it reports.
+    # The activation reports through these.
     refused_name: str
     refused_build: str
     migrated: list[str]
@@ -154,8 +154,8 @@ def _request_in(machine: Upgradable, kind: int, body: BuildBody) -> Request | No
 
 
 def _abort(machine: Upgradable, record: BuildRecord | None) -> None:
-    """An operator has skipped the entry that names this build. Like one that was rolled back, it
-    is not tried again until an operator asks for that."""
+    """Refuse a build because an operator has skipped its entry. Like a build that was rolled back,
+    it is not tried again until an operator asks for that."""
     if record is None or machine.build is None or record.is_called(machine.build.name):
         return
     if Rules(record.rules).values_kept:
@@ -176,7 +176,8 @@ def _note_refusal(
     if is_rollout and is_other and Rules(record.rules).refusals_remembered:
         state = machine.state
         state.withdrawn_build = name
-        if machine.active_rules.refusals_remembered:  # An older snapshot has no place for it.
+        # An older snapshot has no field for the refusal.
+        if machine.active_rules.refusals_remembered:
             state.build_refusal = ABORTED if reason == ABORTED else REFUSED_EARLIER
 
 
@@ -192,11 +193,12 @@ class Activation:
     old_state: State
     old_indexes: Indexes | None
     transfer: Transfer | None = None
-    """It has the judge. None if nothing is converted, or under rules that judge no values."""
+    """The transfer, which has the judge. None if nothing is converted, or under rules that judge no
+    values."""
     verdict: Verdict | None = None
-    """None until that judge has accepted the build."""
+    """The judge's verdict; None until it has accepted the build."""
     rewrites: MessageRewrites | None = None
-    """None if there is no judge, or under older rules."""
+    """The planned rewrites of stored messages; None if there is no judge, or under older rules."""
     takeover: Takeover | None = None
     """The converted state; None if the App stays the same."""
     migrations: list[str] = Factory(list[str])
@@ -357,7 +359,8 @@ class Activation:
         return state
 
     def _check_datetimes(self, app: App) -> None:
-        """For the same App, which gets no judge."""
+        """Refuse a change in the meaning of datetimes when the App stays the same, and so gets no
+        judge."""
         request = self.request
         is_rollback = goes_back(request.record, self.old_state)
         for fault in zone_faults(
@@ -396,7 +399,8 @@ class Activation:
         return build_change.keep_indexes(self.old_app, self.old_state, rules, self.old_indexes)
 
     def _checkpoint_timers(self) -> Callable[[], None]:
-        """Both states may share one table of timers, so a failed migration has to restore it."""
+        """Return a function that restores the timers. Both states may share one table of timers,
+        which a failed migration must leave as it was."""
         may_fail = bool(self.migrations)
         with_schedules = may_fail and changes_zones(self.old_state.build, self.request.build)
         return self.machine.state.timers.checkpoint(with_schedules=with_schedules)
@@ -432,7 +436,8 @@ class Activation:
         return switch
 
     def _note_data_release(self, switch: Switch) -> None:
-        """Only the data files change, which must not cost the way back to the previous code."""
+        """Record a release that changes only data files, so that a rollback to the previous code
+        stays possible."""
         state = switch.state
         previous = BuildRecord.read(state.previous_build)
         has_other_code = previous is not None and previous.name != self.request.record.name
@@ -463,7 +468,8 @@ class Activation:
             machine.renew_executor()
 
     def _reason_for(self, refused: ActorsError) -> str:
-        """A strict judge leaves some values to the decoder, which knows no remedy."""
+        """Word a refusal. A strict judge leaves some values to the decoder, whose error has no
+        remedy, so one is added here."""
         is_strict = self.transfer and self.transfer.judge.new.is_strict_under(self.request.rules)
         if isinstance(refused, ActorDoesNotFit) and is_strict:
             is_going_back = self.request.is_rollback_of(self.old_state)

@@ -52,9 +52,8 @@ from .routes import ActorType, Route, unnamed_events
 
 FORMAT = 1
 WITH_TABLES = ("leftfold.actors.exchange.tables", "leftfold.actors.cache.tables")
-"""These modules' classes differ from their bases only in using Tables, so the schema
-equates them.
-"""
+"""The modules whose classes differ from their bases only in using Tables. The schema equates such a
+class with its base."""
 
 Type = Any
 """A word or a dict, as described above."""
@@ -111,7 +110,8 @@ def schema_of(
 
 @lru_cache(4)
 def _type_infos(classes: tuple[type, ...]) -> dict[type, msgspec.inspect.Type]:
-    """The slow part of a schema. An upgrade needs it for both builds, while clients wait."""
+    """Describe the classes with msgspec. This is the slow part of a schema, and is cached because
+    an upgrade needs it for both builds while clients wait."""
     return dict(zip(classes, msgspec.inspect.multi_type_info(classes), strict=True))
 
 
@@ -179,7 +179,7 @@ class Description:
         return body
 
     def type(self, info: msgspec.inspect.Type) -> Type:
-        """A type. The classes in it are described as well."""
+        """Describe a type, and the classes in it."""
         if enum := tuple_enum_in(info):
             return {"any": None, "members": self._enum(enum, value_text)}
         info = expanded(info)

@@ -32,7 +32,7 @@ class Excerpt:
     heaps: Heaps
     path: list[Step]
     places: list[Place]
-    """The place at each step of the path."""
+    """The location that each step of the path leads to."""
 
     def to_state(self, values_max: int | None) -> Any:
         """Convert the excerpt to plain values, as `leftfold state` prints them. Raises TooManyValues."""
@@ -76,7 +76,8 @@ class Excerpt:
 
     @cached_property
     def _is_graph(self) -> bool:
-        """Whether the actor has shared or undeclared objects. Unlike its owner, that is replicated."""
+        """Whether the actor has shared or undeclared objects. This is the same on all replicas,
+        unlike whether the actor has an owner."""
         return self.heaps.is_needed(self.places[0].holder)
 
     @cached_property

@@ -23,7 +23,8 @@ from .way_back import WayBack
 
 @lru_cache(2)
 def _decoded(schema_json: bytes) -> Schema:
-    """Several steps of one release compare the same two builds, and none changes a schema."""
+    """Decode a schema, with a cache. Several steps of one release compare the same two builds, and
+    none changes a schema."""
     return msgspec.json.decode(schema_json)
 
 
@@ -107,7 +108,7 @@ class BuildPair:
 
     @cached_property
     def inverted_messages(self) -> set[int]:
-        """The message classes for which the same holds."""
+        """The message classes whose inverses in the old build lead to the new build's version."""
         old, new = self.old, self.new
         shared = (
             old.versions.keys() & new.messages.keys() if self.rules.conversions_inverted else ()
@@ -158,7 +159,9 @@ class BuildPair:
         )
 
     def _restores_integers_in(self, stored: StoredClass) -> bool:
-        """An effect has to load before messages are rewritten, and an event is never rewritten."""
+        """Tell whether a rollback turns the whole numbers in this class back into integers. Effects
+        and events are left out: an effect has to load before messages are rewritten, and an event
+        is never rewritten."""
         kind = stored.body.get("taken", {}).get("kind")
         is_rewritten = not stored.is_message or kind in ("on_timer", "handler")
         return self.is_rollback and self.rules.whole_numbers_return and is_rewritten

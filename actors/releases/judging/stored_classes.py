@@ -30,7 +30,7 @@ class StoredClasses:
     schema: Schema
     app: App | None = None
     description: Description | None = None
-    """Without an App, what has described the classes, if they exist."""
+    """The description of the classes, for a build without an App whose classes exist."""
 
     def find(self, table: str, id: int | str) -> StoredClass | None:
         """The class with this id in the schema's table "actors" or "messages"."""

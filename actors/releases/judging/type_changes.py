@@ -134,9 +134,9 @@ class TypeChanges:
         refuses_draws: bool = False,
         restores_integers: bool = False,
     ) -> None:
-        """`by_name`: whether to find the `misplaced` risks, as from cluster version 11 on.
-        `refuses_draws`: whether a default from the clock or from randomness counts as none.
-        `restores_integers`: whether whole numbers may become integers (whole_numbers.py)."""
+        """With `by_name`, the `misplaced` risks are found too, as from cluster version 11 on. With
+        `refuses_draws`, a default from the clock or from randomness counts as none. With
+        `restores_integers`, whole numbers may become integers (whole_numbers.py)."""
         self.risks: set[Problem] = set()
         self.misplaced: set[Problem] = set()
         """The risks that an item of a NamedTuple, or a value that is moved, gets another name."""
@@ -151,7 +151,7 @@ class TypeChanges:
         self._by_name = by_name
         self._refuses_draws = refuses_draws
         self.renames: dict[tuple[str, str], set[str]] = {}
-        """By old class and field, the new names that only the old build knows to be the same
+        """The new names of fields that only the old build knows to be renamed, by old class and
         field. That is the case when a rename in an actor is rolled back."""
         self.declared = declared
         self._old = old
@@ -479,7 +479,7 @@ class TypeChanges:
     def _record(self, old: str, new: str, consent: Consent) -> Record:
         key = old, new, consent
         if key not in self._records:
-            # It is noted first, since a class may contain itself.
+            # The record is entered first, since a class may contain itself.
             self._records[key] = Record(self._old.nested(old), self._new.nested(new))
             self._compare_fields(self._records[key], consent)
         return self._records[key]

@@ -135,8 +135,8 @@ def lacking_attributes(new: Attributes, stored: Attributes) -> list[str]:
 
 
 def unconverted_attributes(builds: BuildPair, state: State, has_migrations: bool) -> list[str]:
-    """For screening: return the `lacking_attributes` that the default factories show. It converts no
-    actor, so it is silent if the release has code that may supply them."""
+    """Return the `lacking_attributes` that the default factories show, for screening. This converts
+    no actor, so it finds nothing if the release has code that may supply the attributes."""
     old, new = builds.old, builds.new
     shared = old.actor_types.keys() & new.actor_types.keys()
     has_upcasters = any(old.actor_types[id].version != new.actor_types[id].version for id in shared)

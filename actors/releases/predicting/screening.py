@@ -134,7 +134,8 @@ def faulty_upcasters(
 
 
 def _stateful_inverses(app: App) -> Iterator[Incompatibility]:
-    """A rollback is not screened, so this is checked when the inverse is released."""
+    """Yield the inverses that keep state between calls. A rollback is not screened, so this is
+    checked when the inverse is released."""
     for kind, id, versions in upcaster_trials.classes_of(app):
         for name, function in versions.inverses.values():
             if variables := state_of(function):
