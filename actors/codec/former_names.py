@@ -20,10 +20,9 @@ from msgspec import inspect
 from ..errors import DefinitionError
 from ..protocol.entry_rules import RUNNING_ENTRY
 from ..table import table_hint
+from .records import CLASSES_MAX
 from .unions import TAG, expanded
 
-HINTS_MAX = 4_096
-"""Renamers are cached by type, and a simulation defines thousands of those."""
 MARKED_NAME_HEAD = b"\xda"
 """The first byte of a field's name that has a mark (default_marks.h)."""
 
@@ -182,7 +181,7 @@ def renamer_for(hint: Any) -> Renamer | None:
     return _cached_renamer(hint) if Renamer.is_needed else None
 
 
-@lru_cache(HINTS_MAX)
+@lru_cache(CLASSES_MAX)
 def _cached_renamer(hint: Any) -> Renamer | None:
     renamer = Renamer(hint)
     return renamer if renamer.encoded_names else None

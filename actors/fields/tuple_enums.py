@@ -7,7 +7,7 @@ be a part of both. So the annotation keeps the note of an undeclared value, and 
 
 from collections.abc import Iterable
 from enum import Enum, EnumType
-from functools import cache
+from functools import lru_cache
 from types import NoneType, UnionType
 from typing import Annotated, Any, cast, get_args, get_origin
 
@@ -15,6 +15,7 @@ import msgspec
 from msgspec import inspect
 
 from ..codec.model_texts import is_model_text, model_text
+from ..codec.records import CLASSES_MAX
 from .open_hints import is_refused_by_msgspec, note_on, open_hint
 
 
@@ -57,7 +58,7 @@ def takes_none(stand_in: Any) -> bool:
     return stand_in.build.func is _member_or_none
 
 
-@cache
+@lru_cache(CLASSES_MAX)
 def _members_by_value(cls: Any) -> dict[object, Enum]:
     """Index an enum's members by their values as JSON has them. The result is empty unless all
     values are tuples that still differ in JSON."""

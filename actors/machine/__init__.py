@@ -125,6 +125,9 @@ recording/field_changes.c
 recording/written_objects.c
                    notes the objects that commits write to, for the console and the mirror
                    tests/tools/objects/test_graph.py
+replay_only/former_heapq.c
+                   runs `heapq` on a stored list, up to cluster version 17
+                   tests/actors/machine/replay_only/test_former_heapq.py
 replay_only/nested_values.c
                    checks a sample of an actor's values, under cluster version 5
                    tests/actors/machine/replay_only/test_nested_values.py

@@ -175,7 +175,7 @@ HARMFUL = {
     "a member that can change": ('BUY = "buy"', 'BUY = ["buy"]'),
     "a member is gone": ('    BUY = "buy"\n', ""),
     "a function is gone": ("def rank(", "def other("),
-    "a function cannot be stored": ("def rank(order): ...", "rank = (lambda n: lambda: n)(1)"),
+    "a function cannot be stored": ("def rank(order): ...", "rank = (n for n in ()).send"),
     "a frozen member can change": ("frozen=True", "unsafe_hash=True"),
     "an attribute is new": ("# order", "    self.fee = 0"),
     "a new field has no default": ("    text: Any\n", "    text: Any\n    fee: int\n"),
