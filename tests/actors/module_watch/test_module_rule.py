@@ -111,6 +111,13 @@ def test_what_leaves_no_change_needs_no_listing(define, top, body, reply):
     fold.check_replay()
 
 
+def test_a_tuple_with_slots_in_a_module_leaves_its_class_intact(define):
+    top = "from urllib.parse import urlsplit\nX = urlsplit('https://a.example/b')"
+    _, shop = opened(define(top, "return X.scheme, urlsplit(f'ftp://c.example/{n}').scheme"))
+
+    assert shop.step(1) == "('https', 'ftp')"
+
+
 def test_an_undo_keeps_the_order_of_a_set(define):
     module = define(
         "X = {*range(40)}\nX -= {*range(40)} - {1, 8}", "X.update(range(100))\nX.clear()"

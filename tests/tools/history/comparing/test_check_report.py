@@ -49,7 +49,7 @@ class Account(Actor[str], allow=lambda account: ["nobody"]):
 def count() -> int:
     return Account.count()
 """
-APP = "\napp = App(actors=[Account])\n"
+APP = "\napp = App(actors=[Account], scratch=[])\n"
 
 
 @pytest.fixture
