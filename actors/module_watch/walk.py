@@ -47,7 +47,7 @@ ORIGIN_SHIFT = 8
 
 SKIPPED_PACKAGES = OBSERVERS | {
     *(OWN, "typing", "typing_extensions", "dataclasses", "attr", "pydantic", "pydantic_core"),
-    *("re", "pathlib", "threading", "random", "unittest", "pytest", "_pytest"),
+    *("re", "ctypes", "pathlib", "threading", "random", "unittest", "pytest", "_pytest"),
     *("numpy", "pandas", "scipy"),
 }
 """The packages whose objects are not watched. They only describe classes, fill caches when they are read,

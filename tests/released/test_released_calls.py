@@ -24,7 +24,8 @@ def test_an_app_that_reads_the_clock_keeps_running_until_its_next_build(tmp_path
                 assert client.ask("ann", Lap()).count == laps
             assert running.stop() == 0
 
-    (tmp_path / "stopwatch.py").write_text((APPS / "stopwatch.py").read_text() + "VERSION = 2\n")
+    source = (APPS / "stopwatch.py").read_text()
+    (tmp_path / "stopwatch.py").write_text(source.replace("= App(", "= App(scratch=[], "))
     check = [
         sys.executable,
         "-m",

@@ -96,6 +96,7 @@ def test_the_error_names_each_change_with_its_line(define):
         ("X = []", "X.append(n)\nreturn X.pop()", "1"),
         ("X = {1: 2}", "X[3] = n\nreturn X.pop(3)", "1"),
         ("import re\nX = re.compile('a').match", "return X('a')[0]", "'a'"),
+        ("import ctypes\nX = ctypes.PyDLL(None)", "return X.abs(-n)", "1"),
         ("X = [1, 2]", "X.sort()\nreturn X", "[1, 2]"),
         ("X = defaultdict(list)", "return X[n], len(X)", "([], 1)"),
         ("@functools.cache\ndef rows(n): return [[n]]", "return rows(n)", "[[1]]"),

@@ -22,9 +22,9 @@ from leftfold.runtime.protocol.slots import (
     unpack_peers,
 )
 
-OLD = BuildOffer(Build(("old", "0123456789abcdef leftfold-0.1.0 python-3.11")), 16, True)
-NEW = BuildOffer(Build(("new",)), 16, True)
-OTHER = BuildOffer(Build(("other",)), 16, True)
+OLD = BuildOffer(Build(("old", "0123456789abcdef leftfold-0.1.0 python-3.11")), 17, True)
+NEW = BuildOffer(Build(("new",)), 17, True)
+OTHER = BuildOffer(Build(("other",)), 17, True)
 
 
 class Leader:
@@ -39,7 +39,7 @@ class Leader:
         self.upgrades = Upgrades(
             self.raft, record, self.offers, lambda fields: self.notices.append(fields["notice"])
         )
-        self.upgrades.active = ActiveBuild(OLD.build.text, 16, has_previous=True, previous_rules=16)
+        self.upgrades.active = ActiveBuild(OLD.build.text, 17, has_previous=True, previous_rules=17)
 
     def due(self, now_ns: int = 1) -> BuildRecord | None:
         body = self.upgrades.due(now_ns)
@@ -64,7 +64,7 @@ def test_new_data_files_are_due_once_all_voters_have_the_same() -> None:
 
     leader = Leader(first, first, first)
     assert leader.due() == leader.upgrades.offered
-    leader.upgrades.active = ActiveBuild(first.build.text, 16)
+    leader.upgrades.active = ActiveBuild(first.build.text, 17)
     assert leader.due() is None
 
 
@@ -73,7 +73,7 @@ def test_a_build_is_due_as_soon_as_all_voters_offer_it() -> None:
     assert leader.due() is None
     leader.offers[3] = NEW
 
-    assert leader.due() == BuildRecord("new", 16, b"sources")
+    assert leader.due() == BuildRecord("new", 17, b"sources")
     assert not leader.notices
 
 
@@ -125,22 +125,22 @@ def test_a_rolled_back_or_refused_build_is_not_proposed_again() -> None:
         leader.upgrades.active = evolve(leader.upgrades.active, **{field: "new"})
         assert leader.due() is None and not leader.notices
         assert leader.upgrades.at_term_start(is_alone=False) is None
-        leader.upgrades.offered = BuildRecord("a later leftfold's name\nnew", 16, b"sources")
+        leader.upgrades.offered = BuildRecord("a later leftfold's name\nnew", 17, b"sources")
         assert leader.due() is None
-        leader.upgrades.offered = BuildRecord("new", 16, b"sources")
+        leader.upgrades.offered = BuildRecord("new", 17, b"sources")
 
         assert leader.upgrades.refusal(back=False) == "", "an operator may still activate it"
-        assert BuildRecord.read(leader.upgrades.now()) == BuildRecord("new", 16, b"sources")
+        assert BuildRecord.read(leader.upgrades.now()) == BuildRecord("new", 17, b"sources")
 
 
 def test_a_newer_cluster_version_takes_effect_once_the_last_voter_supports_it() -> None:
-    newer = evolve(OLD, rules=17)
-    leader = Leader(newer, evolve(OLD, rules=17), OLD)
+    newer = evolve(OLD, rules=18)
+    leader = Leader(newer, evolve(OLD, rules=18), OLD)
     assert leader.due() is None
     leader.offers[3] = newer
 
-    assert leader.due() == BuildRecord(OLD.build.text, 17, b"sources")
-    leader.upgrades.active = evolve(leader.upgrades.active, rules=17)
+    assert leader.due() == BuildRecord(OLD.build.text, 18, b"sources")
+    leader.upgrades.active = evolve(leader.upgrades.active, rules=18)
     assert leader.due() is None
 
 
@@ -149,7 +149,7 @@ def test_the_first_entry_of_a_term_names_the_build_that_it_activates() -> None:
     assert Leader(NEW, OLD).upgrades.at_term_start(is_alone=False) is None
     for leader, is_alone in ((Leader(NEW, NEW), False), (Leader(NEW), True), (Leader(OLD), True)):
         body = leader.upgrades.at_term_start(is_alone=is_alone)
-        assert body == leader.upgrades.record(16)
+        assert body == leader.upgrades.record(17)
 
 
 def test_a_refused_upgrade_gives_the_reason() -> None:
@@ -164,9 +164,9 @@ def test_a_refused_upgrade_gives_the_reason() -> None:
     assert leader.upgrades.refusal(back=True) == "Install it."
     leader.upgrades.active = evolve(gone, previous_rules=5)
     assert "would return to cluster version 5" in leader.upgrades.refusal(back=True)
-    leader.upgrades.active = ActiveBuild("old", 16)
+    leader.upgrades.active = ActiveBuild("old", 17)
     assert "does not have the sources of an earlier build" in leader.upgrades.refusal(back=True)
-    leader.upgrades.active = ActiveBuild("old", 16, withdrawn="new")
+    leader.upgrades.active = ActiveBuild("old", 17, withdrawn="new")
     assert "Build new has already been rolled back" in leader.upgrades.refusal(back=True)
 
 
@@ -190,8 +190,8 @@ def test_a_new_leader_decides_only_after_applying_its_predecessors_entries(tmp_p
             assert rings.put("persisted", pack_persisted(1, 0, durable))
         assert rings.shell.lifecycle.leader
         upgrades = rings.shell.upgrades
-        upgrades.offered = BuildRecord("new", 16, b"sources")
-        upgrades.active = ActiveBuild("old", 16, has_previous=True, previous_rules=16)
+        upgrades.offered = BuildRecord("new", 17, b"sources")
+        upgrades.active = ActiveBuild("old", 17, has_previous=True, previous_rules=17)
 
         assert upgrades.due(1) is None and "just now" in upgrades.refusal(back=True)
         assert rings.shell.term.serve_from is not None
@@ -228,12 +228,12 @@ def test_different_code_may_link_only_while_the_log_has_the_active_builds_source
 
     rings = ConsensusRings(tmp_path / "replica")
     try:
-        rings.shell.upgrades.offered = BuildRecord("old", 16, b"sources")
+        rings.shell.upgrades.offered = BuildRecord("old", 17, b"sources")
         rings.shell.peers.announce_members(OLD)
         assert may_link(), "it cannot know yet"
         for has_sources in (False, True, False):
             rings.shell.lifecycle.serving = True
-            active = ActiveBuild("old", 16, has_sources=has_sources)
+            active = ActiveBuild("old", 17, has_sources=has_sources)
             assert rings.put("applied", pack_active_build(active))
             assert may_link() == has_sources
     finally:
