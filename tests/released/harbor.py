@@ -1,7 +1,8 @@
 """An app that uses what release 2b45309 added: collections, tuple keys, a mixin, a compound index,
 typed errors and a FIX session.
 
-The stored builds have this code, apart from `ignores`, which the upgrade to 0.11.0 needs.
+The stored builds have this code, apart from `ignores` and `scratch`, which the upgrades to 0.11.0 and
+0.13.0 need.
 """
 
 from collections import Counter, defaultdict, deque
@@ -81,4 +82,4 @@ class Line(fix.Session):
         self.send(Booked(id=booking.id, receipt=receipt))
 
 
-app = App(actors=[Berth, Line])
+app = App(actors=[Berth, Line], scratch=[])
