@@ -79,6 +79,7 @@ def outcomes(cluster, build):
     return Counter(cluster.query(0, build.Account.ends()))
 
 
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize(("build", "outcome"), [(IMPATIENT, "early"), (WAITING, "done")])
 @pytest.mark.parametrize("failures", [0, 1])
 def test_a_backlog_that_outlasts_leases_and_retry_periods_costs_no_effect(build, outcome, failures):
@@ -90,6 +91,7 @@ def test_a_backlog_that_outlasts_leases_and_retry_periods_costs_no_effect(build,
         assert list(calls.values()) == [1 + failures] * 12
 
 
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("call_s", [1.7, 1.85, 1.94, 2.5])
 def test_a_result_at_or_after_the_end_of_its_lease_counts_too(call_s):
     calls = Counter()

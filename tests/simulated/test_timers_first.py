@@ -148,6 +148,7 @@ def test_no_request_overtakes_a_timer_whose_entry_waits_for_another(app, fast_pa
         assert reasons(cluster)[Reason.REQUESTS] > 0
 
 
+@pytest.mark.later_cases_long
 @either_app
 @pytest.mark.parametrize("round_trip_ms", [30, 200])
 def test_ticks_keep_their_rate_and_cost_a_command_no_round_trip(app, round_trip_ms):
@@ -252,6 +253,7 @@ def bid_at_deadlines(cluster, app):
     return sum(overtook), median(took_s)
 
 
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize(
     ("rooms", "after_us"),
     [(140, None), (1400, 50_000), (1400, 0)],
@@ -314,6 +316,7 @@ def leave_when_absent(cluster, client, app, key):
     cluster.complete(client.ask(NO_KEY, SetWill(bytes(OWNER_BYTES), SECOND, will)))
 
 
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("fast_path", [True, False])
 def test_schedules_beyond_capacity_hold_a_request_only_for_the_runs_before_it(fast_path):
     with Cluster(PLAIN, size=1, fast_path=fast_path) as cluster:
@@ -391,6 +394,7 @@ def test_no_command_overtakes_a_timer_while_the_end_of_a_backlog_is_in_flight():
         assert not cluster.complete(client.ask(1, PLAIN.Lot.overtakes()))
 
 
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("fast_path", [True, False])
 @either_app
 def test_only_the_apps_requests_wait_for_a_backlog(app, fast_path):
@@ -414,6 +418,7 @@ def test_only_the_apps_requests_wait_for_a_backlog(app, fast_path):
         assert cluster.complete(query)
 
 
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("pause_s", [0.04, 0.2, 0.6])
 @either_app
 def test_no_command_overtakes_the_runs_of_a_short_stall(app, pause_s):

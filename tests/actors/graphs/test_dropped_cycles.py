@@ -269,6 +269,7 @@ def test_it_stays_whole_while_anything_holds_it(searcher, left_over):
     assert picture(shelf.content) == before
 
 
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("seed", range(3))
 def test_searches_between_commands_change_nothing_and_miss_nothing(searcher, seed):
     rng, plain = random.Random(seed), new_world()

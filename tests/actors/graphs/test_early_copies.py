@@ -410,6 +410,7 @@ def test_the_switch_neither_reads_nor_checks_what_has_stayed(build, monkeypatch)
     assert not checked
 
 
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("slices", [1, 6, 12, 100])
 def test_an_abandoned_copy_is_freed_without_a_collection(build, slices):
     fold, _ = opened(build)

@@ -343,6 +343,7 @@ def test_the_bytes_of_a_heap_stay_the_same() -> None:
     )
 
 
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("wrap", [list, tuple, set, deque, lambda things: things[0].note])
 def test_the_cycles_that_a_release_leaves_need_no_full_collection(wrap: Any) -> None:
     def link(box: Box) -> None:

@@ -125,6 +125,7 @@ def test_an_awaited_result_extends_or_restores_a_lease_and_shortens_none():
     assert timers.by_id[timers.effects.by_key[key]].deadline_ns == fold.time_ns + GRACE_NS
 
 
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("seed", range(5))
 def test_a_restored_replica_with_other_own_timers_fires_the_same(seed):
     rng, fold = random.Random(seed), Folded(app, strict=False)

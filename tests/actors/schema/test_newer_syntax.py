@@ -452,6 +452,7 @@ IMPORTS = {
 }  # fmt: skip
 
 
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize(("imports", "sold"), named(IMPORTS))
 def test_what_is_imported_lazily_belongs_to_the_app_and_to_its_build(load, imports, sold):
     source = SELLER.format(imports=imports, sold=sold) + "\nfull = App(actors=[Shop, Till])"

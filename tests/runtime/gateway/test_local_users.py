@@ -92,6 +92,7 @@ def test_another_user_is_not_taken_for_root_once_its_socket_is_closed():
         assert not is_own_user(accepted.fileno())
 
 
+@pytest.mark.later_cases_long
 @as_root
 @pytest.mark.parametrize("config", [{}, {"insecure": True}])
 def test_another_user_is_refused_with_the_remedy_unless_the_operator_consents(tmp_path, config):

@@ -93,6 +93,7 @@ def deployed_settings(running: Cluster, id: int, *, joins: bool) -> Path:
     return moved
 
 
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("joins", [False, True])
 def test_a_deployed_member_repairs_its_log(tmp_path: Path, monkeypatch, joins: bool) -> None:
     monkeypatch.chdir(APPS)

@@ -214,6 +214,7 @@ def test_sigint_and_sighup_let_the_replica_answer_accepted_commands_and_stop(
 
 
 @pytest.mark.campaign
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("hears_of_it", [True, False])
 def test_a_closed_terminal_stops_the_replica_cleanly(directory: Path, hears_of_it: bool) -> None:
     """Every write to the terminal fails then, also before the kernel's SIGHUP has arrived."""

@@ -154,6 +154,7 @@ def keep(client: FrameConnection, request: int, text_bytes: int) -> frames.Frame
 
 
 @pytest.mark.campaign
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize(
     "limits", [TransportLimits(), TransportLimits.smallest()], ids=["default", "smallest"]
 )

@@ -257,7 +257,7 @@ print(sum(type(each) is App for each in gc.get_objects()))
 """
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_tools_keep_few_builds_and_import_only_those_near_the_position(tmp_path, monkeypatch):
     project, imports = tmp_path / "project", tmp_path / "imports"
     noting = f"\nwith open({str(imports)!r}, 'a') as file:\n    print(FEE, file=file)\n"

@@ -327,6 +327,7 @@ def test_a_field_that_may_have_replaced_an_omitted_one_is_not_published(site):
     assert site.sql("SELECT * FROM wallet") == [("7",)]
 
 
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize(
     ("hint", "fitting", "misfit"),
     [

@@ -311,6 +311,7 @@ def test_views_return_with_their_owners_grants_and_comments_after_a_retyping(sit
 # Waiting
 
 
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("obstacle", ["reader", "view", "index being built"])
 def test_an_attempt_that_has_to_wait_writes_no_row(site, obstacle):
     items = "items: dict[int, int] = dict.fromkeys(range(2_000), {})"

@@ -245,6 +245,7 @@ def test_failed_runs_that_are_retried_keep_their_order(opening):
     assert_in_order(fold, 4)
 
 
+@pytest.mark.later_cases_long
 @pytest.mark.usefixtures("little_room")
 @pytest.mark.parametrize("strict", [True, False], ids=["python", "c"])
 @pytest.mark.parametrize(("bank", "visits"), [("plain", 20), ("chained", 40), ("nested", 40)])
@@ -293,6 +294,7 @@ def test_a_schedule_also_waits_while_its_jobs_hold_many_keys(monkeypatch):
     assert_in_order(fold, 5)
 
 
+@pytest.mark.later_cases_long
 @pytest.mark.usefixtures("little_room")
 @pytest.mark.parametrize("strict", [True, False], ids=["python", "c"])
 @pytest.mark.parametrize(("opening", "nights"), [("open", 2), ("set_one_night", 1)])
