@@ -7,7 +7,7 @@ found here, from the code alone.
 import sys
 from collections.abc import Iterable
 from types import NoneType, new_class
-from typing import Any
+from typing import Any, cast
 
 from attrs import evolve
 
@@ -122,8 +122,10 @@ def _check_names_differ(names_by_class: dict[type, tuple[str, ...]]) -> None:
 
 def _with_inverses(functions: list[Any]) -> list[Any]:
     """Add the inverses of the migrations, which an App need not list."""
-    migrations = filter(is_migration, functions)
-    inverses = (each for one in migrations for each in vars(one.message).get("__inverse__", ()))
+    inverses: list[Any] = []
+    for migration in filter(is_migration, functions):
+        attributes = cast(dict[str, Any], vars(migration.message))
+        inverses += attributes.get("__inverse__", ())
     return list(dict.fromkeys((*functions, *inverses)))
 
 

@@ -17,7 +17,7 @@ from importlib import util
 from itertools import count
 from pathlib import Path
 from statistics import median
-from typing import Any
+from typing import Any, cast
 
 from ...actors import Rejected
 from ...actors.testing import Folded
@@ -39,7 +39,7 @@ def _app() -> Any:
 
 
 def _idioms() -> list[str]:
-    members: dict[str, Any] = vars(_app().Model)
+    members = cast(dict[str, Any], vars(_app().Model))
     return [name for name in members if not name.startswith("_")]
 
 

@@ -339,7 +339,8 @@ const drawDetail = pane("#detail", async ({ step, field, actor, key, path }, isW
     const name = [...path, field].map(stepName).join(" › ");
     let change = { resume: step };
     const progress = h("progress", { ariaLabel: "Share of the log that has been searched" });
-    const searching = h("p.empty", { id: "searching", role: "status" }, `Searching for the last change of ${name}… `, progress);
+    const searching = h("p.empty", { id: "searching", role: "status" },
+      `Searching for the last change of ${name}… `, progress);
     const showing = setTimeout(() => isWanted() && $("#detail").replaceChildren(searching), PROGRESS_AFTER_MS);
     try {
       while ("resume" in change && isWanted()) {
@@ -353,7 +354,8 @@ const drawDetail = pane("#detail", async ({ step, field, actor, key, path }, isW
     step = change.step;
     note = h("p.note", {}, change.is_inside ? "This command wrote inside " : "This command changed ",
       h("code", {}, name), ` of ${actor} ${named(key)}`,
-      !change.is_inside && [" from ", h("code", {}, change.was ?? "nothing"), " to ", h("code", {}, change.text ?? "nothing")],
+      !change.is_inside &&
+        [" from ", h("code", {}, change.was ?? "nothing"), " to ", h("code", {}, change.text ?? "nothing")],
       ". ",
       h("button.link", { id: "earlier", onclick: () => findChange(field, step - 1) }, "Previous change"));
   }
