@@ -14,7 +14,7 @@ from attrs import define, field
 
 from ...actors import App, _native
 from ..objects.graph import Writes
-from ..objects.values import ABSENT, Values, content_of_buffer, labeled
+from ..objects.values import ABSENT, Values, buffer_contents, labeled
 from .object_texts import ObjectTexts
 from .object_views import follow, split_at_anchor
 from .values import Row
@@ -39,8 +39,8 @@ class LastWrite:
     """The object at which the path begins. It is None until the actor has given out its serial."""
     _value: Any = field(default=ABSENT, init=False)
     _text: str | None = field(default=None, init=False)
-    _content: bytes | None = field(default=None, init=False)
-    """The value's bytes, if it is a buffer. The undo log does not name those."""
+    _content: list[Any] = field(init=False)
+    """The content of the value's buffers, which the undo log does not name."""
     _holders: set[int] = field(factory=set[int], init=False)
     """The addresses to which a step has to write if it replaces the value."""
 
@@ -48,7 +48,7 @@ class LastWrite:
         self._app, self._actor = self.read()
         self._texts = ObjectTexts(Values(self._app))
         self._follow_path()
-        self._content = content_of_buffer(self._value)
+        self._content = buffer_contents(self._value)
 
     def note_step(self, position: Position, writes: Writes) -> None:
         """Take the writes of a step that has just ended, and empty `writes`."""
@@ -65,7 +65,7 @@ class LastWrite:
             keeps_identity = not is_replaced and self._texts.values.has_identity(old)
             if self._value is not old and (keeps_identity or not self._equals(old, was)):
                 self._change = {"position": position, "was": was, "text": self._text}
-        content, self._content = self._content, content_of_buffer(self._value)
+        content, self._content = self._content, buffer_contents(self._value)
         if content != self._content and self._change.get("position") != position:
             self._change = {"position": position, "is_inside": True}
         writes.clear()

@@ -5,7 +5,6 @@ A batch costs in proportion to the objects and items that its commands have writ
 """
 
 from collections.abc import Iterable, Iterator, Mapping
-from hashlib import blake2b
 from typing import Any
 
 import msgspec
@@ -131,7 +130,7 @@ class ObjectCopy:
                 ids[key] = _put_item(rows, cells, holder, key, item)
             return
         if keys[1] in inner_ids:
-            rows.pending[inner_ids.pop(keys[1])] = None
+            rows.remove_item(inner_ids.pop(keys[1]))
         if (value := inner.get(False, keys[1])) is not ABSENT:
             row = ItemRow(*map(cells.of, (key, keys[1], value)))
             inner_ids[keys[1]] = _put_row(rows, cells, holder, row)
@@ -177,15 +176,13 @@ def _put_item(
 def _put_row(rows: ObjectRows, cells: Cells, holder: str, row: ItemRow) -> str:
     # `repr` refuses an integer of thousands of digits, and `hex` does not.
     keys = [[hex(key)] if type(key) is int else key for key in (row.item_key, row.inner_key)]
-    name = repr((holder, *keys)).encode(errors="backslashreplace")
-    id = blake2b(name, digest_size=16).hexdigest()
-    rows.pending[id] = id, holder, cells.key, *row, {}
-    return id
+    return rows.add_item(repr((holder, *keys)), (holder, cells.key, *row, {}))
 
 
 def _forget(rows: ObjectRows, ids: ItemIds) -> None:
     for each in ids.values():
-        rows.pending |= dict.fromkeys(each.values() if isinstance(each, dict) else [each])
+        for id in each.values() if isinstance(each, dict) else [each]:
+            rows.remove_item(id)
 
 
 def _written_attributes(changes: list[Change]) -> Iterator[Written]:

@@ -7,6 +7,7 @@ the column can be given another type.
 
 from collections.abc import Iterator, Mapping, Sequence
 from decimal import Decimal
+from hashlib import blake2b
 from itertools import batched
 from typing import Any
 
@@ -34,6 +35,10 @@ def _common_type(classes: set[type]) -> ColumnType:
     return SCALARS.get(next(iter(classes)), JSONB) if len(classes) == 1 else JSONB
 
 
+def _hashed(name: str) -> str:
+    return blake2b(name.encode(errors="backslashreplace"), digest_size=16).hexdigest()
+
+
 @define(eq=False)
 class ObjectRows:
     """The rows that have changed since they were last stored."""
@@ -41,10 +46,30 @@ class ObjectRows:
     layout: Layout
     pending: dict[str, Cells | None] = field(factory=dict[str, Cells | None], init=False)
     """The pending rows, by id. A row that is gone has None."""
+    item_ids: set[str] = field(factory=set[str], init=False)
+    """The ids of all rows, if this is a table of items."""
     long_keys: dict[str, str] = field(factory=dict[str, str], init=False)
     """It stays empty, since an id is never long."""
     misfits: set[str] = field(factory=set[str], init=False)
     """The labels of the columns that have had to leave a value out."""
+
+    def add_item(self, name: str, cells: Cells) -> str:
+        """Make the row of an item pending, and return its id, which is the hash of its name.
+
+        Different keys can have the same name, as the text "BUY" and the member `Side.BUY` do. Each
+        further row with that name gets the hash of the id that is taken.
+        """
+        id = _hashed(name)
+        while id in self.item_ids:
+            id = _hashed(id)
+        self.item_ids.add(id)
+        self.pending[id] = id, *cells
+        return id
+
+    def remove_item(self, id: str) -> None:
+        """Make the removal of an item's row pending."""
+        self.item_ids.remove(id)
+        self.pending[id] = None
 
     def choose_types(
         self, stored: Mapping[str, str], mixed: set[str], may_change: bool

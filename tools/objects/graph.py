@@ -11,7 +11,6 @@ If it has none, its children try the same, and whatever finds no new parent is r
 
 from collections.abc import Generator, Iterable, Iterator, Mapping
 from contextlib import contextmanager
-from copy import copy
 from itertools import compress, count, islice, repeat
 from operator import is_not
 from typing import Any, NamedTuple, cast
@@ -25,10 +24,12 @@ from .values import (
     SCALAR_CLASSES,
     Items,
     Values,
-    content_of_buffer,
+    buffer_contents,
+    buffers_in,
     is_container,
     is_set,
     labeled,
+    with_copied_buffers,
 )
 
 Writes = dict[int, list[Any] | None]
@@ -108,7 +109,8 @@ class Graph:
         """The nodes, by the `id` of their values. At first, they are in breadth-first order."""
         self._by_namespace: dict[int, Node] = {}
         self._buffers: dict[Place, Any] = {}
-        """A copy of the buffer in each place that holds one. The undo log does not name those."""
+        """A copy of each value that is a buffer, or a tuple with one. The undo log does not name
+        buffers."""
         self._spare_numbers = count(-1, -1), count(-1, -1)
         self._expand([self.root])
 
@@ -173,8 +175,8 @@ class Graph:
 
     def _link(self, place: Place, value: object, new_nodes: list[Node]) -> None:
         is_direct = type(place[2]) in SCALAR_CLASSES and self.values.has_identity(value)
-        if not is_direct and content_of_buffer(value) is not None:
-            self._buffers[place] = copy(value)
+        if not is_direct and buffers_in(value):
+            self._buffers[place] = with_copied_buffers(value, {})
         for target in (value,) if is_direct else self._targets(place, value):
             node = self.nodes.get(address := id(target))
             if node is None:
@@ -220,9 +222,7 @@ class Graph:
         for place in [place for place in self._buffers if id(place[0].value) not in self.nodes]:
             del self._buffers[place]
         changes = (Change(at, old, at[0].get(*at[1:])) for at, old in self._buffers.items())
-        return [
-            each for each in changes if content_of_buffer(each.old) != content_of_buffer(each.new)
-        ]
+        return [each for each in changes if buffer_contents(each.old) != buffer_contents(each.new)]
 
     # Removing nodes
 

@@ -1,7 +1,7 @@
 """Takes stored values apart. No code of the app runs, except to hash and compare keys."""
 
 from collections import deque
-from collections.abc import Buffer, Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from enum import Enum
 from types import MethodType
@@ -9,7 +9,7 @@ from typing import Any, Final, cast
 
 from ...actors import App
 from ...actors.codec.shown_values import text_of_leaf
-from ...actors.graphs import kinds
+from ...actors.graphs import buffers, kinds
 from ...actors.graphs.names import SCALARS
 from ...actors.heaps.object_graph import Anatomy
 from ...actors.table import Table
@@ -34,13 +34,41 @@ def is_set(value: object) -> bool:
     return issubclass(type(value), (set, frozenset))
 
 
-def content_of_buffer(value: object) -> bytes | None:
-    """Return the bytes of a bytearray or an array, which change in place. Return None for any other
-    value."""
-    if isinstance(value, Buffer) and not isinstance(value, bytes):
-        with memoryview(value) as view:
-            return view.tobytes()
-    return None
+def buffers_in(value: Any, seen: set[int] | None = None) -> list[Any]:
+    """Return the bytearrays and arrays that a value is, or holds in tuples. They change in place.
+    `seen` has the ids of the tuples that were searched, which may be shared many times over."""
+    cls = cast("type[Any]", type(value))
+    if not issubclass(cls, tuple):
+        return [value] if buffers.is_buffer_class(cls) else []
+    seen = set() if seen is None else seen
+    if id(value) in seen:
+        return []
+    seen.add(id(value))
+    items = (item for item in _items_of_tuple(value) if type(item) not in SCALAR_CLASSES)
+    return [buffer for item in items for buffer in buffers_in(item, seen)]
+
+
+def buffer_contents(value: object) -> list[buffers.Parts]:
+    """Return a copy of the content and the shape of each buffer in a value."""
+    return [buffers.parts_of(buffer) for buffer in buffers_in(value)]
+
+
+def with_copied_buffers(value: Any, copies: dict[int, Any]) -> Any:
+    """Return a value with a copy of each of its buffers. `copies` caches the results by `id`."""
+    cls = cast("type[Any]", type(value))
+    if id(value) in copies:
+        return copies[id(value)]
+    if buffers.is_buffer_class(cls):
+        copies[id(value)] = buffers.from_parts(buffers.parts_of(value))
+    elif buffers_in(value):
+        items = [with_copied_buffers(item, copies) for item in _items_of_tuple(value)]
+        copies[id(value)] = cast(Any, tuple).__new__(cls, items)
+    return copies.get(id(value), value)
+
+
+def _items_of_tuple(value: Any) -> Iterator[Any]:
+    """Iterate over a tuple without running the `__iter__` of a subclass."""
+    return cast(Any, tuple).__iter__(value)
 
 
 def labeled(items: Items | None) -> Iterable[tuple[Any, Any]]:
@@ -123,7 +151,7 @@ class Values:
         if issubclass(cls, (list, deque)):
             return list(value)
         if issubclass(cls, tuple):
-            return list(cast(Any, tuple).__iter__(value))
+            return list(_items_of_tuple(value))
         if issubclass(cls, (set, frozenset)):
             return dict(zip(value, value, strict=True))
         return dict(value.items()) if issubclass(cls, Table) else None

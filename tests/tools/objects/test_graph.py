@@ -1,9 +1,11 @@
 """A graph that follows the undo log equals one that is built anew, and so do the mirror's rows."""
 
 import random
-from collections import OrderedDict, deque
-from dataclasses import field
+from collections import Counter, OrderedDict, deque
+from dataclasses import dataclass, field
+from enum import Enum
 from functools import cache
+from typing import Any, NamedTuple
 
 import pytest
 
@@ -34,6 +36,23 @@ class Badge:
         self.room = room
 
 
+class Color(Enum):
+    RED = 1
+
+
+class Tile(NamedTuple):
+    pixels: Any
+
+
+@dataclass(frozen=True)
+class Frame:
+    pixels: Any
+
+
+ALIKE_KEYS = "RED", Color.RED, (1, 2), frozenset((1, 2))
+"""The first two have the same cell, and so have the last two."""
+
+
 def wander(room, rng):
     for _ in range(rng.randrange(4)):
         nested = (each for items in room.by_key.values() for each in items)
@@ -43,7 +62,7 @@ def wander(room, rng):
 
 
 def rearrange(start, rng):
-    room, key = wander(start, rng), rng.choice(["a", 1, (1, 2)])
+    room, key = wander(start, rng), rng.choice([1, *ALIKE_KEYS])
     other = rng.choice([wander(start, rng), Room(rng.randrange(1_000))])
     match rng.randrange(17):
         case 0:
@@ -79,6 +98,7 @@ def rearrange(start, rng):
 class House(Actor[str]):
     entrance: Room = field(default_factory=lambda: Room(0))
     spare: list[Room] = field(default_factory=list)
+    frame: Frame | None = None
 
     @command
     def change(self, seed: int) -> None:
@@ -92,6 +112,23 @@ class House(Actor[str]):
     @command
     def paint(self, color: int) -> None:
         vars(self.entrance).setdefault("pixels", bytearray(2))[0] = color
+
+    @command
+    def hang(self) -> None:
+        self.entrance.door = 1, Tile(bytearray(1))
+        self.entrance.line.append([(bytearray(1),)])
+        self.frame = Frame((bytearray(1),))
+
+    @command
+    def paint_in_tuples(self) -> None:
+        self.entrance.door[1].pixels[0] += 1
+        self.entrance.line[0][0][0][0] += 1
+        self.frame.pixels[0][0] += 1
+
+    @command
+    def toggle(self, number: int) -> None:
+        if self.entrance.by_key.pop(ALIKE_KEYS[number], None) is None:
+            self.entrance.by_key[ALIKE_KEYS[number]] = number
 
 
 app = App(actors=[House])
@@ -144,7 +181,8 @@ def test_an_updated_graph_equals_a_new_one(seed):
 @cache
 def chosen_layouts(app):
     layouts = layouts_of(app)
-    selection = Selection(("House", "Room", "Hall", "Badge"), ("Room.secret",), has_references=True)
+    classes = "House", "Room", "Hall", "Badge", "Frame"
+    selection = Selection(classes, ("Room.secret",), has_references=True)
     return ObjectLayouts(app, selection.learning({}, layouts), layouts)
 
 
@@ -160,6 +198,42 @@ def store(copy, tables):
     return {name: row for name, row in tables.items() if row is not None}
 
 
+def contents(tables):
+    """Count the rows without the ids of items, which depend on the history if keys look alike."""
+    return Counter(repr((name, "#" in id and id, row[1:])) for (name, id), row in tables.items())
+
+
+def follow(fold, copy, tables, command, *arguments):
+    with noting_writes() as writes:
+        command(*arguments)
+    copy.catch_up({fold.app.actor_type(House).id: [b"h"]}, writes)
+    return store(copy, tables)
+
+
+def test_the_mirror_shows_a_write_to_a_buffer_inside_a_tuple():
+    fold = Folded(app)
+    house = fold.at(House, "h")
+    house.hang()
+    copy = copy_of(fold)
+    tables = store(copy, {})
+    for count in 1, 2:
+        tables = follow(fold, copy, tables, house.paint_in_tuples)
+        assert tables == store(copy_of(fold), {})
+        assert repr(tables).count(f"x0{count}") == 3
+
+
+def test_keys_that_look_alike_have_a_row_each():
+    fold = Folded(app)
+    house = fold.at(House, "h")
+    house.paint(0)
+    copy, tables, present = copy_of(fold), {}, set()
+    for number in 0, 1, 2, 3, 0, 3, 0, 1, 3, 2:
+        tables = follow(fold, copy, tables, house.toggle, number)
+        present ^= {number}
+        values = [row[-2] for (name, _), row in tables.items() if name == "room_by_key"]
+        assert sorted(values) == sorted(present)
+
+
 @pytest.mark.parametrize("seed", range(2))
 def test_the_mirrors_changed_rows_add_up_to_all_rows(seed):
     copy, tables = None, {}
@@ -167,5 +241,5 @@ def test_the_mirrors_changed_rows_add_up_to_all_rows(seed):
         copy = copy or copy_of(fold)
         copy.catch_up({fold.app.actor_type(House).id: [b"h"]}, writes)
         tables = store(copy, tables)
-        assert tables == store(copy_of(fold), {})
+        assert contents(tables) == contents(store(copy_of(fold), {}))
     assert "secret" not in repr([rows.layout.columns for rows in copy.tables()])
