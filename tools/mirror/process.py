@@ -67,6 +67,7 @@ class Mirror:
     def __attrs_post_init__(self) -> None:
         self._record = MirrorRecord.resume(self.directory, str(self.target), time.time())
         self._record.classes, self._record.omitted = self.selection.classes, self.selection.omitted
+        self._record.has_references = self.selection.has_references
 
     def run_once(self) -> None:
         """Write one batch, and keep no record. Raises OperatorError and StartOver."""

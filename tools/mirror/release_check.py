@@ -10,14 +10,17 @@ from typing import Any
 
 from msgspec import inspect as info
 
+from ...actors import App
 from ...actors.codec.former_names import former_names_of
 from ...runtime.errors import OperatorError
 from ...runtime.replica.settings_file import SettingsFile
 from ..history.builds import builds_for_replay, recorded_builds
 from ..history.log_reader import History
 from ..replicas.mirror_record import mirror_records
+from ..sql.actor_tables import ActorTable
 from ..sql.declared_types import simplified
-from .layout import Column, Layout, layouts_of, predecessors
+from .layout import Column, Layout, ObjectTable, layouts_of, predecessors
+from .object_layouts import ObjectLayouts
 from .selection import Selection
 
 TO_OMIT = "To leave it out, add {} to `omit`, and restart the mirrors before the replicas."
@@ -34,25 +37,33 @@ def mirror_warnings(history: History, active: str, app: str) -> list[str]:
         return ["The mirrored tables are not checked, since the log lacks the active sources."]
     try:
         builds = builds_for_replay(history, local_name=app)
-        new = layouts_of(builds.local_app)
-        old = layouts_of(builds.app_of(records[-1]))
+        new, old = builds.local_app, builds.app_of(records[-1])
     except OperatorError as error:
         return [f"The mirrored tables are not checked. {error}"]
     sentences = (text for selection in selections for text in changes_between(old, new, selection))
     return list(dict.fromkeys(sentences))
 
 
-def changes_between(old: list[Layout], new: list[Layout], selection: Selection) -> Iterator[str]:
-    """A sentence for each change that widens access, or may stop the mirror."""
+def changes_between(old_app: App, new_app: App, selection: Selection) -> Iterator[str]:
+    """Yield a sentence for each change that widens access, or may stop the mirror."""
+    old, new = layouts_of(old_app), layouts_of(new_app)
     # Only the database knows the names that no build declares any more.
     as_given = {name: [name] for name in (*selection.classes, *selection.omitted)}
     selection = selection.learning(as_given, old + new)
-    before = {layout.name: layout for layout in selection.chosen(old)}
-    after = {layout.name: layout for layout in selection.chosen(new)}
+    try:
+        after = _mirrored(new_app, selection, new)
+    except OperatorError as refusal:
+        yield f"The mirror stops at this release. {refusal}"
+        return
+    try:
+        before = _mirrored(old_app, selection, old)
+    except OperatorError:  # These settings were written for the new build.
+        before = {layout.name: layout for layout in selection.chosen(old)}
+    object_classes = tuple(each.source.cls for each in new if isinstance(each.source, ObjectTable))
     former = predecessors(_labels(after), _labels(before))
     for name, layout in after.items():
         if name in former:
-            yield from _of_table(before[former[name]], layout)
+            yield from _of_table(before[former[name]], layout, object_classes)
             continue
         label = layout.labels[0]
         advice = f" {TO_OMIT.format(label)}" if layout.source.path else ""
@@ -70,7 +81,14 @@ def changes_between(old: list[Layout], new: list[Layout], selection: Selection) 
             )
 
 
-def _of_table(old: Layout, new: Layout) -> Iterator[str]:
+def _mirrored(app: App, selection: Selection, layouts: list[Layout]) -> dict[str, Layout]:
+    """Return a build's mirrored tables by name. The table for the items in an attribute is left out,
+    since it comes and goes with that attribute's column."""
+    objects = ObjectLayouts(app, selection, layouts)
+    return {layout.name: layout for layout in (*objects.of_actors, *objects.of_classes)}
+
+
+def _of_table(old: Layout, new: Layout, object_classes: tuple[type, ...]) -> Iterator[str]:
     before = {column.name: column for column in old.columns}
     after = {column.name: column for column in new.columns}
     former = predecessors(_labels(after), _labels(before))
@@ -91,7 +109,8 @@ def _of_table(old: Layout, new: Layout) -> Iterator[str]:
                 "the mirror until it is dropped."
             )
         known = set(_nested_fields(_declared(old, earlier)))
-        for path in _nested_fields(_declared(new, column), known):
+        shown_as_ids = object_classes if column.is_reference else ()
+        for path in _nested_fields(_declared(new, column), known, skipped=shown_as_ids):
             yield (
                 f"Access widens for {label if column.field else new.labels[0]}.{'.'.join(path)}: "
                 f"the mirror copies it into {place}. {advice}"
@@ -105,11 +124,15 @@ def _of_table(old: Layout, new: Layout) -> Iterator[str]:
 
 
 def _selections(directory: Path) -> list[Selection]:
-    """A mirror that runs still has the settings that it was started with."""
+    """Return the selection in the settings, and the one that each running mirror was started with."""
     table = SettingsFile.find().table("mirror")
-    given = [(_names(table, "classes"), _names(table, "omit"))]
-    given += [(record.classes, record.omitted) for record in mirror_records(directory).values()]
-    return [Selection(classes, omitted) for classes, omitted in given if classes]
+    classes, omitted = _names(table, "classes"), _names(table, "omit")
+    selections = [Selection(classes, omitted, has_references=table.get("references") is True)]
+    selections += (
+        Selection(record.classes, record.omitted, has_references=record.has_references)
+        for record in mirror_records(directory).values()
+    )
+    return [selection for selection in selections if selection.classes]
 
 
 def _names(table: dict[str, Any], setting: str) -> tuple[str, ...]:
@@ -128,6 +151,9 @@ def _labels(named: dict[str, Layout] | dict[str, Column]) -> dict[str, tuple[str
 
 def _declared(layout: Layout, column: Column) -> info.Type:
     kind = simplified(layout.source.kind)
+    if column.is_reference:  # It covers the whole field, with the dicts that `kind` leaves out.
+        assert isinstance(layout.source, ActorTable)
+        kind = info.type_info(layout.source.actor.cls)
     if isinstance(kind, info.DataclassType) and column.field:
         return next(each.type for each in kind.fields if each.name == column.field)
     return kind if column in layout.values else info.AnyType()
@@ -137,12 +163,12 @@ def _nested_fields(
     kind: info.Type,
     known: set[tuple[str, ...]] | None = None,
     path: tuple[str, ...] = (),
-    outer: tuple[type, ...] = (),
+    skipped: tuple[type, ...] = (),
 ) -> Iterator[tuple[str, ...]]:
-    """The path to each field of the records in a JSON column. With the `known` paths of an earlier
-    build, only to the outermost ones that are new."""
+    """Yield the path to each field of the records in a JSON column, except in the `skipped` classes.
+    Given the `known` paths of an earlier build, yield only the outermost paths that are new."""
     match kind := simplified(kind):
-        case info.DataclassType(cls=cls, fields=fields) if cls not in outer:
+        case info.DataclassType(cls=cls, fields=fields) if cls not in skipped:
             renames = former_names_of(getattr(cls, "__origin__", cls))
             for each in fields:
                 paths = [(*path, name) for name in (each.name, *renames.get(each.name, ()))]
@@ -150,11 +176,11 @@ def _nested_fields(
                 if known is None or not same:
                     yield paths[0]
                 if same:
-                    yield from _nested_fields(each.type, known, same[0], (*outer, cls))
+                    yield from _nested_fields(each.type, known, same[0], (*skipped, cls))
         case info.UnionType(types=parts) | info.TupleType(item_types=parts):
             for part in parts:
-                yield from _nested_fields(part, known, path, outer)
+                yield from _nested_fields(part, known, path, skipped)
         case info.CollectionType(item_type=part) | info.DictType(value_type=part):
-            yield from _nested_fields(part, known, path, outer)
+            yield from _nested_fields(part, known, path, skipped)
         case _:
             pass

@@ -33,8 +33,9 @@ class MirrorRecord:
     """Why the mirror has started over, until it next agrees with a snapshot."""
     classes: tuple[str, ...] = ()
     omitted: tuple[str, ...] = ()
-    """The omissions that the mirror was started with. `leftfold upgrade --check` reads these and
-    `classes`."""
+    has_references: bool = False
+    """The setting `references` that the mirror was started with. `leftfold upgrade --check` reads
+    it, and also `classes` and `omitted`."""
 
     @classmethod
     def resume(cls, directory: Path, target: str, now_s: float) -> MirrorRecord:

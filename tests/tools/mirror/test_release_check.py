@@ -3,9 +3,13 @@
 import json
 
 import pytest
+from imported_modules import imports_undone
 from processes.command import leftfold
 from processes.replica import replica
 
+from leftfold.runtime.builds.load_app import load_app
+from leftfold.tools.mirror.release_check import changes_between
+from leftfold.tools.mirror.selection import Selection
 from leftfold.tools.replicas.mirror_record import MirrorRecord, mirror_records
 
 SHOP = """
@@ -77,6 +81,49 @@ def test_it_names_what_widens_access_or_may_stop_the_mirror(tmp_path):
     MirrorRecord("db/leftfold", 0.0, classes=("Customer",)).save(tmp_path / "data")
     (running,) = set(warnings()) - set(configured)
     assert "Access widens for Customer.pin" in running and "restart the mirrors" in running
+
+
+DEPOT = """
+from dataclasses import dataclass, field
+from typing import Any
+from leftfold import Actor, App, command
+
+@dataclass
+class Crate:
+    content: Any = None
+    {crate}
+
+class Depot(Actor[str]):
+    crates: dict[str, Crate] = field(default_factory=dict)
+    {depot}
+
+    @command
+    def open(self) -> None: ...
+
+app = App(actors=[Depot])
+"""
+
+
+@pytest.mark.parametrize(
+    ("classes", "omitted", "has_references", "expected"),
+    [
+        ("Depot", "", False, ["widens for Depot.extra:", "widens for Depot.crates.code:"]),
+        ("Depot", "", True, ["widens for Depot.extra:"]),
+        ("Depot Crate", "", True, ["widens for Depot.extra:", "widens for Crate.code:"]),
+        ("Depot Crate", "Crate.code", True, ["widens for Depot.extra:"]),
+        ("Depot Crate", "Crate.code", False, ["stops at this release. Depot.extra would show"]),
+    ],
+)
+def test_it_follows_the_setting_references(tmp_path, classes, omitted, has_references, expected):
+    for name, crate, depot in ("old", "", ""), ("new", "code: str = ''", "extra: Any = None"):
+        (tmp_path / f"{name}_depot.py").write_text(DEPOT.format(crate=crate, depot=depot))
+    selection = Selection((*classes.split(),), (*omitted.split(),), has_references=has_references)
+    with imports_undone():
+        apps = [load_app(f"{name}_depot:app", tmp_path) for name in ("old", "new")]
+        sentences = [*changes_between(*apps, selection)]
+
+    assert len(sentences) == len(expected), sentences
+    assert all(part in text for part, text in zip(expected, sentences, strict=True)), sentences
 
 
 def test_the_record_of_a_mirror_of_0_11_names_no_classes(tmp_path):
