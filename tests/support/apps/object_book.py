@@ -104,4 +104,16 @@ class Shelf(Actor[str]):
         self.right = Box(self.left.size)
 
 
-app = App(actors=[Venue, Shelf])
+class Board(Actor[str]):
+    pieces: dict[tuple[int, int], str] = field(default_factory=dict)
+
+    @command
+    def place(self, x: int, y: int, piece: str) -> None:
+        self.pieces[x, y] = piece
+
+    @command
+    def take(self, x: int, y: int) -> None:
+        del self.pieces[x, y]
+
+
+app = App(actors=[Board, Venue, Shelf])

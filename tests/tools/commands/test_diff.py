@@ -5,16 +5,22 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
+import object_book
 import pytest
+from paths import APPS
+from processes.console_server import save_log
 from samples.journal_samples import discard_before
 from samples.written_log import WrittenLog
 
+from leftfold import Folded
 from leftfold.actors import App
 from leftfold.runtime.builds.load_app import load_app
 from leftfold.runtime.errors import OperatorError
 from leftfold.tools.cli import call
 from leftfold.tools.commands.diff import _truncated
 from leftfold.tools.history.comparing.comparison import Side
+from leftfold.tools.history.comparing.field_alignment import FieldAlignment, RecordField
+from leftfold.tools.history.comparing.pair_lists import Pairs
 from leftfold.tools.history.comparing.state_difference import ABSENT, field_differences
 from leftfold.tools.history.log_reader import open_history
 
@@ -370,6 +376,62 @@ def test_a_difference_has_the_path_of_its_field() -> None:
     assert list(field_differences("", {"d": {"x": 1, "y": 2}}, {"d": {"y": 2, "x": 1}})) == [
         ("d (order)", "x", "y")
     ]
+
+
+def marked(pairs, cls="dict"):
+    return {"$class": cls, "$items": pairs}
+
+
+@pytest.mark.parametrize(
+    ("a", "b", "expected"),
+    [
+        (
+            marked([[1, "a"], [2, "b"]]),
+            marked([[2, "c"]]),
+            [("[1]", "a", ABSENT), ("[2]", "b", "c")],
+        ),
+        ({"$$x": 1}, marked([["$x", 1], [marked([1, 2], "tuple"), 3]]), [("[(1, 2)]", ABSENT, 3)]),
+        (marked([[1, 0], [2, 0]]), marked([[2, 0], [1, 0]]), [("(order)", 1, 2)]),
+        (marked([[1, 0]], "Counter"), marked([[1, 0]]), [("['$class']", "Counter", "dict")]),
+        (marked([[1, 0]], "deque"), marked([[2, 0]], "deque"), [("['$items'][0][0]", 1, 2)]),
+        (Pairs([[[0, 1], "a"]]), {}, [("[(0, 1)]", "a", ABSENT)]),
+    ],
+)
+def test_a_dict_of_pairs_is_compared_by_key(a, b, expected):
+    assert list(field_differences("", a, b)) == expected
+
+
+def test_a_new_default_is_no_difference_in_a_dict_that_has_lost_a_key():
+    alignment = FieldAlignment.of([{"size": RecordField((), None), "fee": RecordField((), "0")}])
+    old = marked([[1, {"size": 1}], [2, {"size": 2}]])
+    new = marked([[2, {"size": 2, "fee": 0}]])
+
+    assert list(field_differences("", alignment.aligned(old, new), new)) == [
+        ("[1]", {"size": 1}, ABSENT)
+    ]
+
+
+@pytest.mark.campaign
+def test_removing_a_key_that_is_no_text_changes_no_other_item(tmp_path, capsys, monkeypatch):
+    monkeypatch.chdir(APPS)
+    fold = Folded(object_book.app)
+    venue, board = fold.at(object_book.Venue, "ACME"), fold.at(object_book.Board, "chess")
+    for name, price in ("a", 100), ("b", 101), ("c", 102), ("d", 102):
+        venue.offer(name, price, 5)
+        board.place(0, price, name)
+    before = len(fold.log)
+    venue.buy(5)
+    board.take(0, 100)
+    board.place(0, 102, "queen")
+
+    report = diff(capsys, save_log(fold, "object_book:app", tmp_path / "data"), "--from", before)
+
+    assert {name: new for name, (_, new) in fields(report).items()} == {
+        ("ACME", "book.orders.a"): ABSENT,
+        ("ACME", "book.levels[100]"): ABSENT,
+        ("chess", "pieces[(0, 100)]"): ABSENT,
+        ("chess", "pieces[(0, 102)]"): "queen",
+    }
 
 
 @pytest.mark.parametrize("same", [0, 118, 119, 120, 1_000])

@@ -4,6 +4,7 @@ comparison.py         two replays side by side, each in a worker process
 worker.py             starts a worker process with the replica's hash seed and the given sources
 fold_worker.py  check_worker.py  digest_worker.py      the programs that such processes run
 state_difference.py   how two states of an actor differ
+pair_lists.py         finds the dicts that JSON shows as lists, so that they are compared by key
 change_counts.py      what an upgrade does to the stored actors, by class and field
 release_changes.py    what a past release has done to them, from the state that is kept
 field_alignment.py    leaves renamed fields and new defaults out of such comparisons

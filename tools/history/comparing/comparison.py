@@ -22,6 +22,7 @@ from ..log_reader import History
 from . import actor_digests, worker
 from .actor_digests import Digests, differing
 from .fold_worker import FROM_LOG, MARK
+from .pair_lists import PAIR_PATHS, mark_pairs
 
 Mark = tuple[int, int, int]
 """An index, the crc of its entry, the digest of all outputs up to it."""
@@ -160,8 +161,9 @@ class WorkerOutput:
 
 
 def decode(line: bytes) -> Line:
-    """One JSON line."""
+    """Decode one JSON line of a worker."""
     decoded: Line = json.loads(line)
+    mark_pairs(decoded.get("state"), decoded.pop(PAIR_PATHS, ()))
     return decoded
 
 

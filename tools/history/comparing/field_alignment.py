@@ -14,10 +14,12 @@ from attrs import frozen
 from ....actors import App
 from ....actors.codec.former_names import former_names_of
 from ....actors.codec.records import field_names, is_pydantic_field, is_record
+from ....actors.codec.shown_values import ITEMS
 from ....actors.codec.unions import TAG
 from ....actors.releases.converting.lost_fields import NO_DEFAULT, default_of
 from ....actors.schema.schema import Description
 from ..decoding import Line
+from .pair_lists import Pairs, pairs_in
 
 ActorPair = tuple[Line | None, Line | None]
 """An actor in the old state and in the new one; None where it is absent."""
@@ -83,6 +85,12 @@ class FieldAlignment:
 
     def aligned(self, old: Any, new: Any) -> Any:
         """The old value with the new names, and with each new field that has its default in `new`."""
+        if (old_pairs := pairs_in(old)) and (new_pairs := pairs_in(new)):
+            new_items = {repr(key): item for key, item in new_pairs}
+            pairs = [[key, self.aligned(item, new_items.get(repr(key)))] for key, item in old_pairs]
+            if isinstance(old, Pairs):
+                return Pairs(pairs)
+            return self._aligned_dict(old | {ITEMS: None}, new) | {ITEMS: pairs}
         if old.__class__ is new.__class__ is list:
             return [*map(self.aligned, old, new), *old[len(new) :]]
         if old.__class__ is new.__class__ is dict:

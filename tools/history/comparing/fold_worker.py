@@ -46,6 +46,7 @@ import attrs
 import msgspec
 
 from ....actors import ActorsError, App
+from ....actors.codec.json_input import type_info
 from ....actors.codec.json_values import STATE, to_plain
 from ....actors.machine.adoption import adopt_all
 from ....actors.machine.failures import Failure
@@ -78,6 +79,7 @@ from .answer_difference import SOURCE
 from .field_alignment import records_of
 from .member_names import with_member_names
 from .outcomes import Outcomes
+from .pair_lists import PAIR_PATHS, pair_paths
 from .worker import never_freed, serve, take_stdin
 
 MARK = struct.Struct("<QII")
@@ -365,7 +367,10 @@ def actors_of(
 
 def _described(machine: Machine, id: int, key: bytes, *, names_members: bool) -> Line:
     app = machine.app
-    line = machine.describe(app.actor_types[id].cls, app.decode_key(id, key))
+    cls = app.actor_types[id].cls
+    line = machine.describe(cls, app.decode_key(id, key))
+    if paths := [*pair_paths(line["state"], type_info(cls))]:
+        line[PAIR_PATHS] = paths
     return line | {"state": with_member_names(app, id, line["state"])} if names_members else line
 
 

@@ -23,6 +23,7 @@ from attrs import Factory, define, frozen
 from ....actors import App
 from ....actors.codec.former_names import former_names_of
 from ....actors.codec.integers import decode_untyped, encode
+from ....actors.codec.json_input import type_info
 from ....actors.codec.json_values import STATE, to_plain
 from ....actors.codec.records import field_names
 from ....actors.codec.unfolding import unfolded
@@ -37,6 +38,7 @@ from . import worker
 from .change_counts import EXAMPLES_MAX, UNKNOWN, encodings_of
 from .field_alignment import FieldAlignment, record_of, records_of
 from .member_names import with_member_names
+from .pair_lists import mark_pairs, pair_paths
 from .state_difference import ABSENT, Difference, field_differences
 
 _decode_fields = msgspec.msgpack.Decoder(dict[str, msgspec.Raw]).decode
@@ -187,8 +189,8 @@ class _Tally:
     def _add_field(
         self, id: int, key: bytes, old_name: str, new_name: str, was: Any, now: Any
     ) -> None:
-        before = with_member_names(self.old, id, {old_name: was})[old_name]
-        after = with_member_names(self.new, id, {new_name: now})[new_name]
+        before = _shown(self.old, id, old_name, was)
+        after = _shown(self.new, id, new_name, now)
         if not new_name:
             if repr(was) != _default(self.old.actor_types[id].cls, old_name):
                 self._count(id, key, old_name, Change.DROPPED, before, after)
@@ -215,6 +217,13 @@ class _Tally:
             row.examples.append(
                 Difference(row.actor, to_plain(app.decode_key(id, key), STATE), path, a, b)
             )
+
+
+def _shown(app: App, id: int, name: str, value: Any) -> Any:
+    """Prepare the plain value of an actor's field for a comparison."""
+    fields = with_member_names(app, id, {name: value})
+    mark_pairs(fields, [*pair_paths(fields, type_info(app.actor_types[id].cls))])
+    return fields[name]
 
 
 def _field_pairs(old: ActorType, new: ActorType) -> list[tuple[str, str]]:

@@ -2,12 +2,15 @@
 
 from collections.abc import Iterator
 from itertools import chain, islice
-from typing import Any
+from typing import Any, NamedTuple
 
 from attrs import define, field, frozen
 from msgspec.json import encode
 
+from ....actors.codec.shown_values import CLASS, ITEMS
+from ....actors.codec.unfolding import REF
 from ..decoding import Line
+from .pair_lists import Pairs, key_label, pairs_in
 
 DIFFERENCES_MAX = 1_000
 ABSENT = "absent"
@@ -89,8 +92,10 @@ def actor_differences(a: Line | None, b: Line | None) -> Iterator[Difference]:
 
 
 def field_differences(path: str, a: Any, b: Any) -> Iterator[tuple[str, Any, Any]]:
-    """(path, a, b) for each path at which two plain values differ, as deep as possible."""
-    if isinstance(a, dict) and isinstance(b, dict):
+    """Yield (path, a, b) for each path at which two plain values differ, as deep as possible."""
+    if _have_pairs(a, b) and (entries_a := _entries(a)) and (entries_b := _entries(b)):
+        yield from _of_entries(path, entries_a, entries_b)
+    elif isinstance(a, dict) and isinstance(b, dict):
         yield from _of_dicts(path, a, b)  # pyright: ignore[reportUnknownArgumentType]
     elif isinstance(a, list) and isinstance(b, list):
         yield from _of_lists(path, a, b)  # pyright: ignore[reportUnknownArgumentType]
@@ -104,11 +109,54 @@ def _of_dicts(path: str, a: dict[str, Any], b: dict[str, Any]) -> Iterator[tuple
         yield from field_differences(
             step.removeprefix("."), a.get(name, ABSENT), b.get(name, ABSENT)
         )
-    if a.keys() == b.keys():  # The order of a dict is part of the state: a handler can see it.
-        for key_a, key_b in zip(a, b, strict=True):
-            if key_a != key_b:
-                yield f"{path} (order)".strip(), key_a, key_b
-                break
+    for key_a, key_b in _first_moved(a, b):
+        yield f"{path} (order)".strip(), key_a, key_b
+
+
+class Entries(NamedTuple):
+    """A dict whose keys need not be text."""
+
+    items: dict[str, tuple[Any, Any]]
+    """Each key with its value, by the key's `repr`."""
+    attributes: dict[str, Any]
+    """What is shown beside the items, such as the class."""
+
+
+def _have_pairs(a: Any, b: Any) -> bool:
+    """Return whether either value is a dict of pairs whose keys can be matched with the other's."""
+    if isinstance(a, Pairs) != isinstance(b, Pairs):
+        return {} in (a, b)  # In an object, a declared key such as 1 has become text.
+    return pairs_in(a) is not None or pairs_in(b) is not None
+
+
+def _entries(plain: Any) -> Entries | None:
+    """Return the entries of a dict. Return None for any other value, or if two keys look alike."""
+    pairs, attributes = pairs_in(plain), {CLASS: "dict"}
+    if pairs is None:
+        if plain.__class__ is not dict or CLASS in plain or REF in plain:
+            return None
+        pairs = [[key.removeprefix("$"), item] for key, item in plain.items()]
+    elif not isinstance(plain, Pairs):
+        attributes = {name: part for name, part in plain.items() if name != ITEMS}
+    items = {repr(key): (key, item) for key, item in pairs}
+    return Entries(items, attributes) if len(items) == len(pairs) else None
+
+
+def _of_entries(path: str, a: Entries, b: Entries) -> Iterator[tuple[str, Any, Any]]:
+    yield from _of_dicts(path, a.attributes, b.attributes)
+    for name, (key, _) in (a.items | b.items).items():
+        item_a, item_b = (side.items.get(name, (key, ABSENT))[1] for side in (a, b))
+        yield from field_differences(f"{path}[{key_label(key)}]", item_a, item_b)
+    for name_a, name_b in _first_moved(a.items, b.items):
+        yield f"{path} (order)".strip(), a.items[name_a][0], b.items[name_b][0]
+
+
+def _first_moved(a: dict[str, Any], b: dict[str, Any]) -> list[tuple[str, str]]:
+    """Return the first pair of keys that differs, if two dicts have the same keys in another order.
+    The order of a dict is part of the state, since a handler can see it."""
+    if a.keys() != b.keys():
+        return []
+    return [*islice((pair for pair in zip(a, b, strict=True) if pair[0] != pair[1]), 1)]
 
 
 def _of_lists(path: str, a: list[Any], b: list[Any]) -> Iterator[tuple[str, Any, Any]]:
