@@ -24,7 +24,6 @@ from ...actors import _native
 from ...actors.machine.dropped_cycles import DroppedCycles
 from ...shm import monotonic_ns
 from ..replica.config import MIB
-from ..replica.memory_use import own_resident_bytes
 from ..replica.running_command import LOGIC_BYTES_MAX
 
 GROWTH_BYTES_MIN = 64 * MIB
@@ -49,9 +48,10 @@ class CyclePacer:
     measure_reusable_bytes: Callable[[bool], int]
     """Measures the holes, and tells consensus, which must learn at once what a search has freed. The
     argument says whether this ends a search that consensus has asked for."""
-    resident_bytes: Callable[[], int] = own_resident_bytes
+    resident_bytes: Callable[[], int]
     clock_ns: Callable[[], int] = monotonic_ns
-    _is_search_awaited: bool = field(default=False, init=False)
+    is_search_awaited: bool = field(default=False, init=False)
+    """Whether consensus holds commands back until the search has ended."""
     _live_bytes: int = field(default=0, init=False)
     """The memory that was in use after the last search."""
     _searched_index: int = field(default=0, init=False)
@@ -76,7 +76,7 @@ class CyclePacer:
     def answer(self, *, after_search: bool) -> None:
         """Tell consensus how much memory is reusable, either now or once a new search has ended."""
         if after_search and _native.count_owned():
-            self._is_search_awaited = True
+            self.is_search_awaited = True
             self.cycles.search()
         else:
             self.measure_reusable_bytes(after_search)
@@ -141,7 +141,7 @@ class CyclePacer:
 
     def _measure_bytes_in_use(self) -> int:
         """Measure the memory in use. This is never called during a search."""
-        reusable_bytes = self.measure_reusable_bytes(self._is_search_awaited)
-        self._is_search_awaited = False
+        reusable_bytes = self.measure_reusable_bytes(self.is_search_awaited)
+        self.is_search_awaited = False
         self._measured_resident = self.resident_bytes()
         return max(0, self._measured_resident - reusable_bytes)

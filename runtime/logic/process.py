@@ -164,6 +164,8 @@ class Logic:
     clock_ns: Callable[[], int] = field(default=monotonic_ns, kw_only=True)
     """The clock that measures how long work takes. It affects the state only through the log, where
     it sizes the next batch of jobs or timers."""
+    resident_bytes: Callable[[], int] = field(default=own_resident_bytes, kw_only=True)
+    """The source of this process's resident size, for both pacers. Tests may replace it."""
     slow_calls: SlowCalls = field(factory=SlowCalls, kw_only=True)
     swept: int = field(default=0, init=False)
     """The index of the last sweep that consensus was told of. A sweep is an entry that removes old
@@ -192,7 +194,7 @@ class Logic:
 
     def __attrs_post_init__(self) -> None:
         self._request_costs = RequestCosts(self.running_command.costs)
-        self.timer_pacer = TimerPacer(self._request_costs, own_resident_bytes)
+        self.timer_pacer = TimerPacer(self._request_costs, self._measure_resident_bytes)
         self.timer_pacer.publish_outlook(self.machine)
         self._entry_io = EntryIO(
             self.apply,
@@ -210,7 +212,12 @@ class Logic:
             self.counters, self.report, self.clock_ns, self.running_command.memory_percent
         )
         self.cycles = DroppedCycles(lambda: self.machine)
-        self.cycle_pacer = CyclePacer(self.cycles, self.running_command.words, self._report_memory)
+        self.cycle_pacer = CyclePacer(
+            self.cycles,
+            self.running_command.words,
+            self._report_memory,
+            self._measure_resident_bytes,
+        )
         self.builds.preparer.on_dropped_cycles = self.cycles.search
         self.long_polls = LongPolls(self.clock_ns)
         part_bytes = min(PART_BYTES, self.egress.slot_bytes_max)
@@ -233,7 +240,7 @@ class Logic:
             self._progress.clear()
         if not self.replaying:
             self.slow_calls.poll(self.machine, self.report)
-        if self.builds.preparer.has_work:
+        if self.builds.preparer.has_work and not self.cycle_pacer.is_search_awaited:
             self.machine.stopwatch.enter(Activity.RELEASE)
         elif self.cycles.is_searching:
             with self._timed(Activity.GARBAGE):
@@ -607,6 +614,9 @@ class Logic:
 
     def _write_to_journal(self, slot: bytes) -> None:
         self._write(self.snapshot, slot)
+
+    def _measure_resident_bytes(self) -> int:
+        return self.resident_bytes()
 
     def _report_memory(self, is_after_search: bool) -> int:
         """Measure the memory that is free for reuse, tell consensus, and return it in bytes."""

@@ -81,7 +81,7 @@ class TimerPacer:
     """Learns what each handler's timers cost. Followers do so too, for when they come to lead."""
 
     shared: RequestCosts
-    resident_bytes: Callable[[], int] = lambda: 0
+    resident_bytes: Callable[[], int]
     """Measures the memory of this process."""
     _resident_before_bytes: int | None = field(default=None, init=False)
     _table: object = field(default=None, init=False)

@@ -23,7 +23,7 @@ that is marked `frees=True` waits only when the freeing commands do.
 
 Memory may seem full only because of garbage in reference cycles (*dropped cycles*). So a refusal
 begins with a search for such garbage (runtime/logic/cycle_pacing.py). Commands wait for its end,
-and are refused only if memory is still full.
+however long it takes, and are refused only if it has not left room for `Thresholds.step`.
 
 Memory is measured several times a second. If the growth per command could use up the room between
 two measurements, the leader is *paced*: it takes no more commands than will fit. Python then
@@ -65,8 +65,6 @@ whether new objects fit the holes."""
 ASK_SOON_NS, ASK_RARELY_NS = 400_000_000, 60_000_000_000
 ASK_TIME_SHARE = 50
 """Logic spends at most 1/N of its time measuring."""
-SEARCH_WAIT_NS_MAX = 1_000_000_000
-"""How long commands wait for the search for dropped cycles. Queries may be waiting behind them."""
 BURST_COMMANDS, BURST_BYTES = 200_000, 2 * GIB
 """About the most that logic applies, or allocates, between two housekeepings."""
 FILL_BYTES_PER_NS = 10
@@ -155,10 +153,14 @@ class MemoryRoom:
     work_ns_max: int = field(default=0, init=False)
     """While paced: how long logic may work before memory is measured again, whatever it runs."""
     usage: Usage = field(default=Usage(0, 0, 0, ""), init=False)
-    _search_deadline_ns: int = field(default=0, init=False)
-    """Until when commands wait for logic's search, at the start of a refusal."""
+    _needs_search: bool = field(default=False, init=False)
+    """Whether logic has yet to be asked for the search with which this refusal begins."""
+    _awaits_search: bool = field(default=False, init=False)
+    """Whether logic was asked for a search, and has not reported its end."""
+    _has_just_searched: bool = field(default=False, init=False)
+    """Whether logic has reported the end of that search since the last poll."""
     _has_refused: bool = field(default=False, init=False)
-    """Whether this refusal has outlasted that wait."""
+    """Whether this refusal has outlasted its search. Until then, commands only wait."""
     _reusable_bytes: int = field(default=0, init=False)
     _event_bytes: int = field(default=0, init=False)
     _allowed_bytes: int = field(default=0, init=False)
@@ -216,7 +218,10 @@ class MemoryRoom:
             return
         grown_bytes = self.usage.logic_bytes - before.logic_bytes if before.limit_bytes else 0
         # What logic has returned to the kernel was probably among the reusable memory.
-        self._reusable_bytes = max(0, self._reusable_bytes + min(0, grown_bytes))
+        # The measurement that ends a search already lacks what that search has returned.
+        returned_bytes = 0 if self._has_just_searched else max(0, -grown_bytes)
+        self._reusable_bytes = max(0, self._reusable_bytes - returned_bytes)
+        self._has_just_searched = False
         self._note_events(grown_bytes)
         if commands is not None:
             self._grown_bytes += max(0, grown_bytes)
@@ -237,7 +242,7 @@ class MemoryRoom:
     def measured(self, reusable_bytes: int, took_ns: int, *, is_after_search: bool = False) -> None:
         """Take logic's answer, which the next poll uses."""
         if is_after_search:
-            self._search_deadline_ns = 0
+            self._awaits_search, self._has_just_searched = False, True
         self._reusable_bytes, self._pause_ns = reusable_bytes, ASK_TIME_SHARE * took_ns
 
     def _note_events(self, grown_bytes: int) -> None:
@@ -276,7 +281,7 @@ class MemoryRoom:
         at, (set_aside, unexported) = Thresholds.of(limit), self._event_figures()
         taken += set_aside
         reusable = min(self._reusable_bytes, logic)
-        in_use, margin = taken - reusable, at.margin if self.refusal else 0
+        in_use, margin = taken - reusable, self._margin_bytes(at)
         if is_settling:
             self._grown_max_bytes, self._excused_bytes = logic - reusable + at.step, 0
         if taken < at.taken_max and not self.refusal:
@@ -293,14 +298,14 @@ class MemoryRoom:
             self._export_lag_ns = now_ns
         remedy = self._remedy(at)
         if in_use >= at.full - margin:
-            self._refuse(f"Memory is full: {amounts}. {remedy}", in_use, now_ns)
+            self._refuse(f"Memory is full: {amounts}. {remedy}", in_use)
         elif taken >= ceiling or now_ns - self._export_lag_ns < CAUGHT_UP_NS:
             holes = (
                 f"{usage_text(taken, limit)} taken, by {source}, and the freed parts are too "
                 "fragmented to reuse"
             )
             reason = f"Memory is full: {holes}. {remedy} A restart removes the fragmentation."
-            self._refuse(reason, in_use, now_ns)
+            self._refuse(reason, in_use)
         elif self.refusal:
             if self._has_refused:
                 self.report({"warning": "There is room in memory again; commands are accepted."})
@@ -312,6 +317,13 @@ class MemoryRoom:
         self._pace(at.step if self.refusal else ceiling - taken)
         self._publish(in_use, logic - reusable, amounts)
         self.counters.counters["memory_growth_bytes"].set(self._growth.measure(now_ns, logic))
+
+    def _margin_bytes(self, at: Thresholds) -> int:
+        """Return by how much the usage must fall to end the refusal. A search has to free less than
+        deletions do, but so much that the next command does not start another search."""
+        if not self.refusal:
+            return 0
+        return at.margin if self._has_refused else at.step
 
     def _has_event_backlog(self, at: Thresholds) -> bool:
         assert self.running is not None
@@ -340,14 +352,17 @@ class MemoryRoom:
         self.commands_max = 0 if awaits_search else max(1, room_bytes // (2 * per_command))
         self.work_ns_max = room_bytes // (2 * FILL_BYTES_PER_NS)
 
-    def _refuse(self, reason: str, in_use_bytes: int, now_ns: int) -> None:
+    def _refuse(self, reason: str, in_use_bytes: int) -> None:
         if not self.refusal:
             self._full_at_bytes, self._allowed_bytes = in_use_bytes, 0
             # Archiving an actor may take far more than the commands that have filled it.
             self._peak_bytes = max(self._peak_bytes, FIRST_GUESS_BYTES)
-            is_asked = self.apply.write(ASK_MEMORY_AFTER_SEARCH)
-            self._search_deadline_ns = now_ns + SEARCH_WAIT_NS_MAX if is_asked else 0
-        if not self._has_refused and now_ns >= self._search_deadline_ns:
+            self._needs_search = True
+        # The search of an earlier refusal may miss newer garbage, so its end is awaited first.
+        if self._needs_search and not self._awaits_search:
+            self._awaits_search = self.apply.write(ASK_MEMORY_AFTER_SEARCH)
+            self._needs_search = not self._awaits_search
+        if not (self._has_refused or self._needs_search or self._awaits_search):
             self._has_refused = True
             self.report({"warning": f"{reason} Until then, the leader refuses most commands."})
         self.refusal = reason

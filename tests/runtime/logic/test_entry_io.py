@@ -94,7 +94,7 @@ def run(directory, monkeypatch, seed, *, fast_path, **options):
     monkeypatch.setattr(EntryIO, "take", take)
     rings = LogicRings(directory, **options)
     # Otherwise the memory of earlier tests would look like growth, and be measured and reported.
-    rings.logic.cycle_pacer.resident_bytes = lambda: 0
+    rings.logic.resident_bytes = lambda: 0
     script, rng = Script(seed), random.Random(seed)
     try:
         for number in range(6):

@@ -179,7 +179,7 @@ def test_a_few_heavy_cycles_are_freed_before_memory_is_full(rings):
 
     gc.collect()
     owned = _native.count_owned()
-    rings.logic.cycle_pacer.resident_bytes = resident_bytes
+    rings.logic.resident_bytes = resident_bytes
     rings.logic.cycle_pacer.measure_reusable_bytes = lambda _: 0
     rings.logic.running_command.words[LOGIC_BYTES_MAX] = 160 * MIB
     for number in range(2, 22):

@@ -364,8 +364,7 @@ class LogicProcess(Process):
             self.logic.reports.failures.clock_ns = wiring.clock.monotonic_ns
             self.logic.reports.failures.is_leader = lambda: self.replica.is_leader
             self.logic.reports.quarantines.clock_ns = wiring.clock.monotonic_ns
-            self.logic.timer_pacer.resident_bytes = lambda: 0
-            self.logic.cycle_pacer.resident_bytes = lambda: 0
+            self.logic.resident_bytes = lambda: 0
             self.logic.cycle_pacer.clock_ns = wiring.clock.monotonic_ns
             self._time_fast_path()
         self._show_due()  # Later in this instant, it would hide what this step writes.

@@ -91,11 +91,45 @@ def test_commands_wait_for_a_search_and_are_not_refused_if_it_makes_room():
     assert not any("is full" in text or "again" in text for text in replica.reports)
 
 
-def test_commands_do_not_wait_for_long_if_the_search_is_slow():
+def waiting_for_a_search(used=910):
     replica = Replica()
     replica.searches_at_once = False
-    assert replica.refuses(910) and not replica.room.commands_max and not replica.reports
+    assert replica.refuses(used) and not replica.room.commands_max
+    return replica
+
+
+def test_no_command_is_refused_before_a_slow_search_has_ended():
+    replica = waiting_for_a_search()
+    for _ in range(60):
+        assert replica.refuses(910) and not replica.room.commands_max and not replica.reports
+    replica.room.measured(0, 0, is_after_search=True)
     assert replica.refuses(910) and replica.room.commands_max and "is full" in replica.reports[0]
+
+
+@pytest.mark.parametrize(
+    ("taken", "reusable", "is_refused"),
+    [(910, 25, False), (910, 15, True), (895, 10, False), (895, 0, True)],
+)
+def test_a_search_has_to_leave_room_for_one_step(taken, reusable, is_refused):
+    replica = waiting_for_a_search()
+    replica.room.measured(reusable * MIB, 0, is_after_search=True)
+    assert replica.refuses(taken) == is_refused
+
+
+def test_the_search_is_asked_for_again_if_the_ring_was_full():
+    replica = Replica()
+    ring, replica.room.apply = replica.room.apply, SimpleNamespace(write=lambda _: False)
+    assert replica.refuses(910) and not replica.room.commands_max
+    replica.room.apply = ring
+    assert replica.refuses(910) and replica.room.commands_max
+
+
+def test_the_search_of_an_earlier_refusal_does_not_count():
+    replica = waiting_for_a_search()
+    assert not replica.refuses(800) and replica.refuses(910)
+    replica.room.measured(0, 0, is_after_search=True)
+    assert replica.refuses(910) and not replica.room.commands_max
+    assert replica.asked.count(ASK_MEMORY_AFTER_SEARCH) == 2
 
 
 def test_timers_wait_once_they_have_used_a_part_of_the_reserve():
