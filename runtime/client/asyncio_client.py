@@ -66,21 +66,27 @@ class Client(ClusterClient):
     """
 
     _link: Connection | None = field(default=None, init=False)
+    """The current connection, or None between connections."""
     _runner: asyncio.Task[None] | None = field(default=None, init=False)
+    """The task that connects and reconnects."""
     _reaction: asyncio.Task[Any] | None = field(default=None, init=False)
     """The task of an async `on_restore`. The event loop holds only a weak reference to it."""
     _loop: asyncio.AbstractEventLoop | None = field(default=None, init=False)
     _opened: asyncio.Event = field(factory=asyncio.Event, init=False)
+    """Is set once the session has opened, or has failed for good."""
     _deadlines: Deadlines = field(init=False, repr=False)
     _watcher: Watcher = field(init=False, repr=False)
     _closing: bool = field(default=False, init=False)
     _flushing: bool = field(default=False, init=False)
+    """Whether a `_flush` is scheduled or running, so that no other needs to be scheduled."""
     _has_new_commands: bool = field(default=False, init=False)
     """Whether `ask` was called since the last write. The client checks whether its session has been
     idle only before the first of these commands and before their write, so the other commands need
     not read the clock for that."""
     _in_step: bool = field(default=False, init=False)
+    """Whether a change of the session or the connection is under way: see `_begin_step`."""
     _retrying: bool = field(default=False, init=False)
+    """Whether a retry of refused requests is scheduled."""
 
     def __attrs_post_init__(self) -> None:
         super().__attrs_post_init__()
@@ -139,7 +145,7 @@ class Client(ClusterClient):
         await (asyncio.sleep(0) if runner is None else asyncio.wait({runner}))
 
     def _running_loop(self) -> asyncio.AbstractEventLoop:
-        """The client's event loop. The first use chooses it, and begins to connect."""
+        """Return the client's event loop. The first call chooses it, and begins to connect."""
         self._check_process()
         loop = asyncio.get_running_loop()
         if self._loop is None:
@@ -308,6 +314,7 @@ class Client(ClusterClient):
         deadline_s: float | None,
         caller: str | None = OWN_CALLER,
     ) -> Request:
+        """Encode a call, and queue it for the next write. The caller then awaits the request."""
         loop = asyncio.get_running_loop()
         if loop is not self._loop or not self._flushing:  # Check for a fork only once per write.
             self._running_loop()
@@ -451,6 +458,8 @@ class Client(ClusterClient):
         self._in_step = True
 
     def _drop(self) -> None:
+        """Abandon the connection after an interrupt, so that everything unanswered is sent
+        again."""
         link, self._link = self._link, None
         if link is not None:
             link.leave(failover.TryNext("an exception interrupted the client"))
@@ -496,6 +505,7 @@ class Client(ClusterClient):
         self._opened.set()
 
     def _adopt(self, link: Connection) -> None:
+        """Begin to use a connection whose socket has just connected."""
         self._link = link
         self._flush_soon()
 
@@ -506,6 +516,7 @@ class Client(ClusterClient):
             link.write(frames.close_session(self.session.id))
 
     def _received(self, connection: Connection, count: int) -> None:
+        """Handle `count` bytes that a connection has read into its buffer."""
         self._begin_step()
         session, loop = self.session, connection.loop
         if connection.departure is None:
@@ -575,7 +586,8 @@ class Client(ClusterClient):
         self._flushing = False
 
     def _flush_again(self) -> None:
-        if self._flushing:  # An exception interrupted `_flush`.
+        """Schedule another flush if an exception has interrupted the last one."""
+        if self._flushing:
             self._flushing = False
             self._flush_soon()
 

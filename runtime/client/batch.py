@@ -65,11 +65,12 @@ class Batch:
     input_error: Exception | None = field(default=None, init=False)
     """What the input raised. The client raises it once the earlier commands have outcomes."""
     is_stopped: bool = field(default=False, init=False)
-    """The caller wants no more of the input to be read."""
+    """Whether the caller wants no more of the input to be read."""
     _taking: tuple[Request | None, int] = field(default=(None, 0), init=False)
     """The request that `take` handled last, and where its outcome goes."""
     _gaps: int = field(default=0, init=False)
-    """The value of `Session.gaps` when this batch last looked at it."""
+    """The value of `Session.gaps` when this batch last looked at it. That counter rises whenever an
+    expired session fails commands."""
     _has_gap: bool = field(default=False, init=False)
     """Whether a command of this call has failed because the session expired. No later command may
     then overtake it."""
@@ -79,7 +80,7 @@ class Batch:
 
     @contextmanager
     def traced(self) -> Generator[None]:
-        """Wraps the whole call. Its commands share one span, since a span costs more than a command."""
+        """Wrap the whole call in one tracing span, since a span costs more than a command."""
         if not self.is_traced:
             yield
             return
@@ -109,6 +110,8 @@ class Batch:
 
     @property
     def _is_too_late(self) -> bool:
+        """Whether overload has made this call miss its deadline, so that its remaining commands
+        fail unsent."""
         return self._is_given_up or self.deadline_s <= self.session.missed_deadline_s
 
     def add(self, pairs: Iterable[Item[Any]], count: int) -> list[Request]:
@@ -121,6 +124,7 @@ class Batch:
             submit = _fail_as_overloaded
         encode, append = self.encode, self.requests.append
         before, routes, unread = len(self.requests), self.routes, islice(pairs, count)
+        # C submits the ordinary items. It returns the first other item, alone in a tuple.
         while unusual := submit_pairs(routes, unread, append, submit, self._end_input, self.caller):
             key, command = (*unusual, None) if isinstance(unusual[0], Command) else unusual[0]
             try:

@@ -51,6 +51,7 @@ from .unserved import unopened
 Reply = TypeVar("Reply")
 
 NOT_YET = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
+"""The exceptions with which a non-blocking socket says that it is not ready."""
 HANDOVER_S = 0.0001
 """How long a thread leaves the client to the others after its turn."""
 SCOUT_POLL_S = 0.005
@@ -67,7 +68,8 @@ def _nothing() -> None:
 
 
 def _is_silent(subscription: Subscription, deadline: float) -> bool:
-    """Whether the deadline has passed, and no other thread has received anything for the reader."""
+    """Return whether the deadline has passed, and no other thread has received anything for the
+    subscription's reader."""
     has_news = subscription.events or subscription.behind or subscription.error
     return time.monotonic() >= deadline and not has_news
 
@@ -95,10 +97,13 @@ class BlockingClient(ClusterClient):
     _greet_by_s: float | None = field(default=None, init=False)
     """When the gateway must have sent its greeting; None once it has."""
     _unsent: bytes = field(default=b"", init=False)
+    """Output that the socket has not accepted yet."""
     _turns: Turns = field(factory=Turns, init=False)
     _closing: bool = field(default=False, init=False)
     _in_step: bool = field(default=False, init=False)
+    """Whether a change of the session or the connection is under way: see `_begin_step`."""
     _pumped_s: float = field(default=0.0, init=False)
+    """When `_pump` last finished. Between its calls, nobody reads the socket."""
     _waiting: set[Request] = field(factory=set[Request], init=False)
     """Requests of threads that wait for the lock. The active thread sends them too."""
 
@@ -147,7 +152,7 @@ class BlockingClient(ClusterClient):
     def close(self) -> None:
         """Close the connection. Also close the session, unless `keep` is set or a command's
         outcome is unknown. Calls still waiting in other threads raise ClientClosed."""
-        turns = self._one_thread()
+        turns = self._thread_turns()
         self._closing = True  # The thread whose turn it is sees this, and closes the client.
         # That thread may be stuck in the input of `ask_many`, though, so the wait has a limit.
         turns.run(self._close, self._deadline(self.connect_s), self._close)
@@ -219,7 +224,7 @@ class BlockingClient(ClusterClient):
         """Send many commands, pipelined. Return their replies in order, or exceptions for failures:
         `replies = client.ask_many((name, Account.deposit(1)) for name in names)`. If an
         exception ends the call, see `outcomes_of`."""
-        turns, deadline = self._one_thread(), self._deadline(deadline_s)
+        turns, deadline = self._thread_turns(), self._deadline(deadline_s)
         return turns.run(
             lambda: self._ask_many(pairs, deadline, caller),
             deadline,
@@ -319,7 +324,7 @@ class BlockingClient(ClusterClient):
         caller: str | None = OWN_CALLER,
     ) -> Request:
         """Send a request, and wait until it is settled or overdue."""
-        turns, deadline = self._one_thread(), self._deadline(deadline_s)
+        turns, deadline = self._thread_turns(), self._deadline(deadline_s)
         caller = None if caller is OWN_CALLER else other_caller(caller, self.caller)
         request = self._request(key, message, is_query, True, caller)
         request.deadline_s = deadline
@@ -367,7 +372,7 @@ class BlockingClient(ClusterClient):
         deadline_s: float | None = None,
     ) -> Any:
         """Find the outcome of a request that raised Unknown. See Client.resolve."""
-        turns, deadline = self._one_thread(), self._deadline(deadline_s)
+        turns, deadline = self._thread_turns(), self._deadline(deadline_s)
         number, unresolved = self._take_unresolved(request)
         if unresolved is None:
             if self._is_resuming:
@@ -423,7 +428,7 @@ class BlockingClient(ClusterClient):
         The iteration ends after `silence_s` seconds without an event. For the other arguments,
         see Client.subscribe.
         """
-        turns, deadline = self._one_thread(), self._deadline(silence_s)
+        turns, deadline = self._thread_turns(), self._deadline(silence_s)
         wanted = EventFilter.of(actor, key, message, all_private=all_private)
 
         def subscribe() -> Generator[Event[Any]]:
@@ -463,7 +468,7 @@ class BlockingClient(ClusterClient):
                 deadline = deadline or time.monotonic() + (inf if silence_s is None else silence_s)
                 receive = partial(self._next_events, subscriptions, subscription, deadline)
                 is_silent = partial(_is_silent, subscription, deadline)
-                received = self._one_thread().run(receive, inf, _nothing, is_silent)
+                received = self._thread_turns().run(receive, inf, _nothing, is_silent)
                 if received is None:
                     return
                 if not received:
@@ -477,7 +482,8 @@ class BlockingClient(ClusterClient):
     def _next_events(
         self, subscriptions: Subscriptions, subscription: Subscription, deadline: float
     ) -> deque[frames.EventFrame] | None:
-        """The events that arrive within one turn; None if there are none by the deadline."""
+        """Return the events that arrive within one turn, or None if there are none by the
+        deadline."""
         received = subscriptions.next_events(subscription)
         if not received:
             now_s = time.monotonic()
@@ -497,7 +503,7 @@ class BlockingClient(ClusterClient):
     def _deadline(self, limit_s: float | None) -> float:
         return time.monotonic() + (self.deadline_s if limit_s is None else limit_s)
 
-    def _one_thread(self) -> Turns:
+    def _thread_turns(self) -> Turns:
         """Return the lock by which the threads that share this client take turns."""
         self._check_process()
         return self._turns
@@ -624,7 +630,8 @@ class BlockingClient(ClusterClient):
             has_input = isinstance(connected, ssl.SSLSocket) and connected.pending()
 
     def _check_liveness(self) -> float:
-        """How long to wait for data. Raises _Leave if the replica has been silent for too long."""
+        """Ping the replica if that is due, and return how long to wait for data. Raises _Leave if
+        the replica has been silent for too long."""
         now_s = time.monotonic()
         if self._greet_by_s is not None:
             if now_s >= self._greet_by_s:

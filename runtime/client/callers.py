@@ -30,7 +30,7 @@ that found nobody."""
 
 
 def other_caller(named: str | None, own: str) -> str | None:
-    """The caller that a call names, or None if that is the client's own."""
+    """Return the caller that a call names, or None if that is the client's own."""
     if named is None and own:
         raise TypeError(
             f'caller=None would run as this client\'s own caller, {own!r}: pass "" for an anonymous '

@@ -10,15 +10,24 @@
 
 #define FASTCALL(function) (PyCFunction)(void (*)(void))(function), METH_FASTCALL
 
-/* A command or a query, from the call until its outcome. request.py documents the fields. */
+/* A command or a query, from the call until its outcome. request.py documents the fields that Python sees. */
 struct request {
     PyObject_VAR_HEAD /* its size is that of `content` */
     unsigned long long number;
     unsigned short message_id, version;
-    char is_query, in_flight, raw, filler, exposed, pinned, settled, overdue, blocking;
+    char is_query;
+    char in_flight; /* sent on the current connection, and not answered yet */
+    char raw;       /* sent by the session itself, whose callback gets the reply whatever its status */
+    char filler;    /* an empty command that only uses up its number */
+    char exposed;   /* may be in a log, so its number must not be reused */
+    char pinned;    /* its caller was told its number, which must not be reused either */
+    char settled;   /* has its outcome, in `reply` or `error` */
+    char overdue;   /* its deadline has passed */
+    char blocking;  /* asyncio's `_asyncio_future_blocking` */
     double deadline_s;
     PyObject *key_type, *reason, *full, *settle;
-    PyObject *call, *readers, *recording;
+    PyObject *call, *readers; /* decode the reply: `readers` in C, and `call` in Python (codec.py) */
+    PyObject *recording;      /* is told the outcome, if the client records or traces its calls */
     PyObject *reply, *error;
     PyObject *loop, *callback, *context; /* of the task that awaits it */
     Py_ssize_t key_length;
@@ -27,6 +36,7 @@ struct request {
 
 extern PyTypeObject *request_type;
 
+/* Store a new reference to `value` in the field, and then release the old value. */
 static inline void replace(PyObject **field, PyObject *value)
 {
     PyObject *old = *field;
@@ -42,7 +52,7 @@ static inline int has_arguments(Py_ssize_t count, Py_ssize_t expected)
 }
 
 struct span {
-    const void *bytes; /* NULL: there is none */
+    const void *bytes; /* NULL if the span is absent */
     Py_ssize_t length;
 };
 
@@ -53,6 +63,7 @@ static inline struct span span_of(PyObject *bytes)
     return span;
 }
 
+/* Call `function(argument)`, and discard the result. Returns 0 after an exception. */
 static inline int call_with(PyObject *function, PyObject *argument)
 {
     PyObject *result = PyObject_Vectorcall(function, &argument, 1, NULL);
@@ -65,12 +76,12 @@ int add_client(PyObject *module);
 
 /* request.c */
 
-/* The garbage collector does not track it until `track_request`. `key_type` may be NULL. */
+/* Create a request, which the garbage collector does not track until `track_request`. `key_type` may be NULL. */
 struct request *new_request(struct span key, struct span body, PyObject *key_type);
 void track_request(PyObject *request);
-/* 0 with an exception if a message id or a version does not. */
+/* Check that a message id or a version fits into 16 bits. Returns 0 with an exception if it does not. */
 int fits_16_bits(long number);
-/* NULL with TypeError if the object is not a Request. */
+/* Cast an object to a request. Returns NULL with TypeError if it is not a Request. */
 struct request *as_request(PyObject *object);
 /* Decode a body with the reader for its message id (`Readers` in codec.py); a new reference. NULL without an exception
  * leaves the body to Python. */
@@ -94,6 +105,6 @@ struct event_frame_class {
 };
 
 int find_event_frame_class(struct event_frame_class *class, PyObject *type);
-/* The EventFrame for a complete and valid frame. */
+/* Create the EventFrame for a complete and valid frame. */
 PyObject *new_event_frame(const struct event_frame_class *class, const struct event *head, const uint8_t *frame);
 int add_subscriptions(PyObject *module);

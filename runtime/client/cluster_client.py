@@ -82,7 +82,9 @@ class Link:
     """Reused for every read: a new buffer of this size costs more than the read itself."""
     decoder: frames.Decoder = field(factory=frames.Decoder)
     retries: int = 0
+    """How often refused requests were sent again since the replica last answered."""
     has_served: bool = False
+    """Whether the replica has answered any request on this connection."""
     greeting: Greeting = field(factory=Greeting)
     unsent: bytes = field(default=b"", repr=False)
     """The rest of the greeting, which the client sends after `_take`."""
@@ -276,7 +278,8 @@ class ClusterClient:
         return self._may_close_session and not self._is_resumable
 
     def _check(self, now_s: float) -> tuple[Departure | None, bool, float]:
-        """Whether to leave the replica, whether to ping it, and the time until the next check."""
+        """Return the reason to leave the replica or None, whether to ping it, and the seconds until
+        the next check."""
         lookout, session = self._lookout, self.session
         if lookout.is_scouting and lookout.is_leaderless:
             self._note_outage(now_s, lambda: "the replica cannot reach a leader")
@@ -284,7 +287,7 @@ class ClusterClient:
         return lookout.check(now_s, waiting=session.is_waiting, listening=listening)
 
     def _greet(self, link: Link) -> bytes:
-        """The first bytes to send on a new connection."""
+        """Return the first bytes to send on a new connection."""
         has_tls = self._tls.context is not None
         cluster_id = frames.ANY_CLUSTER if self.on_restore else self.session.cluster_id
         link.greeting = self._lookout.greeting(cluster_id, self.token, has_tls=has_tls)
@@ -364,7 +367,7 @@ class ClusterClient:
 
     def _report_restore(self) -> object:
         """Call `on_restore` if that is due, and return its result. It may use the client, so this
-        must be called between two steps."""
+        must not be called while the session or the connection is being changed."""
         has_moved, self._has_moved = self._has_moved, False
         try:
             return self.on_restore() if has_moved and self.on_restore else None
@@ -416,7 +419,8 @@ class ClusterClient:
     # A call and its outcome
 
     def _notice_idleness(self) -> None:
-        """Make the next command wait for a probe, if the session may have expired meanwhile."""
+        """Make the next command wait for a *probe*, if the session may have expired meanwhile. A
+        probe asks whether the session still exists (session_renewal.py)."""
         now_s, session = time.time(), self.session
         if abs(now_s - self._idleness.checked_s) > RESOLUTION_S:
             monotonic_s, progress = time.monotonic(), (session.answered, session.confirmations)
@@ -434,6 +438,8 @@ class ClusterClient:
         is_single: bool = True,
         caller: str | None = None,
     ) -> Request:
+        """Encode a call, and begin to record and trace it. `is_single` is false within `ask_many`,
+        whose commands share one span."""
         if not self._has_begun_recording:
             self._begin_recording()
         if message is None:
@@ -469,7 +475,8 @@ class ClusterClient:
         )
 
     def _outcome(self, request: Request) -> Any:
-        """The wait is over: return the reply or raise the error, and record it."""
+        """Return the reply or raise the error of a request whose wait is over, and record that
+        outcome."""
         try:
             if not request.settled:
                 raise self._overdue(request)
@@ -482,7 +489,8 @@ class ClusterClient:
         return reply
 
     def _abandon(self, request: Request, error: BaseException) -> None:
-        """The call ends with this error. A command that may still be applied is kept for `resolve`."""
+        """End a call with this error. A command that may still be applied is kept for `resolve`,
+        and any other request is withdrawn."""
         self._since_draw = None
         if request.recording is not None:
             request.recording.ended(error)
@@ -549,7 +557,8 @@ class ClusterClient:
         return Disconnected(f"the command was not sent. {cause}" if cause else NOT_SENT)
 
     def _take_unresolved(self, request: int | Unknown) -> tuple[int, Request | None]:
-        """The number that `resolve` was given, and the command if this client has sent it."""
+        """Return the number of the request that `resolve` was given. If this client has sent that
+        command, also return it, and stop keeping it."""
         number = request.request if isinstance(request, Unknown) else request
         if isinstance(request, Unknown) and request.session_id:
             found = self._unresolved.pop((request.session_id, number), None)
@@ -574,7 +583,8 @@ class ClusterClient:
         return session.resumption is not None and not session.opened and session.dead is None
 
     def _resolved(self, number: int, key: Key | None, command: Command[Any] | None) -> Any:
-        """How a request of an earlier process ended. Raises NotApplied if it was not applied."""
+        """Return the reply to a request of an earlier process, or raise its error. Raises
+        NotApplied if it was not applied."""
         if self.session.resumption is None:
             raise _not_unresolved(number)
         if not self.session.opened:

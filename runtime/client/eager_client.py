@@ -2,7 +2,8 @@
 
 A lone command leaves within the callback that read its request, and events are handled within the
 callback that read them, so neither waits for a turn of the event loop. While an answer is due, the
-commands of one turn still share a write, which costs the leader one entry and one sync.
+commands of one turn are still written together, so that they cost the leader only one entry and one
+sync.
 
 The process must not fork: this client does not look for that.
 """

@@ -4,9 +4,9 @@
     {"process":0,"type":"ok","f":"deposit","key":"alice","value":{"cents":105},"time":81377002}
 
 `type` is `invoke`, and then `ok` (answered), `fail` (certainly changed nothing) or `info`
-(unknown). A process has one operation at a time, and none after an `info`. If the outcome becomes
-known later, an `ok` or a `fail` follows. `time` is CLOCK_MONOTONIC in nanoseconds, which is the
-same for all processes of a machine.
+(unknown). As in Jepsen, a *process* is only a number: it has one operation at a time, and none
+after an `info`. If the outcome becomes known later, an `ok` or a `fail` follows. `time` is
+CLOCK_MONOTONIC in nanoseconds, which is the same for all processes of a machine.
 
 Each line is one write to a file that is open for appending. So several processes can share a file,
 and one that is killed has recorded all of its requests.
@@ -35,12 +35,12 @@ Outcome = Callable[[Any, Any], Any]
 
 
 def described(message: Any) -> tuple[str, Any]:
-    """The class's name, and the fields."""
+    """Return an operation's default `f` and `value`: the class's name, and the fields."""
     return type(message).__name__.lower(), to_plain(message)
 
 
 def outcome(message: Any, reply: Any) -> Any:
-    """The fields of the reply."""
+    """Return a reply's default `value`: its fields."""
     return to_plain(reply)
 
 
@@ -97,7 +97,7 @@ class Recorder:
         self._fd = os.open(self.path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | binary, 0o600)
 
     def invoke(self, key: Key, message: Any) -> Recording:
-        """An operation begins."""
+        """Record that an operation begins, under a process number that is not in use."""
         f, value = self.describe(message)
         with self._lock:
             if self._free:

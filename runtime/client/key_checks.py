@@ -27,7 +27,7 @@ _decode_ids = msgspec.msgpack.Decoder(Ids).decode
 
 
 def ids_query(session: bytes, number: int, names: list[str]) -> bytes:
-    """The frame that asks for the ids of these names."""
+    """Return the frame that asks for the ids of these names."""
     return frames.query(
         SYSTEM, session, number, NO_KEY, encode_body(ReadIds(names)), message_version(ReadIds)
     )
@@ -62,7 +62,8 @@ class KeyChecks:
     """The message ids and key types that the replica has confirmed; session.c looks them up."""
 
     def ask(self, request: Request, session: bytes, number: int) -> bytes:
-        """The query about this request."""
+        """Return the query about a request's key type or message id, and note that the request
+        waits for it."""
         self.waiting[number] = request
         if request.key_type.startswith(NAMED):
             return ids_query(session, number, [request.key_type.removeprefix(NAMED)])
@@ -70,7 +71,8 @@ class KeyChecks:
         return frames.query(SYSTEM, session, number, NO_KEY, body, message_version(CheckKey))
 
     def take(self, request: Request, answer: frames.Answer) -> BadRequest | None:
-        """The error that this answer reports for the request, if any."""
+        """Take the answer about a request's key type. Returns the error for the request, or None if
+        the type is accepted."""
         if answer.status == Status.REJECTED:
             return BadRequest(frames.failure_text(answer.body))
         self.accepted.add((request.message_id, request.key_type))

@@ -79,6 +79,14 @@ class Pipeline(SessionCore):
     answered         all requests up to this one are answered
     replies          the count of answers of any kind, which shows whether the cluster makes progress
     woken            requests that `take` has completed while an asyncio task awaits them
+    _backlog         commands that wait for room in the window, and so have no number yet
+    _commands        the numbered commands without an outcome, by number
+    _unsent          the numbers of the commands to send next
+    _returned        the numbers of refused commands, which must be sent again
+    _early           the numbers of commands that were answered before an earlier one
+
+    Queries have their own `_query_backlog`, `_queries` and `_unsent_queries`. request.py explains
+    the flags of a request, such as `exposed` and `pinned`.
     """
 
     def __init__(self, id: bytes, cluster_id: bytes, caller: bytes) -> None:
@@ -104,11 +112,13 @@ class Pipeline(SessionCore):
         """The numbers of the queries that the replica refused because it had no room for their
         large answers. They are sent again one at a time."""
         self._resent_query = 0
+        """The number of the postponed query that was sent again last."""
         self.long_polls = set[Request]()
         """The queries that the replica may hold until it has something to return. Their answers are
         not due at any particular time."""
         self._keys = KeyChecks()
         self._out: list[bytes] = []
+        """The frames to send next."""
         self.subscriptions = Subscriptions(self.id, self._out)
 
     # Asking
@@ -230,6 +240,7 @@ class Pipeline(SessionCore):
         self._unsent_queries.extend(self._held_numbers().difference(self._unsent_queries))
 
     def _held_numbers(self) -> set[int]:
+        """Return the numbers of the long polls that are in flight."""
         return {poll.number for poll in self.long_polls if poll.number in self._queries}
 
     def subscribe(
@@ -304,6 +315,8 @@ class Pipeline(SessionCore):
     def _frame_unsent(
         self, numbered: dict[int, Request], unsent: list[int], *, is_query: bool
     ) -> None:
+        """Frame as many unsent requests of one kind as may go now. If one of them needs a check of
+        its key first, ask for that."""
         count = len(unsent) if len(numbered) <= self.limit else self._within_limit(numbered, unsent)
         held_back = len(unsent) - count
         self._out.append(self._frame(is_query, self._keys.accepted, count))
@@ -373,6 +386,7 @@ class Pipeline(SessionCore):
             self._fail_unsent(request, error)
 
     def _fail_unsent(self, request: Request, error: Exception) -> None:
+        """Fail a numbered request that will not be sent. A filler takes over a command's number."""
         number = request.number
         if self._queries.get(number) is request:
             request.settle(None, error)
@@ -382,6 +396,8 @@ class Pipeline(SessionCore):
             self._commands[number] = filler(number, exposed=request.exposed or request.pinned)
 
     def _take_id(self, request: Request, answer: frames.Answer) -> Exception | None:
+        """Take the cluster's id for a message's name, and give it to all requests that wait for it.
+        Returns an error if the cluster does not know the name."""
         marked, name = request.key_type, request.key_type.removeprefix(NAMED)
         self.ids.update(ids_in(answer).assigned)
         if name not in self.ids:
@@ -425,6 +441,7 @@ class Pipeline(SessionCore):
         )
 
     def _answered(self, reply: frames.Reply) -> None:
+        """Record a command's reply, and advance `answered` as far as the replies have no gap."""
         self._answered_index, self._answered_ordinal = max(
             (self._answered_index, self._answered_ordinal), (reply.index, reply.ordinal)
         )
@@ -549,6 +566,12 @@ class Pipeline(SessionCore):
         self._commands[request.number] = own_request(request.number, settle)
 
     def _take_refused(self, frame: frames.Refused) -> None:
+        """Handle a request that the replica has refused without running it.
+
+        Most refusals are temporary: the request is queued again, and `refusal` is set, which pauses
+        all sending. The early returns are for requests that nobody waits for, and for refusals that
+        need no pause.
+        """
         kind = frame.refused_type
         if frame.reason == ANSWERS_UNREAD:
             is_again = frame.request == self._resent_query

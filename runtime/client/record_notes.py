@@ -24,6 +24,7 @@ COPYING_METHODS = ("__replace__", "__copy__", "__deepcopy__")
 TOOL_IDS = (4, 3, 5, 2, 1, 0)
 """The tool ids of `sys.monitoring` to try, in order. Python assigns 4 and 3 to no kind of tool."""
 HELD_MIN = 256
+"""How many records `_held` may have before the unused ones are first released."""
 
 
 class RecordNotes[Note]:
@@ -64,6 +65,7 @@ class RecordNotes[Note]:
 
     def _release_unused(self) -> None:
         """Release the records to which nothing else refers, each before the records inside it."""
+        # Measure the reference count of an object that only a dict holds.
         probe = {0: object()}
         unused_count = sys.getrefcount(probe[0])
         for key in [*self._held]:

@@ -1,7 +1,8 @@
 /* `Request`: one command or query of a client. It is made by request_encoding.c, holds its outcome, and can be awaited.
  *
- * Only the common case is handled here. codec.py describes it for each message class (a `Route`), and gets every
- * message and reply that is unusual in any way, so this file never has to say what is wrong with one.
+ * This file decodes only ordinary replies, with the `Readers` that codec.py has prepared for the message's class. It
+ * leaves every other reply to codec.py, and so never has to describe an error. A function signals that by returning
+ * NULL without an exception. Functions and variables named `new_...` return or hold a new reference.
  *
  * A Request follows asyncio's protocol for future-like objects. With an asyncio.Future, each reply would schedule a
  * callback of its own, which costs more than all the rest of a call; `wake` resumes a whole batch of tasks from one.
@@ -108,6 +109,8 @@ static void request_dealloc(struct request *self)
 /* The fields of `Reader` in codec.py. */
 enum { READER_VERSION, READER_DECODE, READER_IS_BOXED, READER_OUTLINE, READER_FIELDS };
 
+/* Decode a body with a codec in C. A *boxed* message only wraps a reply of another type, so its one field is
+ * returned. */
 static PyObject *new_decoded_in_c(const struct message_codec *codec, int is_boxed, const uint8_t *body, size_t length)
 {
     PyObject *message = codec_decode(codec, body, length);
@@ -118,6 +121,7 @@ static PyObject *new_decoded_in_c(const struct message_codec *codec, int is_boxe
     return value;
 }
 
+/* Decode a body with a Python function. If that raises, the exception is dropped and the body is left to Python. */
 static PyObject *new_decoded_by(PyObject *decode, int is_boxed, const uint8_t *body, size_t length)
 {
     PyObject *new_bytes = bytes_from(body, length);
@@ -126,12 +130,13 @@ static PyObject *new_decoded_by(PyObject *decode, int is_boxed, const uint8_t *b
     if (decoded && is_boxed)
         Py_SETREF(decoded, PyObject_GetAttr(decoded, value_name));
     if (!decoded && PyErr_ExceptionMatches(PyExc_Exception))
-        PyErr_Clear(); /* Python raises it again, in its place in the stream */
+        PyErr_Clear(); /* Python decodes the body again, and raises only after the earlier messages are delivered. */
     return decoded;
 }
 
 PyObject *new_decoded(PyObject *readers, PyObject *message_id, unsigned long version, const uint8_t *body, size_t length)
 {
+    /* The key None holds the reader for all other ids. A reader that is None means that the body decodes as None. */
     PyObject *reader = PyDict_GetItemWithError(readers, message_id);
     if (!reader && !PyErr_Occurred())
         reader = PyDict_GetItemWithError(readers, Py_None);
@@ -150,7 +155,10 @@ PyObject *new_decoded(PyObject *readers, PyObject *message_id, unsigned long ver
     return new_decoded_by(decode, is_boxed, body, length);
 }
 
-/* NULL without an exception for a subclass of Rejected. Its details follow a byte that no UTF-8 text has. */
+/* Create the `Rejected` for a body that holds only a reason.
+ *
+ * A subclass of Rejected has its name and fields in the body too, after the byte 0xFF, which no UTF-8 text contains.
+ * Such a body is left to Python. */
 static PyObject *new_rejection(PyObject *call, const char *body, size_t length)
 {
     PyObject *reason = memchr(body, 0xFF, length) ? NULL : PyUnicode_DecodeUTF8(body, (Py_ssize_t)length, "replace");
@@ -159,7 +167,7 @@ static PyObject *new_rejection(PyObject *call, const char *body, size_t length)
     return rejection;
 }
 
-/* The reply, or a Rejected. NULL without an exception leaves the request to Python. */
+/* Decode a request's reply. For a rejection, set `is_rejected`, and return the exception without raising it. */
 static PyObject *new_outcome(const struct request *self, int *is_rejected)
 {
     if (!self->readers || !self->call || !PyBytes_CheckExact(self->reply) || Py_SIZE(self->reply) < REPLY_BYTES)
@@ -192,9 +200,13 @@ static PyObject *request_outcome(struct request *self, PyObject *Py_UNUSED(unuse
         PyErr_SetObject((PyObject *)Py_TYPE(reply), reply);
         Py_CLEAR(reply);
     }
-    return reply || PyErr_Occurred() ? reply : PyObject_CallMethodObjArgs(self->call, outcome_name, self->reply, NULL);
+    if (reply || PyErr_Occurred())
+        return reply;
+    return PyObject_CallMethodObjArgs(self->call, outcome_name, self->reply, NULL);
 }
 
+/* Move the outcomes of a deque's first requests to a list. It stops at a request that has no reply, is being recorded,
+ * or is left to Python. */
 static PyObject *take_replies(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_ssize_t count)
 {
     if (!has_arguments(count, 2))
@@ -203,7 +215,8 @@ static PyObject *take_replies(PyObject *Py_UNUSED(module), PyObject *const *argu
     for (int taken = popleft != NULL; taken && PySequence_Size(requests) > 0;) {
         PyObject *first = PySequence_GetItem(requests, 0), *removed = NULL;
         struct request *request = first ? as_request(first) : NULL;
-        int is_fast_path = request && request->reply && !request->error && !request->recording, is_rejected;
+        int is_rejected;
+        int is_fast_path = request && request->reply && !request->error && !request->recording;
         PyObject *reply = is_fast_path ? new_outcome(request, &is_rejected) : NULL;
         if (reply && PyList_Append(arguments[1], reply) == 0)
             removed = PyObject_Vectorcall(popleft, NULL, 0, NULL);
@@ -235,6 +248,7 @@ static int wake_soon(struct request *self)
     return handle != NULL;
 }
 
+/* Run the task that awaits the request, until that task waits again. */
 static int wake_now(struct request *self)
 {
     PyObject *callback = self->callback, *context = self->context;
@@ -246,6 +260,7 @@ static int wake_now(struct request *self)
     return result != NULL;
 }
 
+/* Resume the tasks of a list's first `limit` requests, and remove those requests from the list. */
 static PyObject *wake(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_ssize_t count)
 {
     if (!has_arguments(count, 2))
@@ -262,6 +277,7 @@ static PyObject *wake(PyObject *Py_UNUSED(module), PyObject *const *arguments, P
     }
     if (PyErr_Occurred())
         return NULL; /* A task raised KeyboardInterrupt or SystemExit. The next call skips those that were woken. */
+    /* A request that has a callback now is being awaited again, so it stays in the list. */
     for (; woken < limit && woken < PyList_Size(requests); woken++) {
         struct request *request = as_request(PyList_GetItem(requests, woken));
         if (!request || request->callback)
@@ -273,7 +289,9 @@ static PyObject *wake(PyObject *Py_UNUSED(module), PyObject *const *arguments, P
 static PyObject *set_deadlines(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_ssize_t count)
 {
     double deadline_s = has_arguments(count, 2) ? PyFloat_AsDouble(arguments[1]) : 0;
-    for (Py_ssize_t at = PyErr_Occurred() ? 0 : PyList_Size(arguments[0]); at > 0; at--) {
+    if (PyErr_Occurred())
+        return NULL;
+    for (Py_ssize_t at = PyList_Size(arguments[0]); at > 0; at--) {
         struct request *request = as_request(PyList_GetItem(arguments[0], at - 1));
         if (!request)
             break;
@@ -282,7 +300,8 @@ static PyObject *set_deadlines(PyObject *Py_UNUSED(module), PyObject *const *arg
     return PyErr_Occurred() ? NULL : Py_NewRef(Py_None);
 }
 
-/* The first outcome is final. */
+/* `request(reply, error)` *settles* the request: it stores the outcome, and wakes the awaiting task. A later call
+ * cannot replace that outcome. */
 static PyObject *request_call(struct request *self, PyObject *arguments, PyObject *Py_UNUSED(named))
 {
     PyObject *reply, *error;
@@ -299,6 +318,8 @@ static PyObject *request_call(struct request *self, PyObject *arguments, PyObjec
     return wake_soon(self) ? Py_NewRef(Py_None) : NULL;
 }
 
+/* The step of `await request`: it ends if the request is settled or overdue, and otherwise yields the request to the
+ * task. */
 static PyObject *request_next(struct request *self)
 {
     if (self->settled || self->overdue)
@@ -316,10 +337,13 @@ static PyObject *add_done_callback(struct request *self, PyObject *const *argume
     track_request((PyObject *)self);
     self->callback = Py_NewRef(arguments[0]);
     self->context = Py_NewRef(arguments[1]);
-    return (self->settled || self->overdue) && !wake_soon(self) ? NULL : Py_NewRef(Py_None);
+    if ((self->settled || self->overdue) && !wake_soon(self))
+        return NULL;
+    Py_RETURN_NONE;
 }
 
-/* A request cannot be cancelled. If cancel() says so, a task raises CancelledError itself as soon as it is woken. */
+/* A request cannot be cancelled, so this returns False. The task then raises CancelledError itself when it is next
+ * woken, and this wakes it. */
 static PyObject *request_cancel(struct request *self, PyObject *Py_UNUSED(arguments), PyObject *Py_UNUSED(named))
 {
     return wake_soon(self) ? Py_NewRef(Py_False) : NULL;
@@ -352,6 +376,7 @@ static PyObject *request_get_loop(struct request *self, PyObject *Py_UNUSED(unus
     return Py_NewRef(self->loop ? self->loop : Py_None);
 }
 
+/* Return the callback for the request's outcome. By default that is the request itself: see `request_call`. */
 static PyObject *request_settle(struct request *self, void *Py_UNUSED(closure))
 {
     return Py_NewRef(self->settle ? self->settle : (PyObject *)self);

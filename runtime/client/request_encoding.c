@@ -1,28 +1,33 @@
 /* Makes the Request for a key and a message, by the `Route` of its class (codec.py).
  *
- * It does the same as `Codec._encode`, and for a call that names a caller, as callers.py. Those get every message that is
- * unusual in any way, so this file never has to say what is wrong with one.
+ * This repeats `Codec._encode` in codec.py, and `_encode` in callers.py for a call that names a caller. Every unusual
+ * message is left to those functions, so this file never has to describe an error.
+ *
+ * A function that returns a span returns an absent one, whose `bytes` is NULL, if it cannot encode its input.
  */
 #include "client_request.h"
 #include "default_marks.h"
 #include "for_callers.h"
 #include "message_base.h"
 
+/* The fields of `Route` in codec.py. */
 enum { KEY_CLASS, MESSAGE_ID, VERSION, KEY_TYPE, CODEC, ENCODE, READERS, CALL, ENCODE_KEY, NAME, DEFAULTS, ROUTE_FIELDS };
 
 /* A body of the usual limit fits. A larger one is left to msgspec. */
 enum { BODY_BYTES_MAX = 64 << 10 };
 
-/* Room for one, which a thread's stack may lack. NULL while it is in use: Python may run meanwhile, and encode another. */
+/* A reusable buffer for one body, which may be too large for a thread's stack. It is NULL while in use, since Python
+ * may run meanwhile and encode another message. */
 static uint8_t *spare_buffer;
 
 struct call {
     PyObject *key, *message;
-    PyObject *caller; /* None: the session's */
+    PyObject *caller; /* None for the session's own caller */
     int is_query, may_call_python;
 };
 
-/* The bytes are in the key itself or in `number`. None, with or without an exception, if the key is unusual. */
+/* Return the bytes of a str, bytes or int key. They lie in the key itself or, for an int, in `number`. Other keys give
+ * an absent span, with or without an exception. */
 static struct span key_span(PyObject *key, int64_t *number)
 {
     struct span span = {0};
@@ -36,7 +41,7 @@ static struct span key_span(PyObject *key, int64_t *number)
     return overflow ? span : (struct span){number, sizeof *number};
 }
 
-/* The bytes are in `buffer`. None if the codec in C cannot encode the message. */
+/* Encode a message into `buffer`, if the codec in C can. */
 static struct span body_span(PyObject *route, PyObject *message, uint8_t buffer[BODY_BYTES_MAX])
 {
     PyObject *codec = PyTuple_GetItem(route, CODEC);
@@ -53,7 +58,8 @@ static struct byte_run utf8_of(PyObject *text)
     return (struct byte_run){(const uint8_t *)bytes, (uint64_t)length};
 }
 
-/* The AskAs or QueryAs that holds this message. NULL, with or without an exception, if it is unusual. */
+/* Wrap a message in the system request AskAs or QueryAs, which names its caller. Returns NULL, with or without an
+ * exception, to leave that to Python. */
 static struct request *new_for_caller(PyObject *route, const struct call *call, struct for_caller *parts)
 {
     parts->key_type = utf8_of(PyTuple_GetItem(route, KEY_TYPE));
@@ -70,6 +76,7 @@ static struct request *new_for_caller(PyObject *route, const struct call *call, 
     return request;
 }
 
+/* Create the request for an encoded key and body. */
 static struct request *new_with_bytes(PyObject *route, const struct call *call, struct span key, struct span body)
 {
     long message_id = PyLong_AsLong(PyTuple_GetItem(route, MESSAGE_ID));
@@ -95,7 +102,8 @@ static struct request *new_with_bytes(PyObject *route, const struct call *call, 
     return request;
 }
 
-/* The bytes are in `*new_bytes`. None, with or without an exception, if the function is None or may not be called. */
+/* Encode a value with a Python function, unless that is None or the call forbids running Python. `*new_bytes` gets the
+ * object that owns the bytes. */
 static struct span encode_in_python(const struct call *call, PyObject *function, PyObject *value, PyObject **new_bytes)
 {
     if (call->may_call_python && function != Py_None)
@@ -103,7 +111,8 @@ static struct span encode_in_python(const struct call *call, PyObject *function,
     return *new_bytes ? span_of(*new_bytes) : (struct span){0};
 }
 
-/* The body with its omitted arguments marked. If it has any, the bytes are in `*new_bytes`. None after an exception. */
+/* Return the body with its omitted arguments marked (default_marks.py). If it has any, `*new_bytes` gets the object
+ * that owns the new bytes. The span is absent after an exception. */
 static struct span with_omissions_marked(PyObject *route, PyObject *message, struct span body, PyObject **new_bytes)
 {
     PyObject *defaults = PyTuple_GetItem(route, DEFAULTS);
@@ -114,6 +123,8 @@ static struct span with_omissions_marked(PyObject *route, PyObject *message, str
     return *new_bytes ? span_of(*new_bytes) : (struct span){0};
 }
 
+/* Encode a call's key and body by their route. Returns a Request, None to leave it to Python, or NULL after an
+ * exception. */
 static PyObject *new_routed(PyObject *route, const struct call *call, uint8_t buffer[BODY_BYTES_MAX])
 {
     PyObject *new_key = NULL, *new_body = NULL, *new_marked = NULL;
@@ -142,7 +153,7 @@ static PyObject *new_routed(PyObject *route, const struct call *call, uint8_t bu
     return request || PyErr_Occurred() ? (PyObject *)request : Py_NewRef(Py_None);
 }
 
-/* A Request, or None if the message is left to Python. */
+/* Look up the route of a call's message, and encode the call. Returns as `new_routed` does. */
 static PyObject *new_encoded(PyObject *routes, const struct call *call)
 {
     PyObject *route = PyDict_GetItemWithError(routes, (PyObject *)Py_TYPE(call->message));

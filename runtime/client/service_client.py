@@ -41,7 +41,8 @@ from .transport.credentials import Credentials
 
 Reply = TypeVar("Reply")
 Report = Callable[[str, str], None]
-"""Tells the operator (level, message); the levels are "info" and "warning"."""
+"""A function that shows the operator a message, given the level ("info" or "warning") and the
+text."""
 
 RETRY_S = 0.25
 PAUSED_S = 2.0
@@ -148,13 +149,14 @@ class ServiceClient:
         return MESSAGE_BYTES_MAX if is_enlarged else OUTSIDE_BYTES_MAX
 
     def with_own_session(self) -> ServiceClient:
-        """Another client of the same cluster, for any event loop. It leaves reports to this one."""
+        """Create another client of the same cluster, for any event loop. Only this client reports
+        outages."""
         other = ServiceClient(self.addresses, _ignore_report, self.patience_s, self.credentials)
         other._main = self
         return other
 
     def outage_of(self, server: str) -> Outage:
-        """An outage tracker for this server."""
+        """Create the object that reports this server's outages."""
         return Outage(server, self.report, self.patience_s)
 
     async def __aexit__(self, *raised: object) -> None:
@@ -162,11 +164,12 @@ class ServiceClient:
             await self._client.aclose()
 
     async def query(self, request: Command[Reply]) -> Reply:
-        """The answer to a query. One with `wait_ms` is a long poll."""
+        """Send a query, and return its answer. A query with `wait_ms` is a long poll: the replica
+        may hold it for that long."""
         return await self._send(request, is_query=True)
 
     async def ask(self, request: Command[Reply]) -> Reply:
-        """The reply to a command. Raises Rejected, or OperatorError."""
+        """Send a command, and return its reply. Raises Rejected, or OperatorError."""
         return await self._send(request, is_query=False)
 
     async def ask_or_end(self, request: Command[Reply]) -> Reply:
@@ -253,6 +256,7 @@ class ServiceClient:
 
     async def _connect(self) -> Client:
         async with self._connecting:
+            # The client whose cluster id and learned addresses the new connection starts from.
             guide = self._main if self._last is None and self._main is not None else self
             while self._client is None:
                 try:

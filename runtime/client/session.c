@@ -6,7 +6,8 @@
  */
 #include "client_request.h"
 
-/* Commands and queries are numbered separately, and each kind has a window. */
+/* The requests of one kind: commands or queries. Each kind has its own numbers, and its own *window*, which limits how
+ * many may be unanswered. */
 struct lane {
     PyObject *backlog; /* list of the Requests that wait for room in the window */
     PyObject *pending; /* dict of the Requests without an outcome, by number */
@@ -14,16 +15,18 @@ struct lane {
     long long last;    /* the highest number in use */
 };
 
+/* `Pipeline` in pipeline.py documents the public fields. */
 struct core {
     PyObject_HEAD
     struct lane commands, queries;
     PyObject *id, *caller, *dead, *state;
-    PyObject *early, *returned; /* sets of numbers */
+    PyObject *early;    /* set of the commands' numbers that were answered before an earlier one */
+    PyObject *returned; /* set of the commands' numbers that were refused, and must be sent again */
     PyObject *woken;
     long long window, limit, frame_bytes_max, key_bytes_max, answered, replies, in_flight;
     long long in_flight_bytes; /* of their keys and bodies; stale while no command is in flight */
     long long reply_bytes;     /* how long the next reply is expected to be */
-    unsigned long long answered_index;
+    unsigned long long answered_index; /* with the ordinal: the latest log position of any reply */
     unsigned int answered_ordinal;
     char opened, is_unconfirmed; /* what `state` allows */
     char connected_now;
@@ -103,6 +106,7 @@ static PyObject *core_swap_state(struct core *self, PyObject *const *arguments, 
 
 enum admission { FAILED, ADMITTED, NO_ROOM, UNSENDABLE };
 
+/* Give a request the next number of its kind and queue it for sending, if the window has room. */
 static enum admission assign_number(struct core *self, struct request *request)
 {
     struct lane *lane = lane_of(self, request->is_query);
@@ -127,6 +131,8 @@ static enum admission assign_number(struct core *self, struct request *request)
     return ok ? ADMITTED : FAILED;
 }
 
+/* Number a request, or put it into the backlog behind those that wait. Python's `admit` fails a request that can never
+ * be sent. */
 static PyObject *core_submit(struct core *self, PyObject *argument)
 {
     struct request *request = as_request(argument);
@@ -181,13 +187,13 @@ static PyObject *core_admit(struct core *self, PyObject *Py_UNUSED(unused))
  * to fit. IN_FLIGHT_BYTES_MAX bounds what a wrong guess costs, and still fills a leader's largest window. */
 enum { KEPT_REPLIES_BYTES = 1 << 20, IN_FLIGHT_BYTES_MAX = 4 << 20, ESTIMATE_DECAY = 32 };
 
-/* Whether another command may follow those in flight, and `count` more with these bytes. */
+/* Return whether another command may be sent, after those in flight and `count` further ones with `bytes` in all. */
 static int has_flight_room(const struct core *self, long long count, long long bytes)
 {
     return self->in_flight_bytes + bytes < IN_FLIGHT_BYTES_MAX && (self->in_flight + count) * self->reply_bytes < KEPT_REPLIES_BYTES;
 }
 
-/* The estimate rises at once, and falls slowly. */
+/* Update the expected length of a reply. The estimate rises at once, and falls slowly. */
 static void note_reply(struct core *self, long long length)
 {
     long long padded = (length + 7) & ~7LL;
@@ -209,8 +215,11 @@ static int has_unchecked_key(const struct request *request)
     return request->key_type && request->key_type != empty_string;
 }
 
-/* Whether the replica has to be asked about the type of the key first (key_checks.py); -1 after a failure. Once a request
- * is cleared, that is final, since it may be in a log from then on. */
+/* Return whether the replica must first be asked about the type of the request's key (key_checks.py), or -1 after a
+ * failure.
+ *
+ * If the replica has accepted that type already, the request's `key_type` is emptied. It is then never checked again,
+ * since it may be in a log from now on. */
 static int needs_key_check(struct request *request, PyObject *accepted)
 {
     if (!has_unchecked_key(request))
@@ -235,6 +244,7 @@ static uint8_t *put(uint8_t *at, const void *bytes, Py_ssize_t length)
     return at + length;
 }
 
+/* Write a request's frame, and return its end. A command counts as in flight from here on. */
 static uint8_t *put_frame(struct core *self, struct request *request, uint8_t *at)
 {
     struct command head = {
@@ -261,14 +271,16 @@ static uint8_t *put_frame(struct core *self, struct request *request, uint8_t *a
     return request->is_query ? put(at, PyBytes_AsString(self->caller), Py_SIZE(self->caller)) : at;
 }
 
-/* NULL without an exception if the request was answered meanwhile, on an earlier connection. */
+/* Look up a request by its number. Returns NULL without an exception if it was answered meanwhile, on an earlier
+ * connection. */
 static struct request *pending_request(const struct lane *lane, PyObject *number)
 {
     PyObject *request = number ? PyDict_GetItemWithError(lane->pending, number) : NULL;
     return request ? as_request(request) : NULL;
 }
 
-/* Clear the unsent requests from this position on, up to one that needs a key check. */
+/* Mark the keys of the unsent requests as checked, from position `at` up to the first whose key type the replica has
+ * yet to accept. */
 static void clear_accepted_keys(const struct lane *lane, Py_ssize_t at, PyObject *accepted)
 {
     for (int stops = 0; !stops && at < Py_SIZE(lane->unsent); at++) {
@@ -279,8 +291,11 @@ static void clear_accepted_keys(const struct lane *lane, Py_ssize_t at, PyObject
     }
 }
 
-/* The unsent requests up to one with an unchecked key, borrowed, with NULL for each that was answered meanwhile. Python
- * must not run before the array is freed. It lowers `count_max` if fewer commands may be in flight. */
+/* Return a new array of the unsent requests that may be sent now, and set `count` to its length.
+ *
+ * It ends before the first request with an unchecked key, and has NULL for each that was answered meanwhile. Its
+ * references are borrowed, so Python must not run before it is freed. `count_max` is lowered if fewer commands may be
+ * in flight. */
 static struct request **new_sendable(const struct core *self, const struct lane *lane, Py_ssize_t *count_max, Py_ssize_t *count)
 {
     int is_limited = lane == &self->commands && self->opened; /* a resumption sends all of its requests at once */
@@ -326,6 +341,7 @@ static PyObject *core_frame(struct core *self, PyObject *const *arguments, Py_ss
         self->in_flight_bytes = 0;
     Py_ssize_t count;
     struct request **requests = new_sendable(self, lane, &count_max, &count);
+    /* An unchecked key may have ended the array. If the replica has accepted its type by now, more can be sent. */
     if (!PyErr_Occurred() && count < count_max) {
         PyMem_Free(requests);
         clear_accepted_keys(lane, count, arguments[1]);
@@ -340,7 +356,8 @@ static PyObject *core_frame(struct core *self, PyObject *const *arguments, Py_ss
 
 /* Receiving */
 
-/* Whether the reply is the final one of the oldest command, while no other command needs attention. */
+/* Return whether this is the ordinary case: the final reply to the oldest command, while no command was answered early
+ * or waits to be resent. */
 static int is_next_reply(const struct core *self, const struct reply *head)
 {
     return head->request == (uint64_t)self->answered + 1 && head->status != STATUS_SESSION_EXPIRED &&
@@ -363,7 +380,8 @@ static void count_answered(struct core *self, struct request *request, const str
     }
 }
 
-/* Returns 0 after a failure, and without an exception if the frame is left to Python. */
+/* Settle the request that a frame answers. Returns 0 with an exception after a failure, and without one to leave the
+ * frame to Python. */
 static int take_reply(struct core *self, const uint8_t *frame)
 {
     struct reply head;

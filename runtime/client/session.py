@@ -11,7 +11,9 @@ place, but a command that may have run is never sent in the new session, where i
 time.
 
 session_states.py has the states and their transitions, and pipeline.py the requests in flight.
-session_renewal.py and session_resume.py explain the steps that this file performs.
+session_renewal.py and session_resume.py explain the steps that this file performs. A *probe* is a
+request that only asks whether the session still exists. A *fence* uses up the request numbers that
+an earlier process may have had in flight.
 """
 
 import secrets
@@ -68,6 +70,7 @@ class Session(ThrottledPipeline):
         """How often the replacement of an expired session has failed commands for which somebody
         still waited."""
         self._retired_id = self.id
+        """The id of the previous session, which is closed at the next renewal."""
         self._carried: list[Request] | None = None
         """The commands for the new session, while they are being numbered."""
         self._enter(None, State.NEW if resumption is None else State.FINDING)
@@ -126,7 +129,7 @@ class Session(ThrottledPipeline):
         super().disconnected()
 
     def outgoing(self) -> bytes:
-        """The bytes to send now."""
+        """Take the bytes to send now."""
         if self._backlog or self._query_backlog:
             self.admit()
         if self.refusal is not None or not self.connected_now:
@@ -141,7 +144,7 @@ class Session(ThrottledPipeline):
         return data
 
     def _take_reply(self, reply: frames.Reply) -> None:
-        if reply.request == 0:
+        if reply.request == 0:  # Commands are numbered from 1, so this answers OPEN.
             self._take_opened(reply)
         elif reply.request == PROBE:
             self._take_probed(reply)
@@ -292,6 +295,7 @@ class Session(ThrottledPipeline):
         self._replace_session(carried)
 
     def _replace_session(self, carried: list[Request]) -> None:
+        """Leave the session for a new one, in which the `carried` commands are numbered again."""
         # The gateway keeps a route for each id until that is closed. An old id is closed only at
         # the following renewal, since queries may still be waiting for their answers under it.
         if self._retired_id != self.first_id:
@@ -311,6 +315,8 @@ class Session(ThrottledPipeline):
     # Resuming
 
     def _fetch_replies(self, resumption: Resumption, last: int) -> None:
+        """Resend the earlier process's last window of request numbers, to get the replies that the
+        cluster has kept."""
         self._renumber([])  # An interrupted attempt may have left its requests.
         resumption.opened(last)
         self.last_request, self.answered = last, max(0, last - self.window)

@@ -7,8 +7,8 @@ queries and subscriptions are not affected by anything here.
    (session_resume.py) has shown whether the session still exists. A command that was written to a dead
    connection would be in doubt; the probe finds the dead connection first.
 2. Replace: once the cluster says that the session is gone, in reply to the probe or to a command, the
-   client takes a new id. Suspicion is not enough: a process that resumed the old id would then
-   take the commands of the new session for unapplied, and repeat them.
+   client takes a new id. It must be certain of that. If the old session still existed, a process
+   that resumed it would not find the new session's commands there, and would repeat them.
 3. Carry over: a command that cannot have run gets a number in the new session. One that may have run
    fails with SessionExpired, and so do the later commands, which must not overtake it (I9).
 4. Open: OPEN is sent as soon as a command waits.

@@ -47,6 +47,7 @@ MEMO_START = b"\0memo"
 MEMO_BYTES_MAX = 12 << 10
 """The space in a memo for the most recent replies. Older replies are forgotten."""
 MEMO_RUNS_MAX = 64
+"""How many ranges of fenced numbers a memo holds. It keeps the latest."""
 _decode_memo = msgspec.msgpack.Decoder(tuple[list[frames.Reply], list[tuple[int, int]]]).decode
 
 

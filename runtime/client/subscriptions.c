@@ -1,7 +1,7 @@
 /* Makes a client's event objects in batches: an EventFrame from the bytes of a frame, and an Event from an EventFrame.
  *
- * The results equal those of client_frames.py and of `EventFilter.event` in codec.py, which gets every event that is
- * unusual in any way.
+ * The results equal those of client_frames.py and of `EventFilter.event` in codec.py, to which every unusual event is
+ * left. A function signals that by returning NULL without an exception.
  */
 #include "client_request.h"
 
@@ -18,6 +18,7 @@ static PyObject **field_of(PyObject *object, const size_t *offsets, int field)
     return (PyObject **)((char *)object + offsets[field]);
 }
 
+/* Find where the instances of a class keep the shared fields, and the field named `last`. */
 static int find_offsets(PyObject *type, size_t *offsets, const char *last)
 {
     if (!PyType_Check(type)) {
@@ -36,7 +37,8 @@ int find_event_frame_class(struct event_frame_class *class, PyObject *type)
     return find_offsets(type, class->offsets, "audience");
 }
 
-/* An instance with these fields, whose references it steals. A NULL among them is a failure. */
+/* Create an instance with these fields, whose references it steals. If an exception is pending, as when one of them
+ * could not be created, it releases them and returns NULL. */
 static PyObject *new_filled(PyTypeObject *type, const size_t *offsets, PyObject **new_values)
 {
     PyObject *object = PyErr_Occurred() ? NULL : new_instance(type);
@@ -90,7 +92,7 @@ PyObject *new_event_frame(const struct event_frame_class *class, const struct ev
 
 enum { UUID_BYTES = 16 };
 
-/* NULL without an exception if the bytes are not a key of this class. */
+/* Decode an actor's key. Returns NULL without an exception if the bytes are not a key of this class. */
 static PyObject *new_key(PyObject *key_class, PyObject *key)
 {
     Py_ssize_t length;
@@ -121,7 +123,8 @@ struct event_reader {
     PyObject *key_class, *readers, *position_class;
 };
 
-/* Steals the reference. Only a frame that Python has decoded has a plain tuple. */
+/* Convert a position to the cluster's class of positions, and steal the reference. Only a frame that Python has decoded
+ * needs that, since it has a plain tuple. */
 static PyObject *as_position_of(PyObject *class, PyObject *position)
 {
     if (Py_IS_TYPE(position, (PyTypeObject *)class))
@@ -131,7 +134,7 @@ static PyObject *as_position_of(PyObject *class, PyObject *position)
     return converted;
 }
 
-/* NULL without an exception leaves the frame to Python. */
+/* Create the Event for an EventFrame, or leave the frame to Python. */
 static PyObject *new_event(const struct event_reader *reader, PyObject *frame)
 {
     PyObject *values[EVENT_FIELDS] = {0};

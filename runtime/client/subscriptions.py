@@ -61,6 +61,8 @@ class Subscription:
     wake: Callable[[], Any]
     number: int = 0
     live: bool = False
+    """Whether the replica sends new events as they happen, because the subscription has caught
+    up."""
     behind: bool = False
     """Whether there are more events, which are requested once the queue is empty."""
     events: deque[frames.EventFrame] = field(factory=deque["frames.EventFrame"])
@@ -77,11 +79,11 @@ class Subscription:
     """The position at which the reader has asked to begin, until it is known to be in this log."""
 
     def wants(self, event: frames.EventFrame) -> bool:
-        """Whether the event matches the filter and is not queued yet."""
+        """Return whether the event matches the filter and is not queued yet."""
         return bool(self.select([event]))
 
     def select(self, events: list[frames.EventFrame]) -> list[frames.EventFrame]:
-        """The events that match the filter and are not queued yet."""
+        """Return the events that match the filter and are not queued yet."""
         if actor_type := self.actor_type:
             events = [event for event in events if event.actor_type == actor_type]
         if key := self.key:
@@ -132,8 +134,11 @@ class Subscriptions:
     _lookups: dict[int, _Lookup] = field(factory=dict[int, _Lookup], init=False)
     _last_lookup: int = field(default=LOOKUPS, init=False)
     _retaining: Subscription | None = field(default=None, init=False)
+    """The subscription whose past events are arriving. They follow the answer to its SUBSCRIBE."""
     _retained_left: int = field(default=0, init=False)
+    """How many of those past events are still to come."""
     _retaining_part: bool = field(default=False, init=False)
+    """Whether they are only one page, so that the subscription must ask for more."""
 
     def __len__(self) -> int:
         return len(self._by_number)
@@ -333,7 +338,7 @@ class Subscriptions:
     def _by_followed_key(
         self, events: list[frames.EventFrame]
     ) -> dict[bytes, list[frames.EventFrame]]:
-        """The events that the subscriptions of each key must look at."""
+        """Group events by the keys that have subscriptions. The empty key gets all events."""
         if not events:
             return {}
         followed = self._by_key
@@ -363,6 +368,7 @@ class Subscriptions:
             return
         if subscription.position is OLDEST_RETAINED:
             subscription.floor = frame.floor  # The retained events follow.
+        # Events that were withheld from before the subscription began are no loss to its reader.
         elif not (frame.is_withheld and frame.floor[0] <= subscription.began_index):
             self._fail(subscription, EventsLost(position_in(self.cluster_id, frame.floor)))
 
@@ -391,6 +397,7 @@ class Subscriptions:
         return self._by_number.pop(subscription.number, None) is not None
 
     def _ask(self, subscription: Subscription) -> None:
+        """Ask for the events after a subscription's position, under a new number."""
         self._remove(subscription)
         self._last_number += 1
         subscription.number = self._last_number
@@ -401,6 +408,8 @@ class Subscriptions:
             self._send(subscription)
 
     def _send(self, subscription: Subscription) -> None:
+        """Check a subscription's starting position, and send SUBSCRIBE, or first the query for its
+        ids."""
         if isinstance(position := subscription.unconfirmed, ClusterPosition):
             shared = last_shared_index(self.cluster_id, position.cluster_id)
             if position.cluster_id != self.cluster_id and position[0] > shared:

@@ -42,11 +42,15 @@ class Throttle:
     _service_s: float = field(default=0.0, init=False)
     _others_s: float = field(default=0.0, init=False)
     _waited_s: float = field(default=0.0, init=False)
+    """How long requests wait at the leader. This and the times above come from its last notice."""
     _overloaded_s: float = field(default=0.0, init=False)
     _noticed_s: float = field(default=-inf, init=False)
+    """When the last notice arrived."""
     _period_began_s: float = field(default=0.0, init=False)
     _rates: deque[float] = field(factory=lambda: deque([inf], RATE_SAMPLES), init=False)
+    """The replies per second in the last few periods."""
     _replies_before: int = field(default=0, init=False)
+    """The count of replies when the current period began."""
 
     def take(self, notice: Queued, now_s: float, replies: int) -> None:
         """Take a notice. `replies` counts all that the client has ever received."""
@@ -71,6 +75,7 @@ class Throttle:
         # turn of the same length, and must have enough in flight to fill it.
         answered = round((replies - self._replies_before) * self.round_s / elapsed_s)
         self._rates.append(max(answered, 1) / self.round_s)
+        # While notices keep coming, send only what was answered. Once they stop, double the limit.
         if now_s - self._noticed_s < QUEUE_S:
             self.limit = max(answered, 1)
         elif answered:

@@ -35,6 +35,7 @@ FRESH_SHARE = 0.75
 this share of the time that the newest request has left. So calls that share one deadline go on
 until the last moment."""
 SHED_EVERY_S = 0.04
+"""How often the backlog is searched for calls that would miss their deadlines."""
 SHED_FOR_S = 1.0
 """Calls fail early until none has failed for this long."""
 
@@ -52,9 +53,14 @@ class ThrottledPipeline(Pipeline):
         """The calls of `ask_many` that await outcomes. While there is one, no command fails early,
         since a later command of the same call might still run."""
         self._may_recall = False
+        """Whether the current replica has reported a queue, from which requests can be
+        withdrawn."""
         self._next_pace_s = self._next_shed_s = 0.0
         self._failed_s = -inf
+        """When a request last failed because of the overload."""
         self._filler_replies = 0
+        """How many replies were to fillers, the empty commands. They do not count toward the
+        rate."""
 
     def take_queued(self, notice: frames.Queued, now_s: float) -> None:
         """Take the leader's notice that requests are waiting.
@@ -86,6 +92,7 @@ class ThrottledPipeline(Pipeline):
         self._next_pace_s = now_s + PACE_S / 2
         throttle = self.throttle
         throttle.update(now_s, self.replies - self._filler_replies)
+        # If both commands and queries are waiting, each kind gets half of the limit.
         kinds = 2 if self._backlog and self._query_backlog else 1
         self.limit = max(1, throttle.limit // kinds) + len(self.long_polls)
         if not throttle.is_active:
@@ -194,6 +201,8 @@ class ThrottledPipeline(Pipeline):
     # Recalling
 
     def _recall_commands(self, cutoff_s: float) -> None:
+        """Recall the first command that is late or in excess. The leader also returns all after
+        it."""
         sent = (each for each in self._commands.values() if each.in_flight and not each.filler)
         for place, command in enumerate(sent):
             is_late = command.deadline_s <= cutoff_s and _may_fail(command)

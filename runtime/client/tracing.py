@@ -37,7 +37,8 @@ def is_on() -> bool:
 def start(
     name: str, kind: str, attributes: dict[str, Any], headers: Mapping[str, str] | None = None
 ) -> Any:
-    """A new span of this SpanKind, below the one that the headers name or else the current one."""
+    """Start a span of this SpanKind. Its parent is the span that the headers name, or else the
+    current one."""
     parent = None if headers is None else propagate.extract(headers)
     return trace.get_tracer("leftfold").start_span(name, parent, trace.SpanKind[kind], attributes)
 
@@ -80,7 +81,7 @@ def mark_failed(span: Any, error: str) -> None:
 def current(
     name: str, kind: str, attributes: dict[str, Any], headers: Mapping[str, str] | None = None
 ) -> Generator[Any]:
-    """A span that is the current one within the block; None if tracing is off."""
+    """Make a new span the current one within the block. Yields None if tracing is off."""
     if not is_on():
         yield None
         return

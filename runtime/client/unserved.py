@@ -12,7 +12,7 @@ BUSY = (
 
 
 def unopened(session: Session, addresses: Addresses) -> ClientError:
-    """The error for a session that was not opened in time."""
+    """Return the error for a session that was not opened in time."""
     refusal, current = session.open_refusal, addresses.current
     replica = address_text(current) if current and session.connected_now else ""
     # A follower's refusal is not the cause, if it has only sent the client here.

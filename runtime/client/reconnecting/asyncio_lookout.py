@@ -24,11 +24,12 @@ from .lookout import SCOUT_S, Lookout, Scout
 from .reconnect import Address
 
 Check = Callable[[float], tuple[Departure | None, bool, float]]
-"""Takes the time, and calls `Lookout.check`."""
+"""A function that takes the time, and returns the result of `Lookout.check`."""
 
 HANDSHAKES_PER_TURN_MAX = 8
 
 _turnstiles = WeakValueDictionary[asyncio.AbstractEventLoop, asyncio.Semaphore]()
+"""The semaphore that limits the new handshakes of each event loop."""
 
 
 async def _wait_for_turn_to_shake_hands() -> None:

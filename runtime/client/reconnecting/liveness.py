@@ -14,8 +14,9 @@ fault is in the connection itself:
 - While another replica vouches for this one as its leader, both limits are at least SILENCE_S.
 - With one address, only SILENCE_S of silence ends the connection. The pings before that make a
   machine that has restarted reset it.
-- Neither holds once nothing has arrived for PING_S + SILENCE_S, as after a blocking client's long
-  pause. A NAT may have dropped that connection, and a call may not last long enough to find out.
+- These longer limits do not apply once nothing has arrived for PING_S + SILENCE_S, as after a
+  blocking client's long pause. A NAT may have dropped that connection, and a call may not last long
+  enough to find out.
 
 A PONG that is overdue by `patience_s` makes the connection *suspect*, and lookout.py tries a second
 one. A PING can also be stuck behind requests, so a suspect connection is replaced only once, until
@@ -33,6 +34,7 @@ SILENCE_S = 15.0
 
 PATIENCE_S = 1.5
 STALLED_S_MAX = 60.0
+"""The most to which the limit on unanswered requests can grow by doubling."""
 
 
 @define(eq=False)
@@ -49,11 +51,15 @@ class Liveness:
     was_replaced: bool = field(default=False, init=False)
     """Whether a suspect connection has been replaced since the last answer."""
     _heard_s: float = field(default=0.0, init=False)
+    """When the present silence began: at the last data, or when the client began to listen."""
     _arrived_s: float = field(default=inf, init=False)
     """When data last arrived. Unlike `_heard_s`, it stays when the client resumes listening."""
     _pinged_s: float | None = field(default=None, init=False)
+    """When the unanswered PING was sent, or None if there is none."""
     _waiting_s: float | None = field(default=None, init=False)
+    """Since when requests have waited without any answer, or None if none waits."""
     _stalled_s: float = field(default=0.0, init=False)
+    """The doubled limit on that wait, or 0 while the usual limit applies."""
 
     def began(self, now_s: float) -> None:
         """Record that a new connection has begun."""
@@ -96,6 +102,7 @@ class Liveness:
         elif self._waiting_s is None:
             self._waiting_s = now_s
         patience_s, is_urgent = self.patience_s, waiting or listening
+        # Wait longer if there is nowhere else to go, nothing is urgent, or the leader is confirmed.
         is_patient = not (self.several and is_urgent) or now_s - self.vouched_s < patience_s
         least_s = SILENCE_S if is_patient and now_s - self._arrived_s < PING_S + SILENCE_S else 0.0
         # Measured from the ping, since this process may have been too busy to send it earlier.

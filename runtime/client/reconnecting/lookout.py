@@ -7,12 +7,14 @@ the members' addresses. A client whose replica is slow to answer (*in doubt*, in
 while no leader changes. The client moves as soon as a scout's roster names a leader that the
 client's replica does not know of. It stays as long as the rosters name its replica as the leader.
 
-A proxy or a NAT can drop a connection without a trace. So a client whose connection is suspect sends a
-scout to the same address, and reconnects if that one is greeted.
+A proxy or a NAT can drop a connection without a trace. So a client whose PING is long overdue
+(*suspect*, in liveness.py) sends a scout to the same address, and reconnects if that one is
+greeted.
 
-A client that has lost its connection sends scouts to its spare addresses (reconnect.py). Nothing
-ever waits for a scout, so an unreachable address delays nothing. A scout verifies certificates as any
-connection does, and accepts only the cluster from which its address was learned.
+A client that has lost its connection sends scouts to its *spare* addresses, which it has heard of
+but does not use yet (reconnect.py). Nothing ever waits for a scout, so an unreachable address
+delays nothing. A scout verifies certificates as any connection does, and accepts only the cluster
+from which its address was learned.
 
 The clients own the sockets (asyncio_lookout.py, blocking_socket.py), and pass the time to each call.
 """
@@ -129,7 +131,7 @@ class Lookout:
         return self.roster is not None and self.roster.leader not in (0, self._replica_id)
 
     def next(self, now_s: float) -> tuple[Address, float]:
-        """The address to try now, and how long to pause first."""
+        """Return the address to try now, and how long to pause first."""
         self._note_scouts()
         address, pause_s = self.addresses.next(now_s)
         if pause_s:
@@ -216,6 +218,8 @@ class Lookout:
         self._end_second()
 
     def _expect_successor(self, roster: frames.Roster) -> None:
+        """Go next to the follower with the lowest id, which campaigns first when the leader
+        dies."""
         if followers := roster.members.keys() - {roster.leader}:
             self.addresses.expect_successor(min(followers))
 
@@ -235,7 +239,8 @@ class Lookout:
         return self._second.welcome is not None
 
     def _consult_scouts(self, now_s: float) -> Redirect | None:
-        """The way to a leader that the current replica does not know of, if a scout has one."""
+        """Return a redirect to a leader that the current replica does not know of, if a scout has
+        learned of one. Also note when a scout confirms the current replica as the leader."""
         own, own_id = self.roster, self._replica_id
         named = [
             (roster.term, roster.leader)
@@ -255,6 +260,7 @@ class Lookout:
         return None
 
     def _note_scouts(self) -> None:
+        """Pass on to `addresses` what the scouts have found since the last call."""
         addresses = self.addresses
         for scout in self._scouts.values():
             if not scout.is_noted and scout.welcome is not None:

@@ -73,19 +73,24 @@ class Addresses:
     """The addresses of one cluster."""
 
     known: list[Address]
+    """The addresses that are tried in turn."""
     rng: random.Random = field(factory=random.Random)
     trust: Trust = field(factory=Trust, kw_only=True)
     reasons: dict[Address, str] = field(factory=dict[Address, str], init=False)
     """Each address's last failure, for error messages."""
     current: Address | None = field(default=None, init=False)
     _at: int = field(default=0, init=False)
+    """The index in `known` at which the search for the next address begins."""
     _hinted: Address | None = field(default=None, init=False)
+    """The address to try next, out of turn, because it probably leads to the leader."""
     _successor: Address | None = field(default=None, init=False)
     _attempts: int = field(default=0, init=False)
     _pause_s: float = field(default=PAUSE_S[0], init=False)
     _cold: dict[Address, _Cold] = field(factory=dict[Address, _Cold], init=False)
+    """The addresses that are avoided for now, because they have timed out."""
     _banned: set[Address] = field(factory=set[Address], init=False)
     given: tuple[Address, ...] = field(init=False)
+    """The addresses that the user has configured."""
     cluster_id: bytes = field(default=ANY_CLUSTER, init=False)
     """The cluster to which the learned addresses belong."""
     _advertised: dict[int, Address] = field(factory=dict[int, Address], init=False)
@@ -101,7 +106,7 @@ class Addresses:
         self.given = tuple(self.known)
 
     def copy(self) -> Addresses:
-        """What is known so far, for a client that runs beside this one."""
+        """Return a copy of what is known so far, for a client that runs beside this one."""
         other = copy(self)
         for each in fields(Addresses):
             setattr(other, each.name, copy(getattr(self, each.name)))
@@ -137,7 +142,7 @@ class Addresses:
         return not self.known
 
     def next(self, now_s: float) -> tuple[Address, float]:
-        """The address to try now, and how long to pause first."""
+        """Return the address to try now, and how long to pause first."""
         assert self.known, "no address is left to try"
         pause_s = 0.0
         if self._attempts and self._attempts % len(self.known) == 0:
@@ -151,7 +156,8 @@ class Addresses:
         return self.current, pause_s
 
     def pause_s(self) -> float:
-        """The next backoff, also for a client that retries on the same connection."""
+        """Return the next backoff, and lengthen the one after it. A client that retries on the same
+        connection uses it too."""
         pause_s, self._pause_s = (
             self._pause_s,
             min(self._pause_s * PAUSE_GROWTH, PAUSE_S[1]),
@@ -309,6 +315,7 @@ class Addresses:
         return min(order, key=lambda address: self._cold[address].until_s)
 
     def _advance(self, address: Address) -> None:
+        """Move on to the address after this one."""
         self._successor = None
         if address in self.known:
             self._at = (self.known.index(address) + 1) % len(self.known)

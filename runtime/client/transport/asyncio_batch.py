@@ -20,7 +20,8 @@ from ..request import Request
 
 Reply = TypeVar("Reply")
 Start = Callable[[bool], AsyncGenerator[None]]
-"""Begins `send_all`. The argument says whether the deadline applies to each command."""
+"""A function that begins `send_all`. Its argument says whether the deadline applies to each
+command, as for a stream, or to the whole call."""
 
 
 class Outcomes(Protocol):
@@ -126,7 +127,7 @@ async def send_all(
 
 
 def _oldest(batch: Batch) -> Request:
-    """The oldest request, ready to be awaited."""
+    """Return the oldest request, ready to be awaited."""
     request = batch.requests[0]
     request.loop = asyncio.get_running_loop()
     return request

@@ -18,6 +18,7 @@ SCAN_GAP_S = 2e-6
 """The minimum time between two scans, for each waiting request; it bounds their share of the CPU."""
 
 SPARE_S = 0.05
+"""How long after the timer its spare fires: see `Deadlines.set`."""
 EARLY_S = max(0.002, time.get_clock_info("monotonic").resolution)
 """How much too early an event loop may run a timer."""
 
@@ -31,6 +32,7 @@ class Deadlines:
     """When the timer fires. A request with an earlier deadline needs `set`."""
     _timers: list[asyncio.TimerHandle] = field(factory=list[asyncio.TimerHandle], init=False)
     _pace_s: float = field(default=-inf, init=False)
+    """When the callback of `call_after_pace` is next due."""
 
     def set(self, due_s: float) -> None:
         """Set the timer to this time on the running loop's clock; `inf` stops it."""

@@ -60,8 +60,8 @@ class Greeting:
         )
 
     def answer(self, frame: frames.Frame) -> bytes:
-        """What to send in return for a frame, which is usually nothing. Raises ProtocolError if the
-        peer has failed the challenge."""
+        """Return what to send in reply to a frame, which is usually nothing. Raises ProtocolError
+        if the peer has failed the challenge."""
         if self._has_sent_token:
             self._learn(frame)
         if not self._is_challenging:
@@ -89,6 +89,7 @@ class Greeting:
         return awaited is not None and hmac.compare_digest(proof.signature, awaited)
 
     def _learn(self, frame: frames.Frame) -> None:
+        """Keep the secret with which the client can later challenge other members."""
         trust = self.trust
         if isinstance(frame, Secret):
             self._offered = frame

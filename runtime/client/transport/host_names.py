@@ -33,12 +33,12 @@ class Lookup:
     _outcome: Future[list[str]] = field(factory=Future[list[str]])
 
     def take(self) -> list[str]:
-        """The IP addresses, or the error. The next attempt looks them up again."""
+        """Return the IP addresses, or raise the error. The next attempt looks them up again."""
         _unclaimed.pop((os.getpid(), self.address), None)
         return self._outcome.result()
 
     def run(self) -> None:
-        """The thread's work."""
+        """Do the lookup. This is the thread's function."""
         try:
             found = socket.getaddrinfo(*self.address, type=socket.SOCK_STREAM)
             self._outcome.set_result([str(each[4][0]) for each in found])
@@ -48,7 +48,7 @@ class Lookup:
 
 
 def look_up(address: Address) -> Lookup:
-    """The lookup that an earlier attempt has left, or else a new one."""
+    """Return the lookup that an earlier attempt has left unfinished, or else start a new one."""
     for key, each in list(_unclaimed.items()):
         if time.monotonic() - each.began_s > TAKE_OVER_S:
             _unclaimed.pop(key, None)
