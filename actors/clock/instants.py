@@ -17,7 +17,7 @@ def datetime_of(time_ns: int) -> datetime:
 
 
 def instant_ns(moment: object, name: str) -> int:
-    """The log time of an aware datetime. `name` names the argument in errors."""
+    """Convert an aware datetime to log time. `name` names the argument in errors."""
     if not isinstance(moment, datetime):
         raise ContextMisuse(f"`{name}` takes a datetime, not {type(moment).__name__}")
     if moment.utcoffset() is None:
@@ -26,7 +26,7 @@ def instant_ns(moment: object, name: str) -> int:
 
 
 def duration_ns(duration: object, name: str) -> int:
-    """The length of a timedelta. `name` names the argument in errors."""
+    """Convert a timedelta to nanoseconds. `name` names the argument in errors."""
     if not isinstance(duration, timedelta):
         raise ContextMisuse(f"`{name}` takes a timedelta, not {type(duration).__name__}")
     return duration // MICROSECOND * 1_000

@@ -1,13 +1,22 @@
-"""Keeps an outdated log time from the reads that run between entries.
+"""Hides log time from reads, such as queries, while that time is out of date.
 
-A read sees the time of the last entry. While that is too old, the logic process runs it within
-`hidden`: a read that asks for the time is aborted, and is run again after a new entry
-(runtime/logic/reads.py). If none can be written, the time is hidden only from guards and audiences,
-which then refuse.
+A read runs between entries, and sees the time of the last entry. On an idle cluster that may be an
+hour ago, so a query like this one would give a wrong answer:
 
-Guarantees: a read that ignores the time runs as fast as ever, since only the context's class changes.
-Nothing is hidden while an entry is applied, so none of this is replicated. Each context has its own
-`ReadTime`, so no machine affects another.
+    def is_open(self) -> bool:
+        return self.context.now < self.closes_at
+
+Writing an entry before every read would be slow, and most reads ignore the time. So while log time
+is too old, the logic process runs reads within `ReadTime.hidden`. A read that asks for the time is
+aborted, and runs again after a new entry (runtime/logic/reads.py).
+
+If the leader cannot write an entry, queries get the old time after all. The time is then hidden
+only from the code that decides on access: guards (`allow=`) and the audiences of events. If that
+code asks for the time, it refuses the caller, since a permission may have expired.
+
+Guarantees: a read that ignores the time runs as fast as ever, since hiding only swaps the context's
+class. Nothing is hidden while an entry is applied, so none of this is replicated. Each context has
+its own `ReadTime`, so no machine affects another.
 """
 
 from collections.abc import Callable
@@ -22,29 +31,32 @@ T = TypeVar("T")
 
 
 class TimeHidden(KeyboardInterrupt):
-    """Aborts a read that has asked for the time. `except Exception` does not catch it."""
+    """The exception that aborts a read which has asked for the time. `except Exception` does not
+    catch it."""
 
 
 @define(eq=False)
 class ReadTime:
-    """What the running reads may know of the time."""
+    """Whether the time is hidden from the reads of one context, and from which part of them."""
 
     obstacle: str = field(default="", init=False)
     """Why no entry can be written, if that is known. Anonymous clients may see this text."""
     is_hidden_from_guards_only: bool = field(default=False, init=False)
-    """Whether the time is hidden only from guards and audiences. If so, each guard must run in
-    `judge`, and so no query can run in C."""
+    """Whether the time is hidden only from guards and audiences. If so, each guard must be called
+    through `judge`. The fast path for queries in C does not do that, so it is not used then."""
     must_judge: bool = field(default=False, init=False)
-    """Whether a guard that is about to run has yet to go through `judge`."""
+    """Whether the next guard must be called through `judge`. It is false within `judge`."""
     _context: object = field(default=None, init=False, repr=False)
     """The context from which the time is hidden."""
     _is_hidden: bool = field(default=False, init=False)
+    """Whether asking for the time raises TimeHidden right now."""
     _refusals: int = field(default=0, init=False)
-    """How often the time was withheld. An app's bare `except` may catch TimeHidden, but not this."""
+    """How often the time was withheld. An app's bare `except` may swallow TimeHidden, and this
+    count still shows that the read has asked."""
 
     def hidden(self, context: object, obstacle: str, only_from_guards: bool) -> Self:
-        """Hide the time until the end of the `with` block. This is no `contextmanager`, since a
-        lone query would notice the cost of a generator."""
+        """Hide the time until the end of the `with` block. This does not use `contextmanager`,
+        since a generator would measurably slow down a single query."""
         self._context = context
         context.__class__ = _hiding_time(type(context))
         self._is_hidden = not only_from_guards
@@ -63,8 +75,8 @@ class ReadTime:
 
     @property
     def cause(self) -> str:
-        """What a guard's refusal adds, if anything. Every guard function adds it, since whether one
-        has read the time could show whether its actor exists."""
+        """The text to add to a guard's refusal, or "". It is added whether or not that guard has
+        asked for the time, since the difference could reveal whether the guard's actor exists."""
         return self.obstacle and f"{self.obstacle}, {NO_TIME_FOR_GUARDS}"
 
     def check(self) -> None:
@@ -75,13 +87,14 @@ class ReadTime:
             raise TimeHidden
 
     def count_refusals(self, read: Callable[..., T], *arguments: object) -> tuple[T, int]:
-        """Run a read. Returns its result, and how often the time was withheld from it."""
+        """Run a read, and return its result and how often the time was withheld from it."""
         before = self._refusals
         result = read(*arguments)
         return result, self._refusals - before
 
     def run(self, read: Callable[..., T], *arguments: object) -> T:
-        """Run a read. Raises TimeHidden if it has to wait for the time, even if it has caught that."""
+        """Run a read. Raise TimeHidden if it has asked for the hidden time, even if the read itself
+        has caught that exception."""
         result, refusals = self.count_refusals(read, *arguments)
         if refusals and self._is_hidden:
             raise TimeHidden
@@ -100,12 +113,15 @@ class ReadTime:
 
 
 def read_time_of(context: Any) -> ReadTime:
-    """The `ReadTime` of a context, which handlers must not see."""
+    """Return a context's `ReadTime`. It is a private attribute there, so that handlers do not use
+    it."""
     return context._read_time
 
 
 @cache
 def _hiding_time(cls: type) -> Any:
+    """Create a subclass of a context's class whose `time_ns` first checks whether the time is
+    hidden."""
     descriptor: Any = getattr(cls, "time_ns")  # noqa: B009 (the slot, and not its value)
 
     def read(context: object) -> int:

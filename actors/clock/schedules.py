@@ -1,4 +1,4 @@
-"""Recurring timers: when each run is due.
+"""Computes when each run of a schedule (a recurring timer) is due.
 
 A schedule is a timer that is set again, under the same id, just before its method runs. Both happen in
 one log entry, so each run happens exactly once. Cron expressions are read by cronsim, with the
@@ -10,7 +10,9 @@ from datetime import UTC, datetime, timedelta, tzinfo
 
 from attrs import evolve
 from msgspec import UNSET, UnsetType
-lazy from cronsim import CronSim, CronSimError  # Few applications need it.
+
+# Few applications need cronsim, so it is imported on first use.
+lazy from cronsim import CronSim, CronSimError
 
 from .. import _native
 from ..errors import ActorsError, ContextMisuse
@@ -41,7 +43,8 @@ def new_schedule(
     state: State,
     rules: Rules,
 ) -> tuple[Schedule, int]:
-    """The schedule that a handler asks for, still without an id, and the time of its first run."""
+    """Check the arguments of `context.schedule`. Return the schedule, which has no id yet, and the
+    time of its first run."""
     if (cron is None) == (every is None):
         raise ContextMisuse("schedule takes either a cron expression or every=timedelta")
     if every is not None:
@@ -55,7 +58,9 @@ def new_schedule(
         raise ContextMisuse('write a schedule as text: "0 9 * * MON", zone="Europe/Berlin"')
     else:
         schedule = Schedule(0, 0, cron, "UTC" if zone is None else str(zone), bool(catch_up))
-    mode = _native.swap_call_mode(0)  # The first use imports modules, and reads files.
+    # The first use imports modules and reads files, so suspend the checks of a handler's calls. The
+    # work also gets a fixed stack allowance, whatever the handler has left of its own.
+    mode = _native.swap_call_mode(0)
     try:
         first_ns = _native.call_with_stack(
             _native.STACK_CALLS_MIN, _next_run_ns, schedule, now_ns, now_ns, state.build, rules
@@ -75,10 +80,11 @@ def take_run(state: State, timer: Timer, rules: Rules) -> Timer:
     timers.take(timer.id)
     if schedule is None:
         return timer
+    # A schedule that does not catch up skips the runs that are already overdue.
     after_ns = timer.deadline_ns if schedule.catch_up else state.time_ns
     next_ns = _next_run_ns(schedule, timer.deadline_ns, after_ns, state.build, rules)
     if next_ns is not None:
-        # Under an older cluster version, the schedule was set without its mark.
+        # A schedule that was set under an older cluster version has no `tick` mark yet.
         tick = timer.tick or mark_of(schedule, rules)
         timers.restore(evolve(timer, deadline_ns=next_ns, tick=tick))
         timers.schedules[timer.id] = schedule
@@ -88,7 +94,8 @@ def take_run(state: State, timer: Timer, rules: Rules) -> Timer:
 
 
 def mark_of(schedule: Schedule, rules: Rules) -> Tick | UnsetType:
-    """The `Timer.tick` of this schedule's runs."""
+    """Return the `Timer.tick` of this schedule's runs, which marks a period of a second or less
+    (machine_state/ticks.py)."""
     return tick_of_schedule(schedule) if rules.timers_awaited else UNSET
 
 
@@ -99,13 +106,14 @@ def _utc_offset_s(zone: str, time_ns: int, build: bytes) -> int:
 
 
 def run_after(state: State, timer: Timer, rules: Rules) -> int | None:
-    """The time of the run that follows a schedule's pending one, if there is one."""
+    """Return the time of the run that follows a schedule's pending run, or None if there is
+    none."""
     schedule = state.timers.schedules[timer.id]
     return _next_run_ns(schedule, timer.deadline_ns, timer.deadline_ns, state.build, rules)
 
 
 def overdue_runs(state: State, timer: Timer, rules: Rules) -> Iterator[int]:
-    """The times of a schedule's runs that are due, from its pending one on."""
+    """Yield the times of a schedule's runs that are due by now, beginning with the pending run."""
     schedule = state.timers.schedules[timer.id]
     run_ns: int | None = timer.deadline_ns
     while run_ns is not None and run_ns <= state.time_ns:
@@ -114,13 +122,15 @@ def overdue_runs(state: State, timer: Timer, rules: Rules) -> Iterator[int]:
 
 
 def changes_zones(former_build: bytes, build: bytes) -> bool:
-    """Whether a build brings other time zone rules. Only then does it have to read the schedules."""
+    """Return whether `build` records other time zone rules than `former_build`. Only then must its
+    activation go through the schedules."""
     zones = environment_of(build).zones
     return bool(zones) and zones != environment_of(former_build).zones
 
 
 def check_zones(state: State, build: bytes) -> None:
-    """Raises ActorsError if this build cannot continue a schedule, because its tzdata is too old."""
+    """Raise ActorsError if this build cannot continue a schedule, because its tzdata lacks the
+    zone."""
     zones = environment_of(build).zones
     for schedule in state.timers.schedules.values() if changes_zones(state.build, build) else ():
         if schedule.cron and zone_of(schedule.zone, zones) is None:
@@ -131,8 +141,12 @@ def check_zones(state: State, build: bytes) -> None:
 
 
 def follow_new_zones(state: State, former_build: bytes, rules: Rules) -> None:
-    """Move each pending run to where a new build's zone rules put the same local time. Otherwise
-    the new rules could make that time come again, or have it pass unnoticed."""
+    """Move each pending run so that it keeps its local time under a new build's time zone rules.
+
+    Suppose that a run is due at 9:00, and the new rules put the zone's clocks back by an hour. Left
+    at its instant, the run would come at 8:00, and again at 9:00. With clocks put forward, 9:00
+    would pass without a run.
+    """
     old, new = environment_of(former_build).zones, environment_of(state.build).zones
     timers = state.timers
     for id, schedule in (
@@ -141,6 +155,7 @@ def follow_new_zones(state: State, former_build: bytes, rules: Rules) -> None:
         if old.get(schedule.zone) == new.get(schedule.zone) or not schedule.cron:
             continue
         timer, parked = timers.by_id[id], timers.parked.get(id)
+        # If the schedule is parked after a failure, its due time is in the parked copy.
         due_ns = (parked or timer).deadline_ns
         old_zone = zone_of(schedule.zone, old) if old else None
         moved_ns = _moved_run_ns(schedule, due_ns, old_zone, state.build, rules)
@@ -153,8 +168,13 @@ def follow_new_zones(state: State, former_build: bytes, rules: Rules) -> None:
 def _moved_run_ns(
     schedule: Schedule, due_ns: int, old_zone: tzinfo | None, build: bytes, rules: Rules
 ) -> int:
+    """Return the new due time of one pending run. `old_zone` is None if the former build recorded
+    no rules for the zone."""
+    # This is the first time from `due_ns` on that matches the expression under the new rules.
     match_ns = _next_run_ns(schedule, due_ns, due_ns - 1, build, rules) or due_ns
-    if old_zone is None:  # A run that is late is harmless. One that is early would be repeated.
+    # Without the old rules, only move the run later: a late run is harmless, while an early one
+    # would be repeated.
+    if old_zone is None:
         return match_ns if match_ns - due_ns <= SHIFT_MAX_NS else due_ns
     old_time, zone = datetime_of(due_ns).astimezone(old_zone), _zone(schedule.zone, build)
     is_unmoved = old_time.utcoffset() == old_time.astimezone(zone).utcoffset()
@@ -166,7 +186,8 @@ def _moved_run_ns(
 def _next_run_ns(
     schedule: Schedule, last_ns: int, after_ns: int, build: bytes, rules: Rules
 ) -> int | None:
-    """The first run after `after_ns`; None if there is none before log time ends."""
+    """Return the time of the first run after `after_ns`, or None if log time ends first. A fixed
+    period is counted from `last_ns`."""
     if schedule.every_ns:
         next_ns = after_ns + schedule.every_ns - (after_ns - last_ns) % schedule.every_ns
         return next_ns if next_ns < NEVER_NS else None
@@ -179,9 +200,11 @@ def _next_run_ns(
 
 
 def _matches(cron: str, after: datetime, zone: tzinfo, rules: Rules) -> Iterator[datetime]:
+    """Iterate over the times after `after` at which a cron expression matches in this zone."""
     local = after.astimezone(zone)
     try:
-        # cronsim allows for clock changes only if there are five fields.
+        # cronsim handles daylight saving time only for five fields. For six, match naive local
+        # times here, and then find when the zone's clocks show each.
         has_six = rules.six_fields_follow_clock_changes and len(cron.split()) == 6
         if has_six and _has_fixed_times(cron):
             on_the_clock = CronSim(cron, local.replace(tzinfo=None))
@@ -192,14 +215,16 @@ def _matches(cron: str, after: datetime, zone: tzinfo, rules: Rules) -> Iterator
 
 
 def _has_fixed_times(cron: str) -> bool:
-    """Whether the expression follows the clock on the wall, and not elapsed time."""
+    """Return whether the expression names its hours and minutes. If so, it follows the clock on the
+    wall across a change to daylight saving time. With a `*` there, it follows elapsed time."""
     minute, hour = cron.split()[-5:-3]
     return not minute.startswith("*") and not hour.startswith("*")
 
 
 def _first_occurrence(time: datetime, zone: tzinfo) -> datetime:
-    """When the zone's clocks first show this time. If they skip it, the end of that gap."""
+    """Return when the zone's clocks first show this time, or the end of the gap if they skip it."""
     local = time.replace(tzinfo=zone, fold=0)
+    # A skipped time does not survive the round trip through UTC.
     while local != local.astimezone(UTC).astimezone(zone):
         local = local.replace(second=0) + timedelta(minutes=1)
     return local

@@ -1,4 +1,5 @@
-"""The rules of time zones, as a build keeps them.
+"""The rules of time zones, as the log records them for the schedules of a build (one version of the
+app).
 
 The log records the rules of all zones with a build that has schedules, so its runs are due at the same
 times on a replica that has another release of tzdata. Only what schedules can need is kept: each
@@ -17,12 +18,17 @@ from zoneinfo import ZoneInfo
 from ..protocol.zone_files import INSTALLED_ZONES
 
 SINCE_S = 1_577_836_800
+"""The start of 2020, in seconds since 1970."""
 HEADER = Struct(">4sc15x6L")
+"""A TZif header: the magic number, the version, and the six counts that `_trimmed` unpacks."""
 TYPE = Struct(">lBB")
+"""A TZif local time type: the offset from UTC in seconds, the DST flag, and the index of its
+name."""
 
 
 def zone_of(name: str, recorded: Mapping[str, bytes]) -> tzinfo | None:
-    """The zone by the recorded rules, or without any by the installed ones; None if it is unknown."""
+    """Return a zone with the recorded rules, or with the installed rules if none are recorded.
+    Return None if the zone is unknown."""
     if name == "UTC":
         return UTC
     if recorded:
@@ -32,7 +38,7 @@ def zone_of(name: str, recorded: Mapping[str, bytes]) -> tzinfo | None:
 
 @cache
 def installed_rules() -> dict[str, bytes]:
-    """What the log records of the installed tzdata."""
+    """Return the trimmed rules of all zones in the installed tzdata, for the log to record."""
     return {name: _trimmed(_installed(name)) for name in sorted(INSTALLED_ZONES.names)}
 
 
@@ -51,17 +57,21 @@ def _trimmed(tzif: bytes) -> bytes:
     _, version, ut_flags, standard_flags, leaps, count, types, letters = HEADER.unpack_from(tzif)
     if version == b"\0":
         return tzif
-    # The file begins with the same data in 32 bits, for old readers.
+    # Skip the first data block, which has the same data with 32-bit times for old readers.
     at = HEADER.size + 5 * count + TYPE.size * types + letters + 8 * leaps
     at += standard_flags + ut_flags
+    # Read the number of transitions from the second header, and then their times.
     count = HEADER.unpack_from(tzif, at)[5]
     at += HEADER.size
     times = unpack_from(f">{count}q", tzif, at)
+    # `numbers` has the number of the type in force before the first transition, and after each.
     numbers, types_at = b"\0" + tzif[at + 8 * count : at + 9 * count], at + 9 * count
-    # The last earlier transition stays: the footer's rule takes effect after the last of all.
+    # Keep the last transition before SINCE_S too. It may be the last of all, and the rule in the
+    # file's footer applies only after the last transition.
     first = max(0, bisect_right(times, SINCE_S) - 1)
     offsets = [TYPE.unpack_from(tzif, types_at + TYPE.size * n)[0] for n in numbers[first:]]
     distinct, times = list(dict.fromkeys(offsets)), times[first:]
+    # Write an empty 32-bit block, the 64-bit block, and the original footer.
     return b"".join(
         (
             HEADER.pack(b"TZif", version, 0, 0, 0, 0, 1, 1) + TYPE.pack(0, 0, 0) + b"\0",

@@ -5,9 +5,9 @@ handler_code.py    checks a handler's bytecode when its class is defined
 handler_calls.py   checks the calls that a handler makes while it runs; with handler_calls.c
 logged_sources.py  answers calls of the clock and of randomness from the log; with logged_sources.c
 logged_zones.py    gives every `ZoneInfo` the log's rules; with logged_zones.c
-numpy_random.py    shows the check when NumPy's global generator is used
-stack_frames.py    whose code a frame runs
-caching.py         recognizes the functions that fill a cache, which that check leaves alone
+numpy_random.py    reports draws from NumPy's global generator to handler_calls.py
+stack_frames.py    tells whether a frame runs the app's code, a library's or an import
+caching.py         recognizes the functions that fill a cache, which handler_calls.py leaves alone
 breakpoints.py     what `breakpoint()` does in a handler
 address_hashes.py  finds results that depend on a set whose order differs in each process
 stack_allowance.py how many calls a handler may nest; with stack_allowance.c

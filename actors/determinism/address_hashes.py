@@ -20,6 +20,7 @@ class ReversedSets:
 
     is_active: ClassVar[bool] = False
     suspect: ClassVar[str] = ""
+    """A description of the last line that has read a set whose order was reversed."""
 
     def __enter__(self) -> None:
         _native.intercept_set_iteration(in_order)
@@ -33,7 +34,8 @@ class ReversedSets:
 
 
 def call_mode() -> int:
-    """The bit for the call mode of a new machine."""
+    """Return the flag that a new machine adds to its call mode, so that its handlers see the
+    reversed order."""
     return _native.REVERSED_SETS if ReversedSets.is_active else 0
 
 

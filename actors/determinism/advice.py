@@ -1,7 +1,8 @@
 """The sources of nondeterminism, and what a handler should use in place of each.
 
-Both checks give this advice. handler_calls.py puts it into replies, so it is replicated state:
-changing its wording requires a new rule (protocol/rules.py).
+Two checks give this advice: handler_code.py when a class is defined, and handler_calls.py while a
+handler runs. The latter puts it into replies, so it is replicated state: changing its wording
+requires a new rule (protocol/rules.py).
 """
 
 from typing import NamedTuple
@@ -13,6 +14,8 @@ class Hazard(NamedTuple):
     name: str
     remedy: str
     may_be_cached: bool = False
+    """Whether code often reads this only once and caches the result. Libraries and functions that
+    may cache are then allowed to read it (handler_calls.py)."""
 
 
 CLOCK = Hazard("the clock", "use context.time_ns")
@@ -27,6 +30,7 @@ SECRETS_REMEDY = (
 )
 """The remedy for `secrets` and `os.urandom`, wherever the text is not replicated."""
 RANDOMNESS_BEFORE_13 = RANDOMNESS._replace(remedy="use context.rng or context.uuid()")
+"""The wording that replies had before cluster version 13."""
 SHARED_GENERATOR = Hazard(
     "the state of the module `random`", "for repeatable numbers, create a random.Random(seed)"
 )

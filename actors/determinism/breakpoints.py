@@ -1,8 +1,9 @@
 """What `breakpoint()` does in a handler: nothing, unless somebody is debugging that handler.
 
-A replica has no terminal. A debugger would fail there, in a way that depends on the process's past,
-and so change the reply. Instead the line is noted, and the replica tells the operator how to get
-there. handler_calls.c diverts the call, from cluster version 11 on. None of this is state.
+A replica has no terminal. A debugger would fail there, in a way that depends on what the process
+has done before, and so replicas could give different replies. So the call is skipped and its line
+is recorded, and the replica tells the operator how to debug that command. handler_calls.c diverts
+the call, from cluster version 11 on. None of this is replicated.
 """
 
 import sys
@@ -22,7 +23,7 @@ hook is to run."""
 
 
 def always_stop(_: FrameType) -> bool:
-    """The `Debugger` of a test."""
+    """Stop at every breakpoint. This is the `Debugger` in tests."""
     return True
 
 

@@ -2,10 +2,14 @@
 through any module, and routes its float functions to portable_math.py. handler_calls.c and an audit
 hook divert those calls here, apart from those that the log answers (logged_sources.py).
 
-The outcome is replicated state, so changing the lists here requires a new rule (rules.py). It must
-not depend on a process's history, or on who is observing it. Imports, logging, debuggers, signal
-handlers and finalizers are therefore exempt. Libraries and functions that may cache can read, since
-they do so only on first use. One that certainly fills a cache may call anything, with a warning.
+The outcome is replicated state, so changing the lists here requires a new rule (rules.py). The
+outcome must not depend on what a process has done before, or on whether it is being logged or
+debugged. Imports, logging, debuggers, signal handlers and finalizers are therefore exempt. Caches
+need an exemption too, since a query may have filled one on a single replica. So a library, or a
+function that may keep a cache, can read files and the environment. A function that certainly fills
+a cache (caching.py) may call anything, and its author gets a warning.
+
+A *call mode* is a set of flags in C that says which of the diversions are active.
 
 The failure message has no file or line, because replicas of one build may differ in comments and
 file names. Each machine keeps the line outside its state (`RefusedCall.line`).
@@ -81,10 +85,11 @@ FUNCTIONS: tuple[tuple[object, str, Hazard], ...] = (
     (os, "stat lstat access readlink statvfs", READING),
     (os, "getpid getppid getuid getlogin getcwd uname cpu_count getloadavg", ENVIRONMENT),
 )
-"""Built-in functions that raise no audit event."""
+"""The built-in functions to intercept, since they raise no audit event. Each row has their owner,
+their names and their hazard."""
 PURE_WITH = {"localtime": 1, "gmtime": 1, "ctime": 1, "asctime": 1, "strftime": 2}
-"""The functions that are pure when given this many arguments. All replicas have the same time
-zone."""
+"""The functions that do not read the clock when given this many arguments, since the last one is
+then the time. Their results agree, because all replicas have the same time zone."""
 EVENTS = (
     ("Thread.start", THREADS),
     ("open os.listdir os.scandir", READING),
@@ -95,7 +100,8 @@ EVENTS = (
     ("tempfile.mkstemp tempfile.mkdtemp", OUTSIDE),
     ("os.environ os.putenv os.unsetenv socket.gethostname", ENVIRONMENT),
 )
-"""Audit events; `Thread.start` and `os.environ` are our own."""
+"""The audit events to check, with their hazards. `_add_hooks` raises `Thread.start` and
+`os.environ`, which Python lacks."""
 FLOAT_FUNCTIONS = (
     "pow exp exp2 expm1 log log2 log10 log1p cbrt sin cos tan asin acos atan atan2 "
     "sinh cosh tanh asinh acosh atanh erf erfc gamma lgamma"
@@ -105,17 +111,20 @@ CACHED_FUNCTIONS = frozenset({("tempfile", "_gettempdir"), ("uuid", "getnode")})
 """Functions that are exempt from the check, because the process caches their first result."""
 HOOKS = ("__post_init__", "__attrs_post_init__")
 IO_PACKAGES = frozenset({"tempfile", "subprocess", "urllib"})
-"""These packages make different calls on first use than later, so all of them count as I/O."""
+"""These packages make different calls on first use than later. So any call from them is reported as
+I/O, and the error has the same text on every replica."""
 TRIAL_MODE = CHECKED_CALLS | _native.LOGGED_SOURCES
-"""Outside of a transaction, the log answers nothing, so this mode refuses every source."""
+"""The call mode of `is_nondeterministic`. The log answers nothing outside of a transaction, so this
+mode refuses even the clock and `random`."""
 MODULE_GENERATOR = vars(random)["_inst"]
 """The generator whose methods are the functions of the module `random`."""
 ACTORS = __name__.removesuffix("determinism.handler_calls")
 MACHINE = f"{ACTORS}machine.", f"{ACTORS}releases.", f"{ACTORS}checks.warnings."
-"""The packages whose frames are below those of the app's code."""
+"""The packages that call the app's code. A walk up the stack ends at the first frame of theirs."""
 
 _import_locks: object = getattr(sys.modules["_frozen_importlib"], "_module_locks", True)
-"""Empty unless a module is being imported, which saves most sums a walk over the stack."""
+"""importlib's locks. They are empty unless a module is being imported, so most calls of `sum` need
+not search the stack for an import."""
 
 
 def install(actors: Iterable[type]) -> None:
@@ -127,7 +136,7 @@ def install(actors: Iterable[type]) -> None:
 
 
 def patch_interpreter() -> None:
-    """Divert the calls, in the modes that ask for it."""
+    """Install the diversions. Each takes effect only while the call mode has its flag."""
     _add_hooks()
     _intercept_functions()
 
@@ -143,7 +152,8 @@ def is_nondeterministic(function: Callable[[], object]) -> bool:
 
 
 def _intercept_functions() -> None:
-    """Functions that a test has currently patched are left for the next machine."""
+    """Divert the built-in functions. A function that a test has currently patched is skipped, and
+    is diverted when the next machine is created."""
     # time-machine patches the same slots, and restores their old contents when it stops.
     travel = getattr(sys.modules.get("time_machine"), "escape_hatch", None)
     is_travelling = travel is not None and travel.is_travelling()
@@ -162,6 +172,9 @@ def _intercept_functions() -> None:
 def _intercept(
     owner: object, name: str, mode: int, substitute: Callable[..., Any], *only: object
 ) -> None:
+    """Divert a built-in function to `substitute` in this call mode. The substitute gets the
+    original function, and then the arguments. If `only` has an object, only its method is
+    diverted."""
     function = getattr(owner, name, None)
     if not isinstance(function, BuiltinFunctionType) or function.__name__ != name:
         return
@@ -187,6 +200,8 @@ def _add_hooks() -> None:
 def _with_event(
     method: Callable[..., Any], hook: Callable[..., None], event: str
 ) -> Callable[..., Any]:
+    """Wrap a method so that it first reports an audit event to the hook."""
+
     @wraps(method)
     def call(*arguments: object) -> Any:
         hook(event, ())
@@ -196,7 +211,11 @@ def _with_event(
 
 
 def _portable(original: Callable[..., float], /, *arguments: Any) -> float:
-    if any(map(is_import, _frames())):  # Another process may import it outside of any handler.
+    """Stand in for a function of `math`, and return the result that is the same on every
+    machine."""
+    # An import gets the C library's result, since another process may import the same module
+    # outside of any handler.
+    if any(map(is_import, _frames())):
         return original(*arguments)
     return _portable_call()(original, arguments)
 
@@ -209,6 +228,7 @@ def _version_of_sum(wanted: int) -> int:
 
 @cache
 def _portable_call() -> Callable[[Callable[..., float], tuple[Any, ...]], float]:
+    """Load portable_math.py, give its tables to the fast path in C, and return its `call`."""
     _native.set_float_tables(tables())
     return call
 
@@ -216,6 +236,7 @@ def _portable_call() -> Callable[[Callable[..., float], tuple[Any, ...]], float]
 def _checked(
     source: Hazard, original: Callable[..., Any], /, *arguments: Any, **keywords: Any
 ) -> Any:
+    """Stand in for one of FUNCTIONS: check the call unless it is pure, and then make it."""
     name = original.__name__
     if len(arguments) != PURE_WITH.get(name) or arguments[-1] is None:
         _check(source, f"{name}()")
@@ -239,13 +260,16 @@ def _draw_from_numpy(event: str, _details: tuple[Any, ...]) -> None:
 
 
 def _is_of_context(frame: FrameType) -> bool:
-    """Whether the frame runs a context's own code. The context of a test has a generator for its
-    UUIDs."""
+    """Return whether the frame runs a context's own code. That is exempt, since the context of a
+    test draws its UUIDs from a generator."""
     module = str(frame.f_globals.get("__name__")).removeprefix(ACTORS)
     return module in ("context", "machine.transaction_context")
 
 
 def _seed(original: Any, /, *arguments: Any) -> Any:
+    """Stand in for `seed` and `setstate`. Seeding from the system's randomness fails the handler,
+    as does changing the generator of the module `random`. Any other generator may be drawn from
+    afterwards."""
     generator, call = original.__self__, f"{original.__name__}()"
     if call == "seed()" and (len(arguments) != 1 or arguments[0] is None):
         _check(RANDOMNESS, call)
@@ -257,17 +281,19 @@ def _seed(original: Any, /, *arguments: Any) -> Any:
 
 
 def _audited(source: Hazard, event: str, details: tuple[Any, ...]) -> None:
+    """Check an audit event. An in-memory database and the files of time zones are allowed."""
     if event == "sqlite3.connect" and details[0] == ":memory:":
         return
     zones = getattr(sys.modules.get("zoneinfo"), "TZPATH", ())
     if event == "open" and str(details[0]).startswith(zones):
-        return  # ZoneInfo opens it from C, so no frame shows it.
+        return  # ZoneInfo opens its files from C, so no frame would show that the caller is exempt.
     is_writing = event == "open" and details[2] & (os.O_WRONLY | os.O_RDWR)
     _check(OUTSIDE if is_writing else source, event)
 
 
 def _refuse_pdb(_event: str, _details: tuple[Any, ...]) -> None:
-    """`pdb.set_trace()` cannot be skipped as `breakpoint()` is, but it can fail alike everywhere."""
+    """Fail a handler that starts pdb. `pdb.set_trace()` cannot be skipped as `breakpoint()` is, but
+    it can fail in the same way on every replica."""
     if BREAKPOINTS.debugger is None and RUNNING_ENTRY.rules.breakpoints_skipped:
         refusal = RefusedCall("a replica has no terminal for pdb: write breakpoint() instead")
         refusal.line = f"pdb at {running_line()}"
@@ -276,7 +302,7 @@ def _refuse_pdb(_event: str, _details: tuple[Any, ...]) -> None:
 
 
 def _check(source: Hazard, call: str) -> None:
-    """Fail the running handler, unless the caller is exempt."""
+    """Fail the running handler for making this call, unless a function on the stack is exempt."""
     frames: list[FrameType] = []
     for frame in _frames():
         if package_of(frame) in EXEMPT or is_import(frame) or frame.f_code.co_name == "__del__":
@@ -309,6 +335,7 @@ def _check(source: Hazard, call: str) -> None:
             at=Place(caching.f_code.co_filename, caching.f_lineno),
         )
         return
+    # The call is refused. Name the innermost and the outermost frame outside the standard library.
     ends = app_frames[:1] + app_frames[1:][-1:]
     locations = (f"{frame.f_code.co_filename}:{frame.f_lineno}" for frame in ends)
     # Lambdas and comprehensions count as their function: not every Python gives them a frame.
@@ -341,7 +368,8 @@ def _special_remedy(source: Hazard, frames: list[FrameType]) -> str:
 
 
 def _frames() -> Iterator[FrameType]:
-    """The frames from the intercepted call up to the handler."""
+    """Yield the frames from the intercepted call outward to the handler, without this module's
+    own."""
     frame: FrameType | None = sys._getframe(2)  # pyright: ignore[reportPrivateUsage]
     while frame is not None:
         module = str(frame.f_globals.get("__name__"))
@@ -353,9 +381,9 @@ def _frames() -> Iterator[FrameType]:
 
 
 def _may_cache(frame: FrameType) -> bool:
-    """Whether this function can cache what it reads outside of the state. If so, a query may have
-    filled the cache on one replica, and only the others would refuse.
-    """
+    """Return whether this function has somewhere to cache a value outside of the state: a cache
+    decorator, a global, or an object that is no attrs instance. If so, a query may have filled the
+    cache on one replica, and only the other replicas would make the call and fail."""
     code, names = frame.f_code, frame.f_globals
     first = code.co_varnames[0] if code.co_argcount else ""
     return (

@@ -1,9 +1,9 @@
 """Gives every `ZoneInfo` the rules that the running entry's build has recorded (protocol/zone_files.py).
 
-A zone may have been loaded from the system's files long before, as a module's constant or by a library.
-So it keeps its identity, and logged_zones.c passes each question on to a zone with the recorded rules. That
-also holds between handlers, since indexes and snapshots compare datetimes. In a handler, exactly the
-recorded names exist.
+A zone may have been loaded from the system's files long before, as a module's constant or by a
+library. Such an object cannot be replaced, so logged_zones.c forwards its methods to a second zone
+that has the recorded rules. The forwarding is active between handlers too, since indexes and
+snapshots compare datetimes. In a handler, `ZoneInfo(name)` accepts exactly the recorded names.
 """
 
 import sys

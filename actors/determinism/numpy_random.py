@@ -1,4 +1,5 @@
-"""Shows the check of calls when NumPy's global generator is used, as it is by pandas and SciPy too.
+"""Reports each draw from NumPy's global generator, which pandas and SciPy use too, to the check of
+a handler's calls (handler_calls.py).
 
 NumPy is compiled, so none of its calls can be intercepted. But it lets a program replace that generator,
 and takes the generator's lock for each draw. The replacement gives the same numbers.
@@ -16,7 +17,8 @@ Hook = Callable[[str, tuple[object, ...]], None]
 
 
 class _WatchedLock:
-    """Reports each draw, unless the running command has seeded the generator."""
+    """A lock for the generator that reports each draw, unless the running command has seeded the
+    generator."""
 
     def __init__(self, lock: Any, hook: Hook) -> None:
         self._lock = lock
@@ -27,7 +29,8 @@ class _WatchedLock:
 
     def __exit__(self, *_: object) -> None:
         self._lock.release()
-        if id(self) not in SEEDED:  # Only now, since seeding takes the lock too.
+        # Test this on release and not on acquisition, since seeding takes the lock too.
+        if id(self) not in SEEDED:
             self._hook(EVENT, ())
 
 
@@ -46,7 +49,7 @@ def watch_numpy(hook: Hook) -> None:
             note_seeded(lock)
         base._legacy_seeding(generator, value)
 
-    # A saved state names its generator's class.
+    # The subclass keeps the name of its base, since a saved state names its generator's class.
     watched = type(base.__name__, (base,), {"lock": lock, "_legacy_seeding": seed})(0)
     state = random.get_state(legacy=False)
     random.set_bit_generator(watched)

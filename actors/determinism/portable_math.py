@@ -1,9 +1,10 @@
 """Integer implementations of the `math` functions whose last bit depends on the CPU and the C
 library. Handlers get these instead (handler_calls.py).
 
-Numbers are fixed-point, in units of 2 ** -bits, with enough bits that the result is the nearest
-float unless it lies almost exactly between two. Even then it is deterministic. The results are
-replicated state: changing any step here requires a new rule (rules.py).
+Numbers are fixed-point: the integer `n` stands for `n / 2 ** bits`. Arguments and results of the
+type `int` have that form. There are enough bits that the result is the nearest float unless it lies
+almost exactly between two. Even then it is deterministic. The results are replicated state:
+changing any step here requires a new rule (rules.py).
 
 Most calls never get here, because nearest_float.c proves that the C library's result is the same.
 
@@ -17,10 +18,16 @@ from functools import cache, lru_cache
 from typing import Any
 
 BITS = 104
+"""The usual precision, which is about twice that of a float."""
 TABLE_BITS = 7
+"""How many leading bits of a number select its entry in the table of logarithms."""
 EXACT_POWER_MAX = 64
+"""A power with a whole exponent up to this size is computed exactly, as a fraction."""
 EXP_STEPS, QUARTER_STEPS = 256, 128
+"""The steps of nearest_float.c's tables: of `exp` from 0 to log(2), and of `sin` to pi / 2."""
 STIRLING_MIN = 100
+"""The least argument for which Stirling's series is used. A smaller one is first raised by the
+recurrence of the gamma function."""
 STIRLING = (
     (1, 12), (-1, 360), (1, 1260), (-1, 1680), (1, 1188), (-691, 360360), (1, 156),
     (-3617, 122400), (43867, 244188), (-174611, 125400), (77683, 5796),
@@ -29,13 +36,13 @@ STIRLING = (
 
 
 def call(original: Callable[..., float], arguments: tuple[Any, ...]) -> float:
-    """The portable result of this `math` function for the arguments."""
+    """Return the portable result of this `math` function for the arguments."""
     name, result = original.__name__, original(*arguments)
     if name == "log" and len(arguments) == 2:
         return call(original, arguments[:1]) / call(original, arguments[1:])
     if not math.isfinite(result) or (not result and name != "lgamma"):
         return result
-    # The integer may be of any size.
+    # An integer may be too large for a float, so it is not converted.
     if name in ("log", "log2", "log10") and isinstance(arguments[0], int):
         return FUNCTIONS[name](*arguments)
     numbers = [*map(float, arguments)]
@@ -45,12 +52,13 @@ def call(original: Callable[..., float], arguments: tuple[Any, ...]) -> float:
 
 
 def tables() -> bytes:
-    """The constants of nearest_float.c."""
+    """Compute the constants of nearest_float.c, as an array of doubles."""
     bits = 160
     exp_step, angle_step = _log_of_2(bits) // EXP_STEPS, _pi(bits) // (2 * QUARTER_STEPS)
     floats: list[float] = []
 
     def split(number: int, count: int) -> None:
+        """Append `count` floats whose sum approximates a fixed-point number."""
         for _ in range(count):
             floats.append(_float(number, bits))
             number -= _fixed(floats[-1], bits)
@@ -72,21 +80,23 @@ def tables() -> bytes:
 
 
 def _bits(x: float) -> int:
-    """The precision needed when the result is as small as the argument."""
+    """Return the precision that is needed when the result is as small as the argument."""
     return BITS + max(0, -math.frexp(x)[1])
 
 
 def _fixed(x: float, bits: int) -> int:
+    """Convert a float to fixed point."""
     numerator, denominator = x.as_integer_ratio()
     return (numerator << bits) // denominator
 
 
 def _float(number: int, bits: int) -> float:
+    """Convert a fixed-point number to the nearest float."""
     return number / (1 << bits) if bits >= 0 else float(number << -bits)
 
 
 def _odd_series(x: int, bits: int, sign: int) -> int:
-    """atanh of a small x >= 0; with sign -1, atan."""
+    """Sum the series of atanh for a small x >= 0. With `sign` -1, sum that of atan."""
     total, square, divisor, factor = 0, x * x >> bits, 1, 1
     while x:
         total += factor * (x // divisor)
@@ -96,6 +106,7 @@ def _odd_series(x: int, bits: int, sign: int) -> int:
 
 @cache
 def _pi(bits: int) -> int:
+    """Compute pi by Machin's formula."""
     one, wide_bits = 1 << bits + 16, bits + 16
     return (
         16 * _odd_series(one // 5, wide_bits, -1) - 4 * _odd_series(one // 239, wide_bits, -1) >> 16
@@ -104,7 +115,7 @@ def _pi(bits: int) -> int:
 
 @lru_cache(maxsize=4096)
 def _table_log(top: int, bits: int) -> int:
-    """log(top / 2 ** TABLE_BITS)."""
+    """Return log(top / 2 ** TABLE_BITS)."""
     one, wide_bits = 1 << TABLE_BITS, bits + 16
     return 2 * _odd_series((top - one << wide_bits) // (top + one), wide_bits, 1) >> 16
 
@@ -114,7 +125,8 @@ def _log_of_2(bits: int) -> int:
 
 
 def _log(number: int, scale: int, bits: int) -> int:
-    """log(number / 2 ** scale)."""
+    """Return log(number / 2 ** scale), as the sum of a power of two, a table entry and a short
+    series."""
     exponent = number.bit_length() - 1
     mantissa = number << bits >> exponent
     top = mantissa >> bits - TABLE_BITS
@@ -131,9 +143,11 @@ def _log_of(x: float, bits: int = BITS + 53) -> int:
 
 
 def _exp(x: int, bits: int) -> tuple[int, int]:
-    """e ** x, and the bits of this result."""
+    """Return e ** x, and the number of fractional bits that the result has."""
     twos, rest = divmod(x, _log_of_2(bits))
-    bits += TABLE_BITS  # This divides `rest`, and the squares below make up for it.
+    # Adding bits divides `rest` by 2 ** TABLE_BITS, so that the series converges sooner. The
+    # squaring below makes up for that.
+    bits += TABLE_BITS
     total, term, count = 1 << bits, rest, 1
     while term:
         total, count = total + term, count + 1
@@ -144,6 +158,7 @@ def _exp(x: int, bits: int) -> tuple[int, int]:
 
 
 def _exp_fixed(x: int, bits: int) -> int:
+    """Return e ** x with `bits` fractional bits."""
     number, scale = _exp(x, bits)
     return number >> scale - bits if scale > bits else number << bits - scale
 
@@ -160,16 +175,17 @@ def _sin(x: int, bits: int) -> int:
 
 
 def _sin_of(x: float, quarters: int) -> tuple[int, int]:
-    """sin(x + quarters * pi / 2) and its bits. A float may be within 2 ** -61 of a zero."""
+    """Return sin(x + quarters * pi / 2), and its number of fractional bits. A float may lie within
+    2 ** -61 of a zero of the sine, so 61 more bits are used."""
     bits = BITS + 61 + abs(math.frexp(x)[1])
     return _sin(_fixed(x, bits) + quarters * _pi(bits) // 2, bits), bits
 
 
 def _angle(y: int, x: int, bits: int) -> float:
-    """atan2."""
+    """Return atan2(y, x) as a float."""
     small, large = sorted((abs(y), abs(x)))
     one, tangent = 1 << bits, (small << bits) // large
-    for _ in range(3):  # Each halves the angle.
+    for _ in range(3):  # Each round halves the angle, so that the series converges sooner.
         tangent = (tangent << bits) // (one + math.isqrt(one * one + tangent * tangent))
     angle = 8 * _odd_series(tangent, bits, -1)
     if abs(y) > abs(x):
@@ -191,7 +207,7 @@ def _erf(x: float, bits: int) -> int:
 
 
 def _log_gamma(x: int, bits: int) -> int:
-    """log(abs(gamma(x)))."""
+    """Return log(abs(gamma(x))), by Stirling's series, and by the reflection formula for x < 0."""
     one, pi = 1 << bits, _pi(bits)
     if x < 0:
         sine = _sin(x % one * pi >> bits, bits)
@@ -237,7 +253,8 @@ def _atan2(y: float, x: float) -> float:
 
 
 def _arc(x: float, *, of_sine: bool) -> float:
-    bits = _bits(x) + 27  # acos next to 1 is as small as that.
+    """Return asin(x), or acos(x) if `of_sine` is false."""
+    bits = _bits(x) + 27  # For an x next to 1, acos is as small as 2 ** -27.
     side = _fixed(x, bits)
     other = math.isqrt((1 << 2 * bits) - side * side)
     return _angle(side, other, bits) if of_sine else _angle(other, side, bits)
@@ -257,7 +274,7 @@ def _tanh(x: float) -> float:
 
 
 def _area(x: float, sign: int) -> float:
-    """asinh; with sign -1, acosh."""
+    """Return asinh(x). With `sign` -1, return acosh(x)."""
     bits = _bits(x) + 27
     number = _fixed(abs(x), bits)
     root = math.isqrt(number * number + (sign << 2 * bits))

@@ -5,10 +5,11 @@ accepts commands, in the body of a TIME entry, and the machine mixes it into the
 backup does not repeat the numbers that followed it. A command's numbers are keyed BLAKE2b over its
 position and a counter. Anyone who can read the log or a snapshot can compute them.
 
-UUIDs have a second key, which the entropy in a build's record creates (protocol/build_record.py). From
-cluster version 16, `context.rng` uses it too. Both kinds of entry refresh it. So a leader that has
-written a record adds a TIME entry only if the app `uses_secure_rng`. Without the second key, as in old
-logs and in tests, UUIDs follow from the log position.
+UUIDs have a second key, which the entropy in a build's record creates (protocol/build_record.py).
+From cluster version 16, `context.rng` uses it too. The entropy of a record and of a TIME entry both
+refresh that second key. So a leader that has written a record needs a TIME entry only for the first
+key, and adds one only if the app `uses_secure_rng`. Without the second key, as in old logs and in
+tests, UUIDs follow from the log position.
 """
 
 import gc
@@ -40,19 +41,22 @@ OWN = __name__.partition(".")[0]
 
 
 def mix_entropy(key: bytes, entropy: bytes) -> bytes:
-    """The next key."""
+    """Mix entropy into a key, and return the new key."""
     return blake2b(entropy, key=key, digest_size=KEY_BYTES, person=b"leftfold key").digest()
 
 
 def secret_uuid(key: bytes, index: int, ordinal: int, count: int) -> int:
-    """The UUID, as an integer, that a command draws after `count` others."""
-    # BLAKE2 resists length extension, so the key may share one block with the position.
+    """Return, as an integer, the UUID that the command at this position draws after `count`
+    others."""
+    # BLAKE2 resists length extension, so the key can simply be hashed along with the position, in a
+    # single block.
     digest = blake2s(_pack_uuid_origin(b"uuid", key, index, ordinal, count)).digest()
     return int.from_bytes(digest) & UUID_RANDOM_BITS | UUID_VERSION_4
 
 
 class SecureRandom(Random):
-    """The numbers of one command. `origin` is its index, ordinal and log time."""
+    """The random generator of one command. `origin` has the command's index, ordinal and log
+    time."""
 
     def __new__(cls, key: bytes, origin: tuple[int, int, int]) -> Self:
         return super().__new__(cls)
@@ -84,8 +88,9 @@ class SecureRandom(Random):
         return self.getrandbits(FLOAT_BITS) / (1 << FLOAT_BITS)
 
     def draw_in_c(self) -> None:
-        """Move the drawing into C. Call this before the first number. The numbers stay the same,
-        but not the errors for wrong arguments, which old logs may hold."""
+        """Move the drawing into C. Call this before the first number. The numbers stay the same.
+        The errors for wrong arguments differ, so the Python methods remain for old logs, whose
+        replies may hold those errors."""
         bits = _native.RandomBits(partial(_block_at, self._hash))
         self.getrandbits = bits.getrandbits
         self.random = bits.random
@@ -103,18 +108,19 @@ def _block_at(keyed: blake2b, number: int) -> bytes:
 
 
 def uses_secure_rng(actors: Iterable[type]) -> bool:
-    """Whether `secure_rng` occurs in the code of these classes' modules, or of the application's
-    modules that they refer to. Installed libraries are not searched."""
+    """Return whether `secure_rng` occurs in the code of these classes' modules, or of the
+    application's modules that they refer to. Installed libraries are not searched."""
     roots = {base.__module__ for cls in actors for base in cls.__mro__}
     packages = {name.partition(".")[0] for name in roots} - {OWN}
     pending: list[object] = [*actors, *(sys.modules.get(name) for name in roots)]
     seen: set[int] = set()
 
     def is_own(name: str) -> bool:
+        """Return whether this module belongs to the app."""
         top = name.partition(".")[0]
         if top in sys.stdlib_module_names:
             return False
-        if top == OWN:  # A bundled app.
+        if top == OWN:  # A module of leftfold counts only if it is one of the bundled apps.
             return name in roots and name.count(".") > 1 and not name.endswith(".actor")
         file = getattr(sys.modules.get(name), "__file__", None) or ""
         return top in packages or is_declared_own(top) or not is_installed(file)
@@ -146,7 +152,7 @@ def _mentions(code: CodeType) -> bool:
 
 
 def _unwrapped(value: object, depth: int) -> Iterator[object]:
-    """The modules, classes and functions that a value is or wraps."""
+    """Yield the modules, classes and functions that a value is or wraps."""
     if issubclass(type(value), CODE_TYPES):
         yield value
     elif depth and len(referents := gc.get_referents(value)) <= REFERENTS_MAX:

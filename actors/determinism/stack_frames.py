@@ -1,4 +1,6 @@
-"""Tells whose code a frame on a handler's stack runs. Replicated outcomes depend on the answers."""
+"""Tells whether a frame on a handler's stack runs the app's code, a library's, an import or a
+debugger. handler_calls.py uses that to exempt calls from its check, so replicated outcomes depend
+on the answers."""
 
 import sys
 from collections.abc import Iterable
@@ -10,7 +12,8 @@ from ..app_modules.own_packages import is_declared_own
 from ..protocol.file_paths import is_installed
 
 EXEMPT = frozenset({
-    # These packages only report, as each replica is configured, and return nothing.
+    # These packages only report, in whatever way each replica is configured. They return nothing to
+    # the handler.
     "logging", "warnings", "_py_warnings", "traceback", "linecache", "structlog", "loguru", "rich",
     "sentry_sdk", "opentelemetry", "prometheus_client",
     # These load tables on first use.
@@ -18,7 +21,7 @@ EXEMPT = frozenset({
     # Debuggers, and finalizers.
     "bdb", "pdb", "pydevd", "_pydevd_bundle", "_pydevd_sys_monitoring", "coverage", "weakref",
 })  # fmt: skip
-"""The packages that are exempt from the check."""
+"""The packages whose calls of the clock, of files and the like never fail a handler."""
 
 _app_packages: set[str] = set()
 """The packages that define actors."""
@@ -31,19 +34,19 @@ def note_app_packages(actors: Iterable[type]) -> None:
 
 
 def package_of(frame: FrameType) -> str:
-    """The top-level package of a frame's module."""
+    """Return the top-level package of a frame's module."""
     return str(frame.f_globals.get("__name__")).partition(".")[0]
 
 
 def is_import(frame: FrameType) -> bool:
-    """Whether the frame is importing a module."""
+    """Return whether the frame is importing a module."""
     return frame.f_code.co_filename.startswith("<frozen importlib")
 
 
 def is_of_library(frame: FrameType) -> bool:
-    """Whether the frame belongs to an installed package other than the handler's own, which
-    may be installed on one replica and loaded from the log on another.
-    """
+    """Return whether the frame belongs to a library: an installed package that is not the app's
+    own. The app's package must never count, since it may be installed on one replica and loaded
+    from the log on another."""
     if not is_installed(frame.f_code.co_filename):
         return False
     package = package_of(frame)
@@ -51,9 +54,11 @@ def is_of_library(frame: FrameType) -> bool:
 
 
 def is_bystander(frame: FrameType) -> bool:
-    """Whether this is a signal handler or a trace function, which receive the frame that they
-    interrupt, a callback of `sys.monitoring`, which receives that frame's code, or a method of the
-    stream that `print` writes to.
+    """Return whether the frame runs code that observes the handler, and is not part of it.
+
+    Such code is recognized by its arguments. A signal handler or a trace function receives the
+    frame that it interrupts. A callback of `sys.monitoring` receives that frame's code. A method of
+    the stream that `print` writes to receives that stream.
     """
     code, values, caller = frame.f_code, frame.f_locals, frame.f_back
     arguments: list[object] = [

@@ -1,5 +1,6 @@
 """What the machine reads from the log and writes to clients. All of it is replicated state.
 
+assigned_ids.py      the ids that the log gives to named classes
 slot_layout.py       the bytes of commands, replies and events; slot_layout.h for C
 build_parts.py       a build whose sources take several entries
 build_bodies.py      what an entry that may change the build says
@@ -8,7 +9,7 @@ zone_files.py        the time zones that every replica knows, and their rules
 time_bodies.py       the kinds of TIME entries, and their bytes
 guest_sessions.py    the session ids that no user can have
 rules.py             which of leftfold's behaviors are active as of an entry
-entry_rules.py       those of the entry that is being applied
+entry_rules.py       the rules of the entry that is being applied
 wordings.py          the errors that version 10 has reworded, with both texts
 failure.py           the codes and the text of failures
 error_texts.py       recognizes the errors that have only a text

@@ -1,12 +1,14 @@
-"""The ids of actor types and messages that have a name in place of a number.
+"""Assigns ids to the actor types and messages that an app identifies by name, and not by a number
+of its own choice.
 
 An id has 16 bits on the wire, and hashes of that size collide, so the log assigns the ids. Its
 table of names and ids is replicated state, and grows at each entry that activates a build with new
 names. An id is never reassigned, so a client may cache a cluster's ids indefinitely. Ids are
 private to one log: anything that leaves it, such as a post or an export, carries the name.
 
-A new name gets the first free id at or after its hash. Logs with different histories therefore
-rarely differ, and an `App` has its own ids for use without a log.
+A new name gets the first free id at or after its hash. So two logs usually give a name the same id,
+even if they have seen different builds. An `App` that runs without a log assigns ids in the same
+way.
 """
 
 from collections.abc import Iterable, Mapping
@@ -21,21 +23,28 @@ ACTOR = "@"
 
 
 class Claim(NamedTuple):
-    """What one class of an app asks of the table."""
+    """One class's request for an id."""
 
     names: tuple[str, ...]
     """The current name, then the former ones; empty if the class has only a number."""
     id: int | None
+    """The number that the app has chosen for the class, if any."""
     is_actor: bool
     shown: str
+    """The class's name in error messages."""
 
 
 def assign(
     table: Mapping[str, int], claims: Iterable[Claim], retired: Iterable[Claim] = ()
 ) -> dict[str, int]:
-    """Return the table with an id for each name. `retired` are the previous build's claims, whose
-    numbers may still be in use. Raises DefinitionError if a number belongs to another name.
+    """Return a copy of the table with an id for each claim's current name. A renamed class keeps
+    the id of its former name.
+
+    `retired` has the previous build's claims, whose numbers may still be in use and so are not
+    assigned. Raise DefinitionError if a chosen number belongs to another name.
     """
+    # The classes with chosen numbers come first. Sorting makes the result independent of their
+    # order in the App.
     table, claims = dict(table), sorted(claims, key=lambda claim: (claim.id is None, claim.names))
     named = {(name.startswith(ACTOR), id): name for name, id in table.items()}
     taken = {*named, *((known.is_actor, known.id) for known in (*claims, *retired))}
@@ -49,6 +58,7 @@ def assign(
         if id is None:
             id = _free_id(claim, taken)
             taken.add((claim.is_actor, id))
+        # No two classes may end up with the same name, or with the same id.
         for identity in (claim.names[0], (claim.is_actor, id)):
             other = owners.setdefault(identity, claim)
             if other is not claim:
@@ -63,10 +73,13 @@ def assign(
 def _check_number(
     claim: Claim, id: int | None, owner: str | None, table: Mapping[str, int]
 ) -> None:
+    """Check a class that has chosen its number. `id` is what the table has for its names, or else
+    that number, and `owner` is the name to which the table gives the number."""
     if id != claim.id:
         raise DefinitionError(f"{claim.shown} has the id {id} in this log: remove `id={claim.id}`")
     if not claim.names and id is not None and id < FIRST_ASSIGNED:
-        return  # The app chose this number, and is reverting a class that it had converted.
+        # The app once chose this number, later named the class, and now goes back to the number.
+        return
     if owner is not None and not any(table.get(name) == id for name in claim.names):
         raise DefinitionError(
             f"{claim.shown}: this log has given the id {id} to {owner.removeprefix(ACTOR)}; "

@@ -1,4 +1,5 @@
-"""What the body of a TERM_START or an UPGRADE entry says, decoded once. build_record.py has the formats."""
+"""Decodes the body of a TERM_START or an UPGRADE entry. These are the entries that may change which
+build (version of the app) is active. build_record.py has the formats."""
 
 from attrs import evolve, frozen
 
@@ -16,11 +17,12 @@ from .slot_layout import EntryKind
 
 @frozen(kw_only=True)
 class BuildBody:
-    """The decoded body, which has a record, a rollback or a refusal. In the first release's logs,
-    it has only names."""
+    """The decoded body. It holds a build record, a request for a rollback, or the refusal of a
+    build. In the first release's logs it holds none of these, but only the build's names, as
+    `text`."""
 
     text: bytes
-    """The record as the state holds it, or else the whole body."""
+    """The encoded record as the state stores it. If there is no record, this is the whole body."""
     record: BuildRecord | None = None
     """The record with all its sources, and without the history id and the entropy."""
     history_id: bytes = b""
@@ -33,7 +35,7 @@ class BuildBody:
     dropped_classes: tuple[str, ...] = ()
     """The classes whose actors an operator wants a rollback to drop."""
     refusal: tuple[str, str] | None = None
-    """The names of a build that the leader has refused, and the reason."""
+    """For a build that the leader has refused: its names, and the reason."""
 
 
 def decode(kind: int, body: bytes, parts: bytes) -> BuildBody:

@@ -1,27 +1,31 @@
-"""The build record: which build of the application is active as of a log entry.
+"""The build record, which says which *build* (one version of the app's code and settings) is active
+from a log entry on.
 
 The body of a TERM_START or an UPGRADE entry is a build record if it contains a zero byte:
 
     the names of the build, UTF-8, one on each line │ u8 0 │ u16 rules │ the build's sources
 
 `rules` is the cluster version (rules.py) that takes effect at that entry. The machine stores the
-record, and its owner turns the sources into an App (runtime/builds/build_loader.py). An entry
-without a zero byte changes nothing: the first release logged only the names. But an UPGRADE entry
-without a body rolls back to the previous build.
+record, and the process that runs the machine turns the sources into an App
+(runtime/builds/build_loader.py). An entry without a zero byte changes nothing: the first release
+logged only the names. But an UPGRADE entry without a body rolls back to the previous build.
+
+The three highest bits of `rules` are flags, which later cluster versions have added.
 
 From cluster version 8 on, an operator may let an UPGRADE entry drop stored values. Then the highest
-bit of `rules` is set, or a rollback has the body DROPPING_ROLLBACK. From version 9 on, either body of a
-rollback may go on with the classes whose actors it drops, each after DROPPING_ACTORS.
+bit of `rules` is set, or a rollback has the body DROPPING_ROLLBACK. From version 9 on, either body
+of a rollback may go on with the classes whose actors it drops, each after DROPPING_ACTORS.
 
-From version 11 on, a leader also proposes a random id for the log's history. Then the second highest
-bit of `rules` is set, and the id precedes the sources. The first such entry of a log decides. From
-version 13 on, the id is followed by entropy for `context.uuid()`. In an entry of its own, that would
-come too late for the build's migrations.
+From version 11 on, a leader also proposes a random id for the log's history. Then the second
+highest bit of `rules` is set, and the id precedes the sources. The state keeps the first id that a
+log proposes. From version 13 on, the id is followed by entropy for `context.uuid()`. In a later
+entry of its own, the entropy would come too late for the build's migrations, which may draw UUIDs.
 
 From version 18 on, the third highest bit of `rules` asks to treat the switch as a rollback, so that the
 inverses of migrations run.
 
-Once all voters know version 9, a leader whose preparation has failed says so in an UPGRADE entry:
+Once all voters know version 9, a leader that fails to prepare the state for a new build refuses
+that build, in an UPGRADE entry with this body:
 
     REFUSING │ the reason, on one line │ newline │ the names of the build
 """
@@ -49,17 +53,18 @@ _MAY_DROP = 1 << 15
 _HAS_HISTORY_ID = 1 << 14
 _UNDOES_MIGRATIONS = 1 << 13
 _REQUESTS = _MAY_DROP | _UNDOES_MIGRATIONS
+"""The flags in `rules` with which an operator asks for something."""
 _PYTHON_IN_NAME = re.compile(rb"^[0-9a-f]{16} leftfold-\S+ python-3\.(\d{1,3})$", re.MULTILINE)
 
 
 @frozen
 class HistoryId:
-    """Tells a log from that of another cluster with the same cluster id."""
+    """A random id that tells this log from the log of another cluster with the same cluster id."""
 
     value: str
-    """Random, in hex."""
+    """The id, in hex."""
     since: int
-    """The entry that has it."""
+    """The index of the entry that has proposed the id."""
 
 
 @frozen
@@ -69,6 +74,7 @@ class BuildRecord:
     names: str
     """All names of the build, one on each line; see runtime/protocol/build_names.py."""
     rules: int
+    """The cluster version."""
     sources: bytes = b""
     """The application's sources, packed; empty if they cannot be stored."""
     history_id: bytes = field(default=b"", eq=False, repr=False, kw_only=True)
@@ -78,11 +84,13 @@ class BuildRecord:
 
     @classmethod
     def read(cls, body: bytes) -> BuildRecord | None:
-        """The record in the body of an entry, or None if there is none."""
+        """Return the record in the body of an entry, or None if there is none."""
         return cls._read(bytes(body))
 
     @classmethod
-    @lru_cache(4)  # Every slice of a preparation reads two records, which may have megabytes.
+    # The state is converted for a new build in many small slices. Each reads two records, which may
+    # have megabytes.
+    @lru_cache(4)
     def _read(cls, body: bytes) -> BuildRecord | None:
         names, end, rest = body.partition(END_OF_NAMES)
         if not end or len(rest) < _RULES.size:
@@ -102,7 +110,7 @@ class BuildRecord:
         )
 
     def encode(self) -> bytes:
-        """The bytes that `read` reads."""
+        """Encode the record as `read` expects it."""
         drawn = self.history_id + self.entropy
         assert len(drawn) in (0, HISTORY_ID_BYTES + entropy_bytes_under(self.rules & ~_REQUESTS))
         rules = _RULES.pack(self.rules | (_HAS_HISTORY_ID if drawn else 0))
@@ -119,49 +127,55 @@ class BuildRecord:
         return bool(name) and (name in self.names.split("\n") or name == self.data_name)
 
     def differs_only_in_data(self, other: BuildRecord) -> bool:
-        """Whether a switch between the two is a release of data files. One that also changes the
-        cluster version is not, since another leftfold may find other files beside the same code."""
+        """Return whether two builds have the same code and different data files.
+
+        Builds of different cluster versions never count, since another version of leftfold may find
+        other data files beside the same code.
+        """
         if not Rules(self.rules).data_releases_undone or self.rules != other.rules:
             return False
         return self.name == other.name and self.data_name != other.data_name
 
     def name_beside(self, other: BuildRecord | None) -> str:
-        """The name that tells this build from the other one."""
+        """Return the name that tells this build from the other one."""
         return self.data_name if other and self.differs_only_in_data(other) else self.name
 
     @property
     def data_name(self) -> str:
-        """The name that covers its data files, or says that it has none."""
+        """The name that identifies both the build's code and its data files, or says that it has
+        none."""
         return name_with_data(self.names.split("\n")) or f"{self.name} without data files"
 
 
 def name_with_data(names: Sequence[str]) -> str:
-    """Which of a build's names covers its data files; empty if it has none."""
+    """Return the name that also identifies a build's data files, or "" if it has none. That name is
+    the first name, followed by "+" and more."""
     return next((name for name in names if name.startswith(f"{names[0]}+")), "")
 
 
 def entropy_bytes_under(rules: int) -> int:
-    """How much entropy follows the history id in an entry of this cluster version."""
+    """Return how many bytes of entropy follow the history id in an entry of this cluster
+    version."""
     return ENTROPY_BYTES if Rules(rules).uuids_secret else 0
 
 
 def is_rollback(body: bytes) -> bool:
-    """Whether an UPGRADE entry with this body activates the previous build."""
+    """Return whether an UPGRADE entry with this body activates the previous build."""
     return body.partition(DROPPING_ACTORS)[0] in (b"", DROPPING_ROLLBACK)
 
 
 def dropping_actors(rollback: bytes, classes: Iterable[str]) -> bytes:
-    """The body of a rollback that also drops the actors of these classes."""
+    """Extend the body of a rollback so that it also drops the actors of these classes."""
     return DROPPING_ACTORS.join([rollback, *(name.encode() for name in classes)])
 
 
 def dropped_classes(rollback: bytes) -> tuple[str, ...]:
-    """The classes whose actors a rollback with this body drops."""
+    """Return the classes whose actors a rollback with this body drops."""
     return tuple(name.decode() for name in rollback.split(DROPPING_ACTORS)[1:])
 
 
 def may_drop_values(body: bytes) -> bool:
-    """Whether an operator has let this UPGRADE entry drop stored values."""
+    """Return whether an operator has let this UPGRADE entry drop stored values."""
     return (
         bool(_requests_in(body) & _MAY_DROP)
         or body.partition(DROPPING_ACTORS)[0] == DROPPING_ROLLBACK
@@ -169,7 +183,8 @@ def may_drop_values(body: bytes) -> bool:
 
 
 def dropping_values(body: bytes) -> bytes:
-    """The body of an UPGRADE entry that does the same as this one, but may drop stored values."""
+    """Return the body of an UPGRADE entry that does the same as this one, but may drop stored
+    values."""
     record = BuildRecord.read(body)
     if record is None:
         return DROPPING_ROLLBACK
@@ -182,8 +197,9 @@ def undoes_migrations(body: bytes) -> bool:
 
 
 def undoing_migrations(body: bytes) -> bytes:
-    """Add that request to the body of an UPGRADE entry that has a record. An older cluster version has
-    no inverses, and its replicas would misread the request."""
+    """Mark the body of an UPGRADE entry that has a record, so that the switch counts as a rollback.
+    Under an older cluster version the body stays as it is: migrations have no inverses there, and
+    replicas would misread the flag."""
     record = BuildRecord.read(body)
     assert record is not None
     if not Rules(record.rules).conversions_inverted:
@@ -198,7 +214,7 @@ def _requests_in(body: bytes) -> int:
 
 
 def refusing(names: str, reason: str) -> bytes:
-    """The body of an UPGRADE entry that records the refusal of the build with these names."""
+    """Make the body of an UPGRADE entry that records the refusal of the build with these names."""
     line = re.sub("[\0\n]", " ", reason)
     return REFUSING + f"{line}\n{names}".encode(errors="backslashreplace")
 
@@ -213,8 +229,9 @@ def refusal_in(body: bytes) -> tuple[str, str] | None:
 
 @frozen
 class Environment:
-    """What a build had around it when it first ran, as far as the machine needs to know. It follows
-    the sources (`Extras` in runtime/builds/source_archive.py). Older releases recorded less."""
+    """The libraries, recursion limit and time zones with which a build first ran, as far as the
+    machine needs them. They are stored after the sources (`Extras` in
+    runtime/builds/source_archive.py). Older releases recorded less."""
 
     libraries: dict[str, str] = field(factory=dict[str, str])
     """The versions of Python and of what the build imports."""
@@ -227,18 +244,20 @@ class Environment:
 
 @lru_cache(4)
 def environment_of(body: bytes) -> Environment:
-    """The environment in this record; an empty one if it has none."""
+    """Return the environment in this record, or an empty one if it has none."""
     record, modules = BuildRecord.read(body), zlib.decompressobj()
     with suppress(zlib.error):
+        # The sources are two zlib streams: the modules, and then the environment. Skip the first.
         modules.decompress(record.sources if record else b"")
         return msgspec.msgpack.decode(zlib.decompress(modules.unused_data), type=Environment)
     return Environment()
 
 
 def python_of(body: bytes) -> int | None:
-    """The minor version of the Python that wrote this record, or these names; None if they do not say.
+    """Return the minor version of the Python that wrote this body, or None if the body does not
+    say. The body is a record, or only the names of a build.
 
-    Most builds have a name that ends with it. Others list it among their libraries.
+    Most builds have a name that ends with the version. Others list Python among their libraries.
     """
     if named := _PYTHON_IN_NAME.search(body.partition(END_OF_NAMES)[0]):
         return int(named[1])

@@ -1,4 +1,5 @@
-"""`Forbidden`, which handlers raise and catch as clients do, and its base classes.
+"""Defines `Forbidden` and its base classes. They are errors of a client, but live here because
+handlers raise and catch `Forbidden` too.
 
 All other errors of a client are in runtime/client/errors.py, which also shows how they are related.
 """
@@ -9,13 +10,20 @@ from .. import _native
 from ..base_error import LeftfoldError
 
 Position = tuple[int, int, int]
+"""A position in the log: an entry's index, a command's ordinal in it, and the number of one of that
+command's events."""
 LAST_EVENT = 0xFFFF_FFFF
-"""No event of a command has a greater number."""
+"""The greatest event number. A position with it comes after all events of its command."""
 
 
 class AnsweredPosition(tuple[int, int, int]):
-    """The position of an answer that this process has received, so a restored cluster accepts it
-    without a cluster's id. Once it has been saved, it is a plain tuple."""
+    """The position of an answer that this process has received.
+
+    A cluster that was restored from a backup normally wants a cluster id along with a position,
+    since the position may be from the original cluster. This class shows that the position is
+    recent, so it needs no id. That would not hold for a saved copy, so pickling makes it a plain
+    tuple.
+    """
 
     __slots__ = ()
 
@@ -42,7 +50,8 @@ class ClientError(LeftfoldError):
     """Whether a retry makes sense: the request changed nothing, and may succeed later."""
 
     def __reduce__(self) -> tuple[Any, ...]:
-        # By default a copy calls the class with `args`, which holds only the message here.
+        # By default, a copy or an unpickled error is made by calling the class with `args`. That
+        # holds only the message here, and subclasses need more arguments.
         return _blank, (type(self), self.args), vars(self)
 
 
@@ -95,10 +104,12 @@ class Forbidden(RequestRefused):
 
 
 NO_REASON = "RequestFailed.__init__() missing 1 required positional argument: 'reason'"
-"""Python's own words from before the rule `handlers_forbid`, which a reply may hold."""
+"""The error that Python itself gave for `Forbidden()` while the reason was required. Replies from
+before the rule `handlers_forbid` may hold it, so a replay must give the same text."""
 
 
 def _needs_reason() -> bool:
+    """Return whether a handler is running under rules that require a reason for `Forbidden`."""
     try:
         context: Any = _native.active_context()
     except RuntimeError:  # No handler is running.
@@ -107,7 +118,7 @@ def _needs_reason() -> bool:
 
 
 def name_publicly(*classes: type) -> None:
-    """Make a traceback show the name to import."""
+    """Make tracebacks show these classes under the name by which users import them."""
     for cls in classes:
         cls.__module__ = "leftfold"
 

@@ -3,6 +3,8 @@
 Factories of defaults, msgspec's hooks and intercepted built-in functions are called by code that
 knows nothing of a machine. One thread runs all handlers of a process, so they read `RUNNING_ENTRY`.
 A machine sets it before each entry, which lets several machines take turns in one process.
+
+The rules themselves are in rules.py. The other attributes here follow from them and from the App.
 """
 
 from collections.abc import Generator
@@ -23,20 +25,23 @@ class EntryRules:
     sorts_sets: bool = False
     """Whether sets are encoded in sorted order, which only an app that declares one needs."""
     encodes_deques: bool = True
-    """Under older rules, a deque where none is declared fails its command."""
+    """Whether a deque is encoded as a list. Under older rules, an undeclared deque fails its
+    command."""
     encodes_object_keys: bool = True
+    """Whether the rule `object_keys_encoded` applies."""
     makes_utc: bool = False
     """Whether the App has asked for datetimes in UTC, under rules that would keep their zones."""
     zone_files: ZoneFiles | None = None
-    """The rules of each `ZoneInfo`; None for the system's."""
+    """The time zone rules that each `ZoneInfo` follows, or None for the system's."""
 
     @property
     def keeps_zones(self) -> bool:
-        """Whether a datetime stays as it is."""
+        """Whether a datetime keeps its time zone, and is not converted to UTC."""
         return self.rules.zones_kept and not self.makes_utc
 
     def become(self, other: EntryRules) -> None:
-        """Take all of another's values."""
+        """Copy all of another instance's values into this one, which other modules have
+        imported."""
         self.rules, self.sorts_sets = other.rules, other.sorts_sets
         self.encodes_deques = other.encodes_deques
         self.encodes_object_keys = other.encodes_object_keys
@@ -49,9 +54,11 @@ RUNNING_ENTRY = EntryRules()
 
 @define(eq=False)
 class Turn:
-    """A block that begins under these rules, and afterwards restores the rules that it found.
+    """A `with` block for one machine's turn. It puts these rules in force, and afterwards restores
+    the rules that it found.
 
-    The rules of zones stay, or a datetime that the block has hashed might not be found afterwards.
+    The time zone rules are not restored. A datetime's hash depends on them, so a dict key from
+    within the block might otherwise not be found afterwards.
     """
 
     _rules: EntryRules
@@ -67,8 +74,8 @@ class Turn:
 
 
 def restoring_rules() -> Turn:
-    """Return a block that restores the current rules, for code whose new machines put their own in
-    force."""
+    """Return a block that restores the current rules at its end. Use it around code that creates
+    machines, since each new machine puts its own rules in force."""
     return Turn(RUNNING_ENTRY)
 
 

@@ -8,19 +8,20 @@ replicas are part of their protocol, and are named in runtime/gateway/peers/hand
 import re
 
 DROPS = "it would drop stored values"
-"""How the refusal of a build begins if the operator's consent would lift it."""
+"""The beginning of a build's refusal that an operator can lift, by consenting to the loss."""
 NO_TIME_FOR_GUARDS = "so guards that read the time refuse everyone"
-"""How a query's refusal ends while the leader cannot write (actors/clock/read_time.py). Its status is
-FORBIDDEN, so that older clients and web servers take it for a refusal too."""
+"""The end of a query's refusal while the leader cannot write an entry, so that log time is out of
+date (actors/clock/read_time.py). Its status is FORBIDDEN, so that older clients and web servers
+take it for a refusal too."""
 
 
 def is_undecided_guard(refusal: str) -> bool:
-    """Whether a guard may have refused only because it could not be told the time."""
+    """Return whether a guard may have refused only because it could not be told the time."""
     return refusal.endswith(NO_TIME_FOR_GUARDS)
 
 
 def would_drop_values(refusal: str) -> bool:
-    """Whether a build was refused because it would drop stored values."""
+    """Return whether a build was refused because it would drop stored values."""
     return DROPS in refusal
 
 
@@ -33,24 +34,27 @@ def values_dropped(refusal: str) -> str:
 
 
 def without_advice_to_edit(refusal: str) -> str:
-    """A build's refusal without the remedies that change its code, which a rollback cannot do."""
+    """Remove from a build's refusal the remedies that change its code. They are no help for a
+    rollback, whose code is already in the log."""
     return re.sub(": start an App that has it[^;]*", "", refusal)
 
 
 def is_unknown_system_request(error: str) -> bool:
-    """Whether a request was refused because the cluster version is too old to know it."""
+    """Return whether a request was refused because the cluster version is too old to know it."""
     return "there is no system request" in error
 
 
 def problem_of_lookup(error: str) -> str | None:
-    """What is wrong with the arguments of `find`, or None if the error is about something else."""
+    """Return what is wrong with the arguments of `find`, or None if the error is about something
+    else."""
     if not error.startswith("find: "):
         return None
     return error.removeprefix("find: ")
 
 
 def explained_dead_letter(reason: str) -> str:
-    """A dead letter's reason for a person. One of them was written for message classes alone."""
+    """Return a dead letter's reason as a person should read it. One stored reason names only the
+    decorator for explicit message classes, and is reworded here."""
     unhandled = re.fullmatch(r"no @on_returned method takes message (\d+)", reason)
     if unhandled is None:
         return reason
@@ -61,5 +65,5 @@ def explained_dead_letter(reason: str) -> str:
 
 
 def is_nested_too_deeply(error: str) -> bool:
-    """Whether a value was refused for the depth of its nesting."""
+    """Return whether a value was refused for the depth of its nesting."""
     return "levels deep" in error

@@ -23,16 +23,18 @@ class Code(StrEnum):
     REJECTED_LATE = "A102"  # Rejected after a send, an event or a timer
     REJECTED_INSIDE = "A103"  # Rejected by a timer's method or by the receiver of a send
     WRONG_REPLY = "A104"  # the reply is of a class that the command does not declare
-    UNDECODABLE = "A105"  # an event, a timer or another message of it holds a wrong value
+    UNDECODABLE = "A105"  # one of the handler's events, timers or other messages has a wrong value
     REFUSED_CALL = "A110"  # the handler reached the clock, randomness, I/O or the like
-    WRONG_VALUE = "A111"  # it left a value in the state that does not fit the declared type
+    WRONG_VALUE = "A111"  # the handler left a value that does not fit the field's declared type
     ORPHANED = "A112"  # a post has returned to an actor that was deleted
     DROPPED = "A113"  # Rejected by the method of a timer, a result or a returned post
     # Codes that only quarantines use:
     LOST_STATE = "A106"  # the handler left a value that no snapshot can hold
-    DIFFERENT = "A107"  # its results diverged between replicas; all have the leader's state
-    DIFFERENT_STATES = "A108"  # the same, and each replica has its own state of the actor
-    BEFORE_RULES = "A109"  # it was quarantined before the log had the rules of quarantines.py
+    DIFFERENT = "A107"  # the actor's results diverged; all replicas now have the leader's state
+    # the actor's results diverged; each replica keeps its own state of it
+    DIFFERENT_STATES = "A108"
+    # the actor was quarantined before the log had the rules of quarantines.py
+    BEFORE_RULES = "A109"
 
 
 class WrongReply(TypeError):
@@ -47,7 +49,8 @@ class WrongValue(TypeError):
     """A handler left a value in the state that no snapshot can hold."""
 
     fields = frozenset[str]()
-    """The names that lead to it, if it was found after the handler had returned."""
+    """The names of the fields that lead to the value, if it was found after the handler had
+    returned."""
 
 
 class RefusedCall(BaseException):
@@ -67,7 +70,7 @@ class ModuleChanged(RuntimeError):
 
 
 def describe_error(error: BaseException) -> str:
-    """The error's type and message, truncated, without addresses."""
+    """Return the error's type and message, truncated, and without memory addresses."""
     if isinstance(error, RecursionError):
         # Its message depends on which call hit the limit, and so on the machine's own stack depth.
         return type(error).__name__
@@ -78,12 +81,15 @@ def describe_error(error: BaseException) -> str:
 
 
 def reason_of(rejected: Any) -> object:
-    """The reason of a `Rejected`. A subclass with its own `__init__` may not have set one."""
+    """Return the reason of a `Rejected`. A subclass with its own `__init__` may not have set one.
+    The result is then the exception itself, whose text serves as the reason, or the name of its
+    class if that text must stay hidden."""
     reason = _given_reason(rejected)
     return rejected.__class__.__name__ if reason is rejected and _hides_text(rejected) else reason
 
 
 def _given_reason(rejected: Any) -> object:
+    """Return the exception's `reason`, or the exception itself if it has none."""
     try:
         return rejected.reason
     except Exception:  # noqa: BLE001 (it may be a property of the application)
@@ -91,7 +97,9 @@ def _given_reason(rejected: Any) -> object:
 
 
 def _hides_text(rejected: object) -> bool:
-    """Python's own text for an exception shows the constructor's arguments, which may be private."""
+    """Return whether this exception's text must not reach the client. A class with its own
+    `__init__` but no `__str__` gets Python's default text, which shows the constructor's arguments.
+    Those may be private."""
     cls: Any = type(rejected)
     has_own_arguments = not isinstance(cls.__init__, WrapperDescriptorType)
     has_own_text = not isinstance(cls.__str__, WrapperDescriptorType)
@@ -108,7 +116,8 @@ def supply_reason(rejected: BaseException) -> None:
 
 def encoded_text(text: object, bytes_max: int) -> bytes:
     """Encode a string for a reply: UTF-8, truncated to `bytes_max` at a character boundary. A
-    truncated one ends with that limit, unless this would take most of the room."""
+    truncated string ends with a note that names the limit, unless the note would take more than
+    half of the room."""
     encoded = str_of(text).encode("utf-8", "backslashreplace")
     if len(encoded) <= bytes_max:
         return encoded

@@ -6,10 +6,10 @@ SEPARATOR = "\\" if sys.platform == "win32" else "/"
 
 
 def is_installed(path: str) -> bool:
-    """Whether this file or folder is in site-packages or dist-packages."""
+    """Return whether this file or folder is in site-packages or dist-packages."""
     return "-packages/" in path.replace(SEPARATOR, "/")
 
 
 def file_name(path: str) -> str:
-    """The last part of a path."""
+    """Return the last part of a path."""
     return path.replace(SEPARATOR, "/").rpartition("/")[2]

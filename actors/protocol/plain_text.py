@@ -15,7 +15,7 @@ _IN_JSON = re.compile(
 
 
 def str_of(value: object) -> str:
-    """`str(value)`, for a value of the application, whose `__str__` may fail in any way."""
+    """Return `str(value)` for a value of the application, whose `__str__` may fail in any way."""
     try:
         return str(value)
     except MemoryError, KeyboardInterrupt:  # These errors depend on the process, not on the value.
@@ -31,7 +31,7 @@ def one_line(text: object) -> str:
 
 
 def shown(value: object) -> str:
-    """A value's repr for a message, truncated."""
+    """Return a value's repr for a message, truncated."""
     try:
         text = repr(value)
     except Exception:  # noqa: BLE001 (the application's, or endless)
@@ -46,7 +46,7 @@ def several_lines(text: object) -> str:
 
 
 def json_for_terminals(encoded: bytes) -> bytes:
-    """Equivalent JSON with all terminal control characters escaped."""
+    """Return equivalent JSON in which all terminal control characters are escaped."""
     return _IN_JSON.sub(_json_escape, encoded)
 
 

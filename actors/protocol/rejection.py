@@ -15,10 +15,10 @@ DETAILS_FOLLOW = b"\xff"
 
 
 class Details(NamedTuple):
-    """Which subclass of `Rejected` was raised, and with what."""
+    """The subclass of `Rejected` that was raised, and the values of its fields."""
 
     names: list[str]
-    """The class first, then its bases."""
+    """The names of the class and of its bases, the class first."""
     fields: dict[str, msgspec.Raw]
 
 
@@ -26,7 +26,7 @@ _decode = msgspec.msgpack.Decoder(Details).decode
 
 
 def reason_in(body: bytes) -> str:
-    """The text in the body of any reply whose status is not OK."""
+    """Return the text in the body of any reply whose status is not OK."""
     return without_details(body).decode(errors="replace")
 
 

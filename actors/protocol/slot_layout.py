@@ -1,8 +1,9 @@
 """Slots: the bytes of commands, replies and events, which clients, the log and the machine share.
 
-A slot begins with u32 length (including the header, excluding padding), u16 type, u16 tag. In rings
-and entries it is zero-padded to a multiple of 8 bytes. All integers are little-endian. Types,
-statuses, entry kinds and layouts are all imported from this file, so the numbers agree everywhere.
+A *slot* is one message. A *run* is several slots back to back, as in a ring or a log entry. A slot
+begins with u32 length (including the header, excluding padding), u16 type, u16 tag. In rings and
+entries it is zero-padded to a multiple of 8 bytes. All integers are little-endian. Types, statuses,
+entry kinds and layouts are all imported from this file, so the numbers agree everywhere.
 """
 
 from collections.abc import Iterator
@@ -11,7 +12,8 @@ from struct import Struct
 from typing import Final, NamedTuple
 
 HANDLER_WORDS: Final = 9
-"""Words in a row of metrics: `TimeRow` in machine/recording/activities.py."""
+"""The number of words in one handler's row of metrics: `TimeRow` in
+machine/recording/activities.py."""
 
 
 class SlotType(IntEnum):
@@ -42,8 +44,9 @@ class SlotType(IntEnum):
     SECRET = 28
     PROGRESS = 29
     QUEUED = 30
-    # Between the processes of a replica. runtime/protocol/slots.h defines these and the later ones;
-    # they are here only because `leftfold.actors.testing` has released them. Add none.
+    # The following types travel between the processes of a replica. runtime/protocol/slots.h
+    # defines them and all later ones. They are repeated here only because `leftfold.actors.testing`
+    # has released them, so add no more.
     ENTRY = 32
     HARD_STATE = 33
     PERSISTED = 34
@@ -75,9 +78,10 @@ class SessionKind(IntEnum):
 
     ORDINARY = 0
     EVICTABLE = 1
-    """A page's session. OPEN's request number is a log index from before the id was first used."""
+    """A browser page's session, which may be evicted. The request number of its OPEN is a log index
+    from before the session's id was first used."""
     SERVICE = 2
-    """A worker's or an operator's, which may use the reserve."""
+    """The session of a worker or an operator, which may use the table's reserve."""
 
 
 class EntryKind(IntEnum):
@@ -115,10 +119,11 @@ class Status(IntEnum):
     FORBIDDEN = 15
 
 
-# length, type, tag
+# Each comment below lists the fields of a layout. The header: length, type, tag.
 HEADER: Final = Struct("<IHH")
-# header, session, request, unanswered, key length, message version; then key, body.
-# OPEN, CLOSE and QUERY have the same head.
+# header, session, request, unanswered, key length, message version; then key, body. The tag is the
+# message id. `unanswered` counts the session's unanswered commands, including this one. OPEN, CLOSE
+# and QUERY begin in the same way.
 COMMAND: Final = Struct("<IHH16sQIHH")
 # header, session, request, index, ordinal, status, version of the reply's message; then the body.
 # ANSWER is the same.
@@ -144,19 +149,20 @@ SUBSCRIBE_ALL_PRIVATE: Final = 2
 caller."""
 AUDIENCE_SHIFT: Final = 16
 
-# slot_layout.h draws the bits of `unanswered`.
-# The gateway adds this to the `unanswered` of a COMMAND whose token may not name callers. Before cluster
-# version 13, such a command just confirms no answers.
+# The next four constants are bits of the field `unanswered`, which slot_layout.h draws. The gateway
+# sets this one in a COMMAND whose token may not name callers. Before cluster version 13, the
+# machine reads the bit as a huge count, so the command only confirms no answers.
 WITHOUT_CALLER = 1 << 31
-# A QUERY has this in place of `unanswered`, plus the length of the caller, who follows the body.
+# A QUERY that names a caller has this bit, and the caller's length as the number. The caller
+# follows the body.
 CALLER_FOLLOWS: Final = 1 << 31
-# A web server adds a stamp to that field of either (machine/withdrawn_methods.py). It takes the
-# STAMP_BITS, of which STAMPED is always set.
+# A web server adds a stamp to the field, in a COMMAND or a QUERY (machine/withdrawn_methods.py).
+# The stamp takes the STAMP_BITS, of which STAMPED is always set.
 STAMPED: Final = 1 << 30
 STAMP_BITS: Final = 0x7FFF_0000
 STAMPED_UNANSWERED_MAX: Final = 0xFFFF
 
-# What a replica takes, for `Folded`. A test compares them with the runtime's.
+# The limits of a replica, repeated here for `Folded`. A test compares them with the runtime's.
 FRAME_BYTES_MAX: Final = 272 << 10
 """The largest message, with room for its key, its caller and any request that encloses it."""
 SMALL_FRAME_BYTES_MAX: Final = 64 << 10
@@ -185,7 +191,7 @@ class RawEvent(NamedTuple):
 
 
 def parse_event(run: bytes, at: int = 0) -> RawEvent:
-    """The EVENT slot at this offset. Raises ValueError if its parts do not fit its length."""
+    """Parse the EVENT slot at this offset. Raise ValueError if its parts do not fit its length."""
     length, _, id, index, ordinal, number, actor_type, key_bytes, version, time_ns = (
         EVENT.unpack_from(run, at)
     )
@@ -199,7 +205,7 @@ def parse_event(run: bytes, at: int = 0) -> RawEvent:
 
 
 def padded(slot: bytes) -> bytes:
-    """The slot, zero-padded to a multiple of 8 bytes."""
+    """Pad a slot with zeros to a multiple of 8 bytes."""
     return slot + PADDINGS[len(slot) & 7]
 
 
@@ -213,7 +219,8 @@ def pack_command(
     version: int = 0,
     type_: SlotType = SlotType.COMMAND,
 ) -> bytes:
-    """An unpadded command. `unanswered` is 1 if every earlier request has been answered."""
+    """Pack a command, without padding. `unanswered` is 1 if every earlier request has been
+    answered."""
     length = COMMAND.size + len(key) + len(body)
     head = COMMAND.pack(length, type_, message_id, session, request, unanswered, len(key), version)
     return head + key + body
@@ -229,7 +236,7 @@ def reply_slot(
     body: bytes,
     version: int = 0,
 ) -> bytes:
-    """A padded REPLY or ANSWER. The machine packs the successful reply itself, for speed."""
+    """Pack a padded REPLY or ANSWER. The machine packs a successful reply itself, for speed."""
     index, ordinal = position
     length = REPLY.size + len(body)
     head = REPLY.pack(length, type_, tag, session, request, index, ordinal, status, version)
@@ -237,7 +244,7 @@ def reply_slot(
 
 
 def slots_of(run: bytes) -> list[bytes]:
-    """The slots of a run, each with its padding."""
+    """Split a run into its slots, each with its padding."""
     slots: list[bytes] = []
     offset = 0
     while offset < len(run):
@@ -249,7 +256,7 @@ def slots_of(run: bytes) -> list[bytes]:
 
 
 def events_of(run: bytes) -> Iterator[RawEvent]:
-    """The events in a run of slots."""
+    """Yield the events in a run of slots."""
     at = 0
     while at < len(run):
         yield parse_event(run, at)

@@ -1,4 +1,5 @@
-"""Python code as words, which are the same for equal syntax trees on every version of Python.
+"""Turns Python code into a sequence of words, which is the same for equal syntax trees on every
+version of Python.
 
 Comments, docstrings, formatting and positions leave no trace. Builds and migrations are identified by
 hashes of these words, which logs hold, so the words must never change.
@@ -20,7 +21,8 @@ def words(
     imported: Callable[[Iterator[Any]], Iterable[str]],
     visit: Callable[[ast.AST], None] = lambda _: None,
 ) -> Iterator[str]:
-    """`imported` gives the words for adjacent imports, and `visit` sees every other node."""
+    """Yield the words of these statements. `imported` gives the words for each group of adjacent
+    imports, and `visit` is called with every other node."""
     # Use a stack instead of recursion: a sum of a thousand terms is a thousand nodes deep.
     stack: list[object] = [statements]
     while stack:
@@ -36,7 +38,8 @@ def words(
                     value = _constant(value)
                 elif isinstance(value, list):
                     value = significant(cast(list[object], value), node)
-                if value not in (None, []):  # Later Pythons have fields that earlier ones lack.
+                # Leave out empty fields, since later Pythons have fields that earlier ones lack.
+                if value not in (None, []):
                     stack += (value, name)
         elif isinstance(node, list):
             parts: list[object] = ["["]
@@ -51,8 +54,8 @@ def words(
 
 
 def significant(parts: list[T], parent: ast.AST) -> list[T]:
-    """The parts without `pass`, docstrings and other strings that are statements; in an f-string,
-    without the empty strings that Python 3.12 adds."""
+    """Return the parts that affect what the code does. That leaves out `pass`, docstrings and other
+    strings that are statements, and in an f-string the empty strings that Python 3.12 adds."""
     if isinstance(parent, ast.JoinedStr):
         return [part for part in parts if not isinstance(part, ast.Constant) or part.value]
     return [part for part in parts if not isinstance(part, ast.Pass) and not _is_bare_string(part)]
@@ -64,14 +67,15 @@ def _is_bare_string(part: object) -> bool:
 
 
 def _imports(part: object) -> int:
-    """1 for an import, 0 for anything else; 2 for `import *`, which replaces what was imported
-    before it under the same names, and so keeps its position."""
+    """Return the key by which adjacent imports are grouped: 1 for an import, 2 for `import *`, and
+    0 for anything else. A star import replaces earlier imports of the same names, so it must keep
+    its position among the others."""
     if not isinstance(part, ast.Import | ast.ImportFrom):
         return 0
     return 2 if part.names[0].name == "*" else 1
 
 
 def _constant(value: object) -> str:
-    # Python refuses to write a number of thousands of digits in decimal, and which letters repr()
-    # prints depends on the version of Unicode.
+    # Avoid `repr`. Python refuses to write an integer of thousands of digits in decimal, and the
+    # letters that `repr` leaves unescaped depend on the version of Unicode.
     return f"{type(value).__name__} {value:x}" if isinstance(value, int) else ascii(value)

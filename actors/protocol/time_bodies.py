@@ -1,11 +1,14 @@
 """The bodies of TIME entries: each kind, its bytes, and the cluster versions that know it.
 
-Guarantees: `decode` returns what was encoded, if the cluster version knows that kind. Every other body
-is `Entropy`, as it was for the release that lacked the kind. No kind is taken for another, since each
-has its own prefix, and none has the 32 bytes of the leader's entropy.
+A TIME entry moves log time without any command, so that timers fire and sessions expire. Its body
+says what else it does, or limits how many timers it fires.
+
+Guarantees: `decode` returns what was encoded, if the cluster version knows that kind. Any other
+body decodes as `Entropy`, which is how a release without that kind read it. No kind is taken for
+another, since each has its own prefix, and none has the 32 bytes of the leader's entropy.
 
 To add a kind, write one class with `@kind` here, and name a new rule as its `RULE`. Its `pace` and
-`wait_ns` say what the consumers of time do at such an entry (machine/time_consumers.py).
+`wait_ns` say which timers fire and what expires at such an entry (machine/time_consumers.py).
 """
 
 from abc import abstractmethod
@@ -31,32 +34,34 @@ _COUNT = Struct("<HH")
 
 
 class TimeBody:
-    """What a TIME entry does, besides moving log time. It is no ABC, since those are slow to match."""
+    """The base class of the bodies. It is no ABC, since those are slow in a `match` statement."""
 
     __slots__ = ()
 
     RULE: ClassVar[str | None] = None
-    """The rule under which the kind exists; None if it always did."""
+    """The name of the rule (rules.py) under which the kind exists, or None if it has always
+    existed."""
 
     @property
     def pace(self) -> Pace | None:
-        """How many due timers the entry fires: by default only a few. None: as many as any may."""
+        """The limit on the due timers that the entry fires. The default, an empty pace, allows only
+        a few. None allows as many as any entry may fire."""
         return {}
 
     @property
     def wait_ns(self) -> int | None:
-        """How long the oldest request has waited at the leader, since it may be a renewal. None if
-        the body does not say."""
+        """How long the oldest request has waited at the leader, or None if the body does not say.
+        That request may renew a user's presence, so a presence ends only that much later."""
         return None
 
     @abstractmethod
     def encode(self) -> bytes:
-        """The bytes in the log."""
+        """Encode the body for the log."""
 
     @classmethod
     @abstractmethod
     def read(cls, body: bytes, rules: Rules) -> Self | None:
-        """The inverse of `encode`; None for any other body."""
+        """Decode a body of this kind, or return None for any other body."""
 
 
 Kind = TypeVar("Kind", bound=type[TimeBody])
@@ -65,13 +70,14 @@ KINDS: list[type[TimeBody]] = []
 
 
 def kind(cls: Kind) -> Kind:
-    """Let `decode` find a kind."""
+    """Register a class as a kind that `decode` tries."""
     KINDS.append(cls)
     return cls
 
 
 def decode(body: bytes, rules: Rules = _NEWEST_RULES) -> TimeBody:
-    """What a body means under these rules. Accepts any bytes. Callers must not change the result."""
+    """Decode any bytes as a body under these rules. The result is cached, so callers must not
+    change it."""
     return _decode(body, rules.version)
 
 
@@ -88,8 +94,9 @@ def _decode(body: bytes, version: int) -> TimeBody:
 def _records(
     body: bytes, prefix: bytes, record: Struct, head_bytes: int = 0
 ) -> list[tuple[int, ...]] | None:
-    """The records after a prefix, or after a head that begins with it. None unless they are the whole
-    rest of the body."""
+    """Unpack the fixed-size records that follow a prefix, or a head of `head_bytes` that begins
+    with the prefix. Return None if the prefix is missing, or the records do not fill the rest of
+    the body."""
     start = head_bytes or len(prefix)
     if not body.startswith(prefix) or len(body) < start or (len(body) - start) % record.size:
         return None
@@ -103,8 +110,8 @@ def _pack(counts: Pace) -> bytes:
 @kind
 @frozen
 class Paced(TimeBody):
-    """Fires due timers until the entry is full. The leader chooses the counts by its clock
-    (runtime/logic/timer_pacing.py), and all replicas follow them.
+    """A body that fires due timers until the entry is full. The leader chooses the counts from how
+    long each handler has taken (runtime/logic/timer_pacing.py), and all replicas follow them.
 
         optionally ("wait" | u64 ns) | "timers" | any number of (u16 message id | u16 count)
     """
@@ -140,8 +147,9 @@ class Paced(TimeBody):
 @kind
 @frozen
 class TimersOnly(TimeBody):
-    """Fires due timers ahead of requests. It ends no session and no presence, since their renewals
-    may be among those requests. Each of its constructors is one thing that a leader has to say.
+    """A body that fires due timers ahead of requests that are waiting at the leader. It ends no
+    session and no presence, since those requests may renew them. Each class method makes the body
+    for one situation of the leader.
 
         "ahead" | u8 rooms | u8 flags | any number of (u16 message id | u16 count)
     """
@@ -151,37 +159,42 @@ class TimersOnly(TimeBody):
     _STOPS_SESSION_CLOCK: ClassVar = 1
     _SKIPS_BACKLOG: ClassVar = 2
     _WIDEST_ROOMS: ClassVar = 2
-    """The forecast of a backlog may be out of date by half an entry (timer_outlook.c)."""
+    """The `rooms` of `all_due`. The leader's forecast of the due timers may be out of date by half
+    an entry (timer_outlook.c), so one entry's worth might not be enough."""
 
     counts: Pace = field(factory=Pace)
     rooms: int = 1
     """How many entries' worth of timers this entry may fire."""
     stops_session_clock: bool = False
-    """Whether requests have waited for timers since the entry before. That time ages nothing."""
+    """Whether requests have been waiting for timers since the previous entry. That time does not
+    count toward the expiry of sessions."""
     skips_backlog: bool = False
-    """Whether this entry fires nothing while a timer is due for which an earlier entry had no room.
-    The leader cannot tell, since the earlier entry may not be applied yet."""
+    """Whether this entry fires nothing if there is a backlog: a due timer for which an earlier
+    entry had no room. The machine decides that, since the leader may not have applied the earlier
+    entry yet."""
 
     @classmethod
     def all_due(cls, widest: Pace) -> Self:
-        """Ahead of requests that must not overtake the due timers, which fit into one entry."""
+        """Make the body that precedes requests which must not overtake the due timers, if those
+        timers fit into one entry."""
         return cls(widest, cls._WIDEST_ROOMS)
 
     @classmethod
     def unless_backlog(cls, pace: Pace) -> Self:
-        """Ahead of requests that take turns with a backlog, which would otherwise get an entry's
-        time for each batch of them."""
+        """Make the body that precedes requests which take turns with a backlog. If it fired the
+        backlog too, each batch of requests would wait for a further entry of timers."""
         return cls(pace, skips_backlog=True)
 
     @classmethod
     def during_wait(cls, pace: Pace, *, is_first: bool) -> Self:
-        """Make the body of an entry for the time in which requests wait for a backlog. The time
-        before the first such entry was no wait."""
+        """Make the body of an entry that fires a backlog while requests wait for it. The first of
+        these entries does not stop the session clock, since the time before it was no wait."""
         return cls(pace, stops_session_clock=not is_first)
 
     @classmethod
     def clock_stop(cls) -> Self:
-        """Ahead of the commands that pass during that wait. It fires nothing."""
+        """Make the body that precedes a command which may pass while other requests wait for a
+        backlog. It fires nothing, and only keeps the session clock stopped."""
         return cls(rooms=0, stops_session_clock=True)
 
     @property
@@ -210,8 +223,9 @@ class TimersOnly(TimeBody):
 @kind
 @frozen
 class MemoryWait(TimeBody):
-    """Lets time pass while timers wait for memory: sessions expire, and the leases and backoffs of
-    effects end. With a pace, it also fires the timers that are marked `frees=True`.
+    """A body that lets time pass while timers are held back for lack of memory: sessions expire,
+    and the leases and backoffs of effects end. With a pace, it also fires the timers that are
+    marked `frees=True`.
 
         "memory", or "freeing" | any number of (u16 message id | u16 count)
     """
@@ -234,7 +248,7 @@ class MemoryWait(TimeBody):
 @kind
 @frozen
 class Unpaced(TimeBody):
-    """The empty body: fires as many due timers as an entry may, whatever they cost."""
+    """The empty body, which fires as many due timers as an entry may, whatever they cost."""
 
     @property
     def pace(self) -> None:
@@ -287,9 +301,10 @@ class Sweep(TimeBody):
     _MEMBER: ClassVar = Struct("<I")
 
     period_ns: int
-    """0 ends forgetting."""
+    """The period after which old data must be gone, or 0 to stop forgetting."""
     oldest_ns: int = 0
-    """The date of the leader's oldest copy. A member that has just left has one of that age too."""
+    """The time of the leader's oldest copy of the data. A member that has just left the cluster has
+    a copy of that age too."""
     absent: tuple[int, ...] = ()
     """The members that the leader does not hear from."""
 
@@ -353,11 +368,11 @@ class Entropy(TimeBody):
 
 
 def encode_batch(batch: Batch) -> bytes:
-    """The body that takes these steps of jobs; empty if there are none."""
+    """Encode the body that takes these steps of jobs. It is empty if there are none."""
     return JobBatch(batch).encode() if batch else b""
 
 
 def read_batch(body: bytes, rules: Rules = _NEWEST_RULES) -> Batch:
-    """The steps of jobs in a body; empty if it is of another kind."""
+    """Return the steps of jobs in a body, or [] if the body is of another kind."""
     decoded = decode(body, rules)
     return decoded.batch if isinstance(decoded, JobBatch) else []

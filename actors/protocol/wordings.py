@@ -1,8 +1,8 @@
 """The errors that cluster version 10 has reworded, each with today's text and the one before.
 
-An error's text is replicated state, so an older entry must still get the older text. This table
-keeps that out of the code that raises them. It is closed: no later version rewords an error, and no
-text here may change.
+An error's text is replicated state, so an older entry must still get the older text. With this
+table, the code that raises an error need not know about its older text. The table is closed: no
+later version rewords an error, and no text here may change.
 """
 
 from attrs import frozen
@@ -12,13 +12,14 @@ from .rules import Rules
 
 @frozen
 class Wording:
-    """Two templates for `str.format`."""
+    """The two texts of one error, as templates for `str.format`."""
 
     today: str
     before: str
 
     def text(self, rules: Rules, /, **values: object) -> str:
-        """The text under these rules. `values` has the fields of both templates."""
+        """Return the text that applies under these rules. `values` has the fields of both
+        templates."""
         return (self.today if rules.errors_reworded else self.before).format_map(values)
 
 

@@ -1,9 +1,10 @@
 """The time zones that every replica knows, and their rules, as TZif files (RFC 8536).
 
-A build that may use `ZoneInfo` records the files of the package tzdata, and its entries get these
-files on each replica and in each replay. A build that has recorded none, as in a test, gets the
-installed package's. The system's own files never count: they differ between machines, and have
-names such as `localtime`.
+Replicas may have different time zone data installed, and would then compute different results. So a
+build (one version of the app) that may use `ZoneInfo` records the files of the package tzdata in
+the log. Its entries use those files on each replica and in each replay. A build that has recorded
+none, as in a test, gets the installed package's. The system's own files never count: they differ
+between machines, and have names such as `localtime`.
 """
 
 import zlib
@@ -39,7 +40,8 @@ class ZoneFiles:
         return self._recorded[name] if self.packed else _tzdata_file(f"zoneinfo/{name}")
 
     def rules_of(self, zone: ZoneInfo) -> ZoneInfo:
-        """The nameless zone that has these files' rules for it; itself if they lack its name."""
+        """Return a zone that has the rules which these files give for `zone`'s name. If they lack
+        that name, return `zone` itself. A zone that is loaded here has no name of its own."""
         name = zone.key
         if loaded := self._loaded.get(name):
             return loaded
@@ -73,7 +75,7 @@ def pack_zone_files(by_name: dict[str, bytes]) -> bytes:
 
 @cache
 def packed_installed_zones() -> bytes:
-    """What a new build records."""
+    """Pack the installed zone files, for a new build to record."""
     return pack_zone_files({name: INSTALLED_ZONES.file(name) for name in INSTALLED_ZONES.names})
 
 
@@ -88,5 +90,6 @@ def _tzdata_file(path: str) -> bytes:
 
 @cache
 def _tzdata() -> Traversable:
-    """Finding the package takes longer than reading a zone."""
+    """Find the package tzdata. The result is cached, since this takes longer than reading a
+    zone."""
     return files("tzdata")

@@ -1,8 +1,10 @@
 """What a simulation learns from an App's code: the lines that have run, the constants and
 comparisons in a handler, and whether it would ever end.
 
-The same seed must give the same histories, whatever the process has run before. So only the modules
-of the handlers guide it, since others may keep state, and nothing below a cached function does.
+The same seed must give the same histories, whatever the process has run before. So only lines in
+the modules that define handlers guide the search: other modules may keep state from earlier runs.
+For the same reason, the lines of a cached function and of whatever it calls do not guide the
+search.
 """
 
 import dis
@@ -23,13 +25,17 @@ from ..schema.routes import Route
 from .written_times import times_written_in
 
 CONSTANT_LENGTH_MAX = 64
+"""The length of the longest string in the code that is used as an argument or a caller."""
 HANDLER_LINES_MAX = 1_000_000
 LOOPS_IN_C = frozenset(("range", "pow", "factorial", "comb", "perm"))
+"""The functions that can keep C code busy for as long as a number says. No trace sees that work."""
 LOADS_CONSTANT = ("LOAD_CONST", "LOAD_SMALL_INT", "LOAD_COMMON_CONSTANT")
-"""The operands of the last two, such as 3, -1 and "", are not among a function's `co_consts`."""
+"""The opcodes that load a constant. The operands of the last two, such as 3, -1 and "", are not
+among a function's `co_consts`."""
 CONSTANT_TYPES = (int, float, Decimal, str, timedelta)
 
 Line = tuple[str, int]
+"""A line of source code: its file and its number."""
 TraceFunction = Callable[[FrameType, str, Any], Any]
 Catalogs = dict[tuple[int, ...], dict[str, list[FunctionType]]]
 """The results of `_functions_by_name`, which is slow, by the ids of the globals that it searched."""
@@ -42,24 +48,31 @@ class _Stopped(KeyboardInterrupt):
 
 class Lines:
     """Records the lines of the App that run in a `with` block, and stops a handler that a large
-    value keeps busy. That counts lines and not time, so that a seed has the same result on every
-    machine. A debugger is suspended meanwhile."""
+    value keeps busy. The limit counts lines and not time, so that a seed has the same result on
+    every machine. A debugger is suspended meanwhile."""
 
     def __init__(self, *apps: App | None) -> None:
         self.path: set[Line] = set()
-        """The lines that may guide the search. The caller empties it."""
+        """The lines that have run and may guide the search. The caller empties this set before each
+        step."""
         self.reached: set[Line] = set()
+        """All lines of the App that have run, whether or not they may guide the search."""
         self._suspended: Any = None
         self._outermost: FrameType | None = None
+        """The first frame of the App on the stack. The count of lines starts again when it
+        returns."""
         self._count = 0
         functions = [function for app in apps if app for function in _handlers_of(app)]
         handlers = {id(function.__code__) for function in functions}
         modules = {function.__module__ for function in functions}
-        # This includes the modules of wrappers.
+        # The modules whose globals the handlers use. Unlike `modules`, this includes the module of
+        # a decorator's wrapper, which must not be classed as a library.
         homes = {function.__globals__.get("__name__") for function in functions}
         libraries: set[str | None] = set()
 
         def tracer(*sets: set[Line]) -> TraceFunction:
+            """Make a trace function that adds each line to these sets, and enforces the limit."""
+
             def on_line(frame: FrameType, event: str, argument: object) -> TraceFunction:
                 if event == "line":
                     line = frame.f_code.co_filename, frame.f_lineno
@@ -77,6 +90,7 @@ class Lines:
         guiding, other = tracer(self.reached, self.path), tracer(self.reached)
 
         def on_call(frame: FrameType, event: str, argument: object) -> TraceFunction | None:
+            """Choose the trace function of a new frame, or None if the frame is not the App's."""
             # Most calls end here. `id` and `f_code` are slow, since they run the audit hooks.
             if (module := frame.f_globals.get("__name__")) in libraries:
                 return None
@@ -111,7 +125,8 @@ class Lines:
 
 
 class Code:
-    """What some handlers, and the App's functions that they may call, have in their code."""
+    """The names, constants and comparisons in the bytecode of some handlers, and of the App's
+    functions that they may call."""
 
     def __init__(
         self, functions: Iterable[Any], actor: type = object, catalogs: Catalogs | None = None
@@ -120,6 +135,7 @@ class Code:
         self._reachable = _reachable_functions(functions, self._catalogs)
         self._parts: dict[Route, Code] = {}
         self.names = {name for code, _ in self._reachable for name in code.co_names}
+        """The names of all globals and attributes that the code mentions."""
         found = [
             value
             for code, names in self._reachable
@@ -139,11 +155,11 @@ class Code:
 
     @classmethod
     def of(cls, *apps: App | None) -> Code:
-        """The code of all handlers of these apps."""
+        """Analyze all handlers of these apps."""
         return cls(function for app in apps if app for function in _handlers_of(app))
 
     def of_route(self, route: Route) -> Code:
-        """The part that one handler and its guard may reach."""
+        """Return the part of the code that one handler and its guard may reach."""
         if route not in self._parts:
             functions = [route.method.function]
             if route.guard and isinstance(route.guard.allow, FunctionType):
@@ -163,7 +179,7 @@ class Code:
 
     @cached_property
     def attributes_read(self) -> set[str]:
-        """The names of the attributes that it may read."""
+        """The names of the attributes that the code may read."""
         return {
             instruction.argval
             for code, _ in self._reachable
@@ -205,8 +221,12 @@ class Code:
         return {name: sorted(keys, key=repr) for name, keys in found.items()}
 
     def comparisons(self) -> dict[str, list[str | int]]:
-        """What each attribute or variable is compared with: the other names and the integers on any
-        line where it is compared or subtracted."""
+        """Map each attribute or variable to what it may be compared with. For
+        `if len(self.loans) >= 5`, the entry of "loans" includes 5.
+
+        This is an estimate: it lists the other names and the nonzero integers on any line that has
+        a comparison or a subtraction.
+        """
         found: dict[str, dict[str | int, None]] = {}
         for code, names in self._reachable:
             by_line = groupby(
@@ -250,6 +270,8 @@ def as_moment(value: date) -> datetime:
 
 
 def _is_constant(value: Any) -> bool:
+    """Return whether a value from the code is worth sending as an argument. A string with a space
+    is probably an error message."""
     if type(value) is str:
         return len(value) <= CONSTANT_LENGTH_MAX and " " not in value
     if type(value) in (float, Decimal):
@@ -260,7 +282,8 @@ def _is_constant(value: Any) -> bool:
 def _reachable_functions(
     functions: Iterable[Any], catalogs: Catalogs
 ) -> list[tuple[CodeType, dict[str, Any]]]:
-    """The code and the globals of these, and of each function of the app that they may name."""
+    """Return the code and the globals of these functions, and of each function of the app that they
+    may call. Calls are matched by name alone."""
     found = [(function.__code__, function.__globals__) for function in functions]
     modules = {id(names): names for _, names in found}
     module_ids = tuple(modules)
@@ -275,13 +298,15 @@ def _reachable_functions(
 
 
 def _functions_by_name(modules: list[dict[str, Any]]) -> dict[str, list[FunctionType]]:
-    """The functions and methods in these globals, and in the app's modules that they import."""
+    """Collect, by name, the functions and methods in these globals and in the app's modules that
+    they import."""
     by_name: dict[str, list[FunctionType]] = {}
     seen = {id(names): names for names in modules}
     waiting = [item for names in seen.values() for item in names.items()]
     classes: set[type] = set()
 
     def enter(names: dict[str, Any]) -> bool:
+        """Queue a module's globals, if the module is the app's. Return whether it is searched."""
         if id(names) not in seen and _is_app_module(names):
             seen[id(names)] = names
             waiting.extend(names.items())
@@ -320,7 +345,8 @@ def _handlers_of(app: App) -> list[Any]:
 
 
 def callers_named_by(route: Route) -> list[str]:
-    """The strings in a route's `allow` function and in the globals that it reads."""
+    """Return the strings in a route's `allow` function and in the globals that it reads. They may
+    be the names of callers whom it admits."""
     allow = route.guard and route.guard.allow
     if not isinstance(allow, FunctionType):
         return []
@@ -330,6 +356,8 @@ def callers_named_by(route: Route) -> list[str]:
 
 
 def _values_in(value: Any, names: dict[str, Any], actor: type, seen: set[Any]) -> Iterator[Any]:
+    """Yield the constants in a function, a code object or a collection. A name in the code is
+    looked up in the globals (`names`) and then in the actor's class, and searched too."""
     parts: list[Any] = []
     if is_opaque(value):
         return
@@ -342,7 +370,8 @@ def _values_in(value: Any, names: dict[str, Any], actor: type, seen: set[Any]) -
         parts = [*(at.argval for at in loads), *named]
     elif isinstance(value, tuple | frozenset):
         parts = list(cast(tuple[Any, ...], value))
-    elif isinstance(value, list | set | dict):  # Only its words, since a list may hold itself.
+    # Only its strings are taken, since a mutable container may hold itself.
+    elif isinstance(value, list | set | dict):
         parts = [item for item in cast(list[Any], value) if type(item) is str]
     else:
         yield value

@@ -1,8 +1,13 @@
 """Chooses the next command, with its key, its arguments and its caller.
 
-Each scalar comes from one of several sources: the keys of a class, a field of the actor, a constant
-in the handler and so on. The sources with which a command has succeeded are chosen more often. What
-the user has given as `strategies`, `keys` or `callers` is never replaced.
+Random values are nearly always refused: `Library.lend(member, book)` needs a member and a book that
+exist. So each scalar comes from one of several *sources*: the keys of a class, a field of the
+actor, a constant in the handler and so on. The sources with which a command has succeeded are
+chosen more often. What the user has given as `strategies`, `keys` or `callers` is never replaced.
+
+A command is returned as a `Candidate`, together with its *situation*: the facts that hold for its
+actor and its arguments, such as "the amount exceeds the balance". From those facts, guidance.py
+estimates the command's *promise*: how likely it is to reveal something new.
 """
 
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
@@ -29,22 +34,30 @@ from .survey import ABSENT, ID_TYPES, NUMBERS, Description
 from .values import LEAVES, START, Values, tests_in
 
 NAMED_CALLERS = ("ann", "bob", "cy")
+"""The callers for a guarded method, if the user has listed only the anonymous caller."""
 KEYS_PER_CLASS = 3
+"""How many made-up keys each actor class gets: "a" to "c" for the first, "d" to "f" for the
+next."""
 PROVEN_MAX = 16
+"""How many values are remembered with which an argument has succeeded."""
 FUTILE = 1e-5
 """The promise of a command that the machine is sure to refuse."""
 NUMBER_MAX, STORED_LOOP_MAX, LOOP_MAX = 10**15, 100_000, 10_000
 """The limits on numbers. No source gives more than NUMBER_MAX. If some handler may loop as often as
 a number says, the limit is STORED_LOOP_MAX, and for that handler's own arguments it is LOOP_MAX."""
 HARD_REFUSALS = 20
-"""A command that is refused so often before its first success may need a larger one."""
+"""A command that is refused this often before its first success may need a larger number, so the
+two limits for loops no longer apply to it."""
 DAY = timedelta(days=1)
 CHOICES = None | bool | Enum | str
+"""The types whose values select among a few alternatives."""
 
 Source = tuple[str, float, Sequence[Any] | Callable[[], Any]]
-"""A name, a weight before anything is learned, and some values or a function that gives one."""
+"""A source of values: its name, its weight before anything is learned, and either the values or a
+function that draws one."""
 Target = tuple[Key | None, Description, float, dict[str, float]]
-"""An actor, its weight, and the promises that are known for it."""
+"""An actor that may get the next command: its key (None for a new actor), its description, its
+weight, and the cached promise of each command for it."""
 
 
 class Arguments:
@@ -52,20 +65,26 @@ class Arguments:
     combinations would stay rare if all had the same odds."""
 
     def __init__(
-        self, run: Run, guide: Guide, values: Values, code: Code, rng: Random, has_edges: bool
+        self, run: Run, guide: Guide, values: Values, code: Code, rng: Random, has_extremes: bool
     ) -> None:
         self._run, self._guide, self._values, self._app_code = run, guide, values, code
-        self._rng, self._has_edges, self._callers = rng, has_edges, values.callers
+        self._rng, self._has_extremes, self._callers = rng, has_extremes, values.callers
         self._classes = [each for each in run.setup.app.actor_types.values() if not each.is_keyless]
-        self._width = rng.choice((1, 2, 2, 3, 3))  # The keys of each class that it makes up.
-        # How often a history stays with what it has just used.
+        # How many keys this history makes up for each class.
+        self._keys_count = rng.choice((1, 2, 2, 3, 3))
+        # The probability of choosing the most recently used value or actor.
         self._focus = rng.choice((0.3, 0.6, 0.9))
-        # With small numbers such as 1, 2 and 3, limits are soon reached.
+        # The weight of small numbers such as 1, 2 and 3, with which limits are soon reached.
         self._smallness = rng.choice((0.5, 4, 30))
         self._shares_keys = rng.random() < 0.2
+        """Whether all classes get the same made-up keys in this history."""
         self._used: dict[tuple[str, type], list[Any]] = {}
+        """The values of this history's successful commands, by argument name and type."""
         self._seen: set[Any] = set()
-        # The command that is being made:
+        """Every value, key and caller of those commands."""
+        # The rest describes the command that is being made, and `candidate` resets it. `_sources`
+        # has the tallies of the sources that were drawn from, and `_chosen` the key and the
+        # arguments so far.
         self._name, self._code, self._number_max = "", code, 0
         self._situation: list[Tally] = []
         self._sources: list[Tally] = []
@@ -73,7 +92,8 @@ class Arguments:
         self._actors = [ABSENT]  # The command's own actor, and the actors that its arguments name.
 
     def candidates(self, routes: Mapping[Route, float], count: int) -> list[Candidate]:
-        """Some commands and queries, mostly promising ones for actors that were used recently."""
+        """Draw `count` commands and queries, mostly promising ones for actors that were used
+        recently. `routes` gives each route's weight."""
         classes = {route.actor.name: route.actor for route in routes}
         targets = {name: self._targets(actor) for name, actor in classes.items()}
         options: list[tuple[Route, Key | None]] = []
@@ -81,6 +101,8 @@ class Arguments:
         for route, share in routes.items():
             name, is_explicit = route.message.__qualname__, route.actor.is_created_explicitly
             for key, actor, weight, promises in targets[route.actor.name]:
+                # The machine refuses to create an actor that exists, and refuses any other command
+                # for an actor that has yet to be created.
                 if is_explicit and route.method.creates == (key is not None):
                     promise = FUTILE
                 elif (promise := promises.get(name)) is None:
@@ -96,7 +118,7 @@ class Arguments:
             self._used.setdefault((name, value.__class__), []).append(value)
             self._seen.add(value)
             proven = self._guide.proven[name_of(step), name, value.__class__]
-            if len(proven) < PROVEN_MAX and not self._has_edges:
+            if len(proven) < PROVEN_MAX and not self._has_extremes:
                 proven[value] = None
             return value
 
@@ -104,7 +126,7 @@ class Arguments:
         self._seen.update((step.key, step.caller))
 
     def unused(self, cls: type) -> Key:
-        """An id that this history has not sent."""
+        """Return an id of this type that no successful command of this history has used."""
         ids = (_id(cls, number) for number in count(KEYS_PER_CLASS * len(self._classes)))
         return next(id for id in ids if id not in self._seen)
 
@@ -115,7 +137,8 @@ class Arguments:
         return [key for key in self._keys_of(actor) if not listed or key in listed]
 
     def absent_keys(self, actor: ActorType) -> list[Key]:
-        """The ids that arguments have given for a class, and that no command has created yet."""
+        """Return the keys of actors that arguments have named, but that do not exist yet. An
+        argument names a class if the class's name is part of its own, as in `member_id`."""
         if actor.is_created_explicitly or not self.may_invent_keys(actor):
             return []
         return [
@@ -132,14 +155,14 @@ class Arguments:
         return not is_prescribed and not actor.has_text_keys and not actor.is_keyless
 
     def retry(self, step: Ask) -> Candidate:
-        """A command that was refused, with some or all of its arguments drawn again."""
+        """Make a refused command again, with some or all of its arguments drawn anew."""
         route = self._run.setup.route_of(step)
         if self._rng.random() < 0.4:
             return self.candidate(route, step.key)
         return self.candidate(route, step.key, step, lambda _: self._rng.random() < 0.5)
 
     def with_other_amounts(self, step: Ask) -> Candidate:
-        """A command with some of its numbers drawn again."""
+        """Make a command again, with most of its numbers drawn anew."""
 
         def keeps(value: Any) -> bool:
             return type(value) not in NUMBERS or self._rng.random() < 0.3
@@ -149,10 +172,11 @@ class Arguments:
     def _targets(self, actor: ActorType) -> list[Target]:
         """Choose some actors of a class as targets. The key None stands for a new actor."""
         keys = self.existing_keys(actor)
-        weight = 1 if not keys else 0.5 if len(keys) < self._width else 0.2 / len(keys)
+        weight = 1 if not keys else 0.5 if len(keys) < self._keys_count else 0.2 / len(keys)
         if any(key in keys for key in self._app_code.keys.get(actor.name, ())):
             weight /= 10  # The actor with a constant key is probably the only one that matters.
         targets: list[Target] = [(None, ABSENT, weight, self._guide.absent_promises)]
+        # The targets are the two most recently touched actors, newest first, and a random one.
         for at, key in enumerate(keys and [*keys[:-3:-1], self._rng.choice(keys)]):
             described = self._run.described(actor.name, key)
             targets.append((key, described, 1 - self._focus if at else 1, described.promises))
@@ -182,7 +206,9 @@ class Arguments:
         key = self._new_key(route.actor) if key is None else key
         target = self._run.described(route.actor.name, key)
         self._actors, self._chosen = [target], [key]
-        for actor in self._classes:  # The actors whose keys it holds.
+        # The outcome may depend on other actors whose keys the target holds, so their kinds and
+        # sizes belong to the situation.
+        for actor in self._classes:
             if actor.cls.__name__ in self._code.names and actor.name != route.actor.name:
                 for held in [each for each in self._keys_of(actor) if each in target.roles][-2:]:
                     other = self._run.described(actor.name, held)
@@ -193,7 +219,9 @@ class Arguments:
             message = self._values.replace(route.message, message, self._argument)
         else:
             message = self._values.replace(route.message, model.message, kept_or_drawn)
-        for field in fields_of(message.__class__):  # What has no sources, such as an enum.
+        # So do the arguments that were not drawn from a source, such as an enum, and the length of
+        # each collection.
+        for field in fields_of(message.__class__):
             value = getattr(message, field.name)
             if isinstance(value, CHOICES) and value not in self._chosen:
                 self._note(field.name, [(value, target.kind)])
@@ -207,14 +235,15 @@ class Arguments:
         return candidate
 
     def _new_key(self, actor: ActorType) -> Key:
+        """Choose the key for a command that is meant to reach a new actor."""
         if actor.is_keyless:
             return NO_KEY
         if listed := self._values.keys.get(actor.name):
             return self._rng.choice(listed)
         if text_key := text_key_of(actor.cls):
-            key = self._rng.choice(self._values.pool(text_key.hint)[: self._width])
+            key = self._rng.choice(self._values.pool(text_key.hint)[: self._keys_count])
             other = text_of_key(self._values.replace(text_key.hint, key, self._argument))
-            return other if is_key(other) and not self._has_edges else text_of_key(key)
+            return other if is_key(other) and not self._has_extremes else text_of_key(key)
         made_up = self._made_up(actor)
         sources: list[Source] = [("own", 2, [made_up]), *self._mentions(actor.key, 0.2)]
         sources.append(("unused", 0.5, partial(self.unused, actor.key)))
@@ -229,18 +258,23 @@ class Arguments:
         """Make up a key. Each class usually has keys of its own, so that an argument names only one
         actor."""
         names = [each.name for each in self._classes if each.key is actor.key]
-        place = 0 if self._shares_keys or actor.name not in names else names.index(actor.name)
-        return _id(actor.key, place * KEYS_PER_CLASS + self._rng.randrange(self._width))
+        class_number = (
+            0 if self._shares_keys or actor.name not in names else names.index(actor.name)
+        )
+        return _id(actor.key, class_number * KEYS_PER_CLASS + self._rng.randrange(self._keys_count))
 
     def _keys_of(self, actor: ActorType) -> list[Key]:
         return [key for key in self._run.actors.get(actor.name, ()) if type(key) is actor.key]
 
     def _argument(self, value: Any, name: str, notes: Sequence[Any]) -> Any:
+        """Choose one scalar argument from its sources. `value` is the default, from the pool of its
+        type. `name` is the argument's name, and `notes` is the metadata of its annotation."""
         cls, rng = value.__class__, self._rng
-        may_be_extreme = self._has_edges and not (cls is int and self._app_code.may_loop_in_c)
+        may_be_extreme = self._has_extremes and not (cls is int and self._app_code.may_loop_in_c)
         if may_be_extreme and cls in edges.EDGES and rng.random() < edges.SHARE:
             return rng.choice(edges.edges_of(cls, notes, dict(tests_in(notes))))
         if isinstance(value, date):
+            # The pool's dates lie around the start of a simulation. Move them to the present.
             value += self._run.scenario.now - START
         siblings = [each for each in self._chosen if type(each) is cls]
         sources: list[Source] = [("pool", 2, [value]), ("sibling", 0.3, siblings)]
@@ -260,7 +294,7 @@ class Arguments:
             sources.append(("offset", 3, partial(self._moment, cls, siblings[-1:])))
         elif constants := self._code.constants.get(cls):
             sources.append(("constant", 0.3, partial(rng.choice, constants)))
-        # The value may have been derived from an extreme value.
+        # Arithmetic on an extreme value that the state holds may overflow. The default then stays.
         with suppress(ArithmeticError, ValueError):
             drawn = self._draw((name, cls), sources)
             is_id = drawn in self._run.ids.get(cls, ())
@@ -271,6 +305,8 @@ class Arguments:
         return value
 
     def _ids(self, cls: type, name: str) -> Iterator[Source]:
+        """Yield the sources of an argument that may be an id, above all the keys of the classes
+        that the handler or the argument's name mentions."""
         yield from self._mentions(cls, 0.3 if cls is int else 3 if cls is UUID else 0.7)
         yield "unused", 0.1 if cls is int else 0.5, partial(self.unused, cls)
         if cls is str and self._callers is not CALLERS:
@@ -286,7 +322,8 @@ class Arguments:
                 yield f"new {actor.name}", 0.5, partial(self._made_up, actor)
 
     def _mentions(self, cls: type, weight: float) -> Iterator[Source]:
-        """The ids that earlier steps have produced, and the values in the actors that they touched."""
+        """Yield two sources: the ids that earlier steps have produced, and one field of an actor
+        that a recent step has touched."""
         rng, run = self._rng, self._run
         yield "produced", weight, run.ids.get(cls, ())
         if run.changes and (touched := rng.choice(run.changes[-4:]).touched):
@@ -296,6 +333,8 @@ class Arguments:
                 yield name + path, weight, held[path]
 
     def _numbers(self, cls: type) -> Iterator[Source]:
+        """Yield the sources of a numeric argument. Most are derived from the handler's constants or
+        from the numbers that the actors hold, since those are what it is compared with."""
         rng, known = self._rng, self._code.constants
         yield "small", self._smallness, lambda: cls(rng.choice((1, 1, 2, 2, 3)))
         yield "plenty", 0.5, lambda: cls(10 ** rng.randint(3, 5))
@@ -313,19 +352,22 @@ class Arguments:
         yield from self._mentions(cls, 0.5) if cls is not int else ()
 
     def _moment(self, cls: type, siblings: list[Any]) -> date:
-        """Near the present, or near another moment of this command or its actor."""
+        """Draw a date or a time near the present, or near another that this command or its actor
+        holds."""
         rng, now = self._rng, self._run.scenario.now
         held = [each[-1] for each in self._actors[0].values.get(cls, {}).values()]
         base = rng.choice([*siblings * 4, *held, now if cls is datetime else now.date()])
         units = [DAY if cls is date else DAY / 24, DAY, *self._code.constants[timedelta]]
         unit = rng.choice(units)
-        if unit > DAY and rng.random() < 0.7:  # Many timers may fire on the way to a distant day.
+        # A long unit is seldom used, since many timers may fire before a distant day.
+        if unit > DAY and rng.random() < 0.7:
             unit = DAY
         return base + unit * rng.choice((-1, 0, 1, 1, 1, 2, 2, 3))
 
     def _caller(self, route: Route, key: Key) -> str:
-        """A guard refuses anonymous clients, so its method would never run."""
-        choice, guard, is_open = self._rng.choice, route.guard, self._callers is CALLERS
+        """Choose the caller of a command. A guarded method gets a named caller, since its guard
+        would refuse an anonymous one and the method would never run."""
+        choice, guard, may_invent = self._rng.choice, route.guard, self._callers is CALLERS
         if guard is None and "caller" not in self._code.names:
             return choice(self._callers)
         names = NAMED_CALLERS if guard is not None and not any(self._callers) else self._callers
@@ -337,8 +379,8 @@ class Arguments:
         sources: list[Source] = [("pool", 2, partial(choice, names))]
         sources += ((f"named {name}", 2, [name]) for name in callers_named_by(route))
         for path, held in self._actors[0].values.get(str, {}).items():
-            sources.append((path, 1, [each for each in held if is_open or each in names]))
-        if is_open:
+            sources.append((path, 1, [each for each in held if may_invent or each in names]))
+        if may_invent:
             words = self._code.constants[str]
             sources += [*self._ids(str, "caller"), ("constant", 0.5, words and [choice(words)])]
         caller = self._draw("caller", sources)
@@ -347,7 +389,7 @@ class Arguments:
         return caller
 
     def _allowed(self, route: Route, key: Key) -> list[str]:
-        """Some callers that the route's guard names for this actor."""
+        """Return some callers that the route's guard names for this actor."""
         guard = route.guard
         if guard is not None and guard.allow == OWNER:
             return [str(key)] if str(key).isprintable() else []
@@ -368,8 +410,10 @@ class Arguments:
         return [name for name in allowed if is_key(name) and name.isprintable()]
 
     def _draw(self, name: Hashable, sources: Sequence[Source]) -> Any:
+        """Choose one of the sources for the argument `name`, and return a value from it."""
         rng, tallies = self._rng, self._guide.tallies[self._name, name, "sources"]
-        # A source is compared with the others, since the state alone may explain most refusals.
+        # A source's successes are compared with the average of all sources for this argument, since
+        # the state alone may explain most refusals.
         total = tallies[None]
         rate = total.successes / (total.tries + 1)
         weights: list[float] = []
@@ -384,7 +428,9 @@ class Arguments:
         return values[-1] if rng.random() < self._focus else rng.choice(values)
 
     def _note_argument(self, name: str, value: Any) -> None:
-        """Add to the situation what this value is to the command's actor, and whom it names."""
+        """Add the facts about an argument to the command's situation: where the command's actor
+        holds this value, how the value compares with the actor's numbers, and which other actor has
+        it as its key."""
         target, compare = self._actors[0], self._run.surveyor.compare
         roles = target.roles.get(value, ())
         facts: list[Hashable] = [*roles, (target.kind, *roles), value in self._chosen]
@@ -403,11 +449,13 @@ class Arguments:
         self._chosen.append(value)
 
     def _note(self, about: str, facts: Iterable[Hashable]) -> None:
+        """Add the tallies of these facts to the command's situation."""
         self._situation += map(self._guide.tallies[self._name, about].__getitem__, facts)
 
 
 def _relevance(path: str, name: str, cls: type) -> float:
-    """The weight of an actor's field as the source of an argument."""
+    """Return the weight of an actor's field as the source of an argument. `path` leads to the
+    field, as in ".loans[].book", where "[]" stands for the items of a collection."""
     if path.endswith(f".{name}"):
         return 4 if "[]" in path else 1
     if path.endswith("[]"):
@@ -416,7 +464,8 @@ def _relevance(path: str, name: str, cls: type) -> float:
 
 
 def _id(cls: type, number: int) -> Key:
-    """The ids of a type in order: "a", "b" and so on, or 1, 2 and so on."""
+    """Return the id with this number in the sequence "a", "b", … or 1, 2, …, depending on the
+    type."""
     word = ascii_lowercase[number % 26] + str(number // 26 or "")
     if cls in (str, bytes):
         return word if cls is str else word.encode()

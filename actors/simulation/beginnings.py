@@ -1,8 +1,13 @@
-"""The first steps of a history, which follow a fixture or a known *way*: a sequence of steps that
-reaches a landmark (landmarks.py).
+"""Chooses the first steps of a simulated history. They follow the user's fixture or a known *way*:
+a sequence of steps with which an earlier history reached something, such as a line of the App
+(landmarks.py).
 
 Chance seldom gets through a long set-up, and most bugs lie close to a way that works. So a way is
-followed as it is, or with a few changes, or together with a second way whose actors meet its own.
+followed as it is, or with a few changes, or together with a second way that uses some of the same
+actors. Other beginnings pursue a *goal*, which is a command that has never succeeded (guidance.py).
+
+The functions here are generators. The caller takes each step before it asks for the next, so after
+a `yield`, `run.history[-1]` is the step as it was taken.
 """
 
 from collections.abc import Iterator
@@ -25,9 +30,11 @@ REDRAWN = 0.3
 """The share of a varied way's commands that get other numbers."""
 OMITTED = 0.03
 REPEATED = 0.12
-"""The shares of the steps in its second half that are left out, and that are taken twice."""
+"""The shares of the steps in a varied way's second half that are left out, and that are taken
+twice."""
 SHARING = 0.8
-"""The share of a common set-up that the second way does not repeat with actors of its own."""
+"""The probability that a second way skips a set-up step that the first way has already taken,
+instead of repeating the step with an actor of its own."""
 GOAL_TRIES = 3
 """How often a goal is tried in one state."""
 GOAL_CHANGES_MAX = 6
@@ -35,7 +42,8 @@ GOAL_CHANGES_MAX = 6
 
 
 def follow(walk: Walk, way: History) -> Choices:
-    """The steps of a way, with the ids of this run. The caller may take others after each."""
+    """Yield the steps of a way, with the ids of this run. The caller may take extra steps after
+    each."""
     renaming = Renaming(walk.run, walk.values)
     for step in way:
         position = len(walk.run.history)
@@ -44,12 +52,13 @@ def follow(walk: Walk, way: History) -> Choices:
 
 
 def vary(walk: Walk, way: History) -> Choices:
-    """The steps of a way, with other numbers, and with a few steps inserted or left out."""
+    """Yield the steps of a way, with other numbers, and with a few steps inserted or left out."""
     rng = walk.rng
     follower = _Follower(walk)
     for at, move in enumerate(follower.moves(way)):
         step = move.step
-        # Early steps are common to many ways, so their detours have been tried more often.
+        # A detour is an inserted command. Its odds grow along the way: early steps are common to
+        # many ways, so detours there have been tried more often.
         detour_odds = DETOURS * 2 * at / len(way) ** 2
         if rng.random() < detour_odds:
             yield from walk.probe(("before", name_of(step)), is_detour=True)
@@ -62,11 +71,12 @@ def vary(walk: Walk, way: History) -> Choices:
 
 
 def combine(walk: Walk, first: History, second: History) -> Choices:
-    """The steps of two ways, side by side or one after the other. Up to a random point, the second
-    uses the actors that the first has set up."""
+    """Yield the steps of two ways, interleaved or one after the other. Up to a random point, the
+    second way uses the actors that the first has set up."""
     rng = walk.rng
     moves = list(_Follower(walk).moves(first))
     shared_count = rng.randrange(len(second))
+    # This many steps of the first way come before the second way begins.
     lead = len(moves)
     if rng.random() < 0.5 and Upgrade() not in first:
         lead = shared_count
@@ -75,24 +85,29 @@ def combine(walk: Walk, first: History, second: History) -> Choices:
     others = list(_Follower(walk).moves(second, shared_count))
     queues = [moves[lead:], others]
     while queues := [queue for queue in queues if queue]:
+        # The step with the earlier time comes next. The shuffle breaks ties.
         rng.shuffle(queues)
         move = min(queues, key=lambda queue: queue[0].time_ns).pop(0)
         yield from move.follower.take(move)
 
 
 def persist(walk: Walk, goal: Goal) -> Choices:
-    """The way to a goal's best attempt, and then changes to the actors that the attempt has read,
-    each followed by new attempts. The set-up may have used up what the goal needs, such as a seat."""
+    """Yield the way to a goal's best attempt, and then commands that change the actors that the
+    attempt has read, each followed by new attempts. This helps if the set-up has used up what the
+    goal needs, such as a seat."""
     run = walk.run
     way = goal.way
-    if walk.rng.random() < 0.5:  # The attempt may have come too late, which no command can undo.
+    # The attempt may have come after a deadline, which no command can undo, so leave out the
+    # pauses.
+    if walk.rng.random() < 0.5:
         way = [step for step in way if not isinstance(step, Pause)]
     yield from follow(walk, [*way, goal.attempt])
     attempt = run.history[-1]
     assert isinstance(attempt, Ask)
     if not run.is_refused():
         return
-    # A change to its own actor would more likely lead away from the goal.
+    # Prefer the other actors: a change to the attempt's own actor would more likely lead away from
+    # the goal.
     own, *others = dict.fromkeys(run.read)
     for _ in range(GOAL_CHANGES_MAX):
         yield from walk.change_one_of(others or [own])
@@ -105,11 +120,13 @@ def persist(walk: Walk, goal: Goal) -> Choices:
 
 
 def gather(walk: Walk, goal: Goal) -> Choices:
-    """The steps of several ways on common actors, and then a command that may need them all."""
+    """Yield the steps of several ways on common actors, and then the goal's command, which may need
+    all of those set-ups."""
     moves = list(_Follower(walk).moves(goal.way))
     for way in goal.other_ways:
         added = list(_Follower(walk, sharing=1).moves(way, len(way)))
-        # The goal may need a second buyer, or a second seat of the same show.
+        # The goal may need a second buyer (an actor of the added way's own), or a second seat of
+        # the same show (its last step, taken again).
         roll = walk.rng.random()
         if roll < 0.4:
             _unshare_last_actor(added)
@@ -129,6 +146,7 @@ def gather(walk: Walk, goal: Goal) -> Choices:
 
 
 def _unshare_last_actor(moves: list[_Move]) -> None:
+    """Mark all commands for the way's last actor as unshared, so that they set up a new actor."""
     asks = [(move, move.step.key) for move in moves if isinstance(move.step, Ask)]
     for move, key in asks:
         if key == asks[-1][1]:
@@ -143,11 +161,12 @@ class _Move:
     step: Step
     time_ns: int
     is_shared: bool
-    """Whether the step is left out if the run has already taken its like."""
+    """Whether the step may be left out if its actor has already had a command of the same name."""
 
 
 class _Follower:
-    """Follows one way from now on, in a state that may differ from the one that it was found in."""
+    """A cursor that follows one way from now on, in a state that may differ from the state in which
+    the way was found."""
 
     def __init__(self, walk: Walk, sharing: float = SHARING) -> None:
         self._sharing = sharing
@@ -157,8 +176,12 @@ class _Follower:
         self._run = walk.run
         self._renaming = Renaming(walk.run, walk.values)
         self._delay = timedelta(seconds=(walk.run.scenario.time_ns - walk.run.began_ns) / SECOND_NS)
+        """How much later than in its own history the way begins. Dates in its commands move by as
+        much."""
 
     def moves(self, way: History, shared_count: int = 0) -> Iterator[_Move]:
+        """Yield the way's steps with their times in this run. The first `shared_count` are
+        shared."""
         time_ns = self._run.scenario.time_ns
         for at, step in enumerate(way):
             if isinstance(step, Pause):
@@ -166,6 +189,8 @@ class _Follower:
             yield _Move(self, step, time_ns, is_shared=at < shared_count)
 
     def take(self, move: _Move, *, redraws: bool = False) -> Choices:
+        """Yield the steps that carry out one move. With `redraws`, a command is first tried with
+        other numbers."""
         step = move.step
         taken_before = len(self._run.history)
         if isinstance(step, Ask):
@@ -214,7 +239,7 @@ class _Follower:
                 self._renaming.add(step.key, arguments.unused(actor.key), actor.name)
 
     def _taken_like(self, step: Ask) -> Ask | None:
-        """An earlier command of the same name for the same actor."""
+        """Return an earlier command of the same name for the same actor, if there is one."""
         for change in self._run.changes:
             ask = change.step
             if isinstance(ask, Ask) and ask.key == step.key and name_of(ask) == name_of(step):
@@ -222,7 +247,8 @@ class _Follower:
         return None
 
     def _adapted(self, original: Ask) -> Ask:
-        """The command with the current ids, and with its dates as far ahead as they were."""
+        """Return the command with the current ids, and with its dates as far in the future as they
+        were."""
         step = self._renaming.apply(original)
         assert isinstance(step, Ask)
         if not self._delay:

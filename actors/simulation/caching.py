@@ -1,7 +1,8 @@
-"""Lets invariants reuse the results of `find` and `count` until an actor of that class changes.
+"""Lets invariants reuse the results of `find` and `count` in a simulation, until an actor of the
+searched class changes.
 
-An invariant method runs for each actor after each step, and mostly asks what it has asked before.
-Handlers never see the cache.
+An invariant method runs for each actor after each step, and mostly repeats the lookups that it made
+after the previous step. Handlers never see the cache.
 """
 
 import sys
@@ -16,37 +17,40 @@ from ..indexes.lookups import Lookup, OrderBy
 from ..machine.machine import Machine
 
 PLAIN_TYPES = frozenset((str, int, bool, bytes, type(None)))
+"""The types whose `repr` identifies a value, so that it can be part of a cache key."""
 
 
 @define
 class CachedLookup(Lookup):
-    """The lookups of one actor type. Its owner clears `results` when such an actor changes."""
+    """The lookups of one actor type. `Trial` (run.py) clears `results` when an actor of that type
+    changes."""
 
     changes_count: Callable[[], int]
     """Returns how many changes the running transaction has made."""
     results: dict[str, Any] = field(factory=dict[str, Any])
+    """The cached counts, and the encoded keys that each `find` has found, by cache key."""
 
     def find(
         self, filters: dict[str, Any], order_by: OrderBy, limit: int | None, after: Any
     ) -> list[Any]:
-        question = self._question("find", filters, order_by, limit, after)
-        if question and question in self.results:
-            return _native.reach_actors(self.actor.cls, self.results[question])
+        cache_key = self._cache_key("find", filters, order_by, limit, after)
+        if cache_key and cache_key in self.results:
+            return _native.reach_actors(self.actor.cls, self.results[cache_key])
         found = super().find(filters, order_by, limit, after)
-        if question:
-            self.results[question] = [self.actor.encode_key(each.key) for each in found]
+        if cache_key:
+            self.results[cache_key] = [self.actor.encode_key(each.key) for each in found]
         return found
 
     def count(self, filters: dict[str, Any]) -> int:
-        if not (question := self._question("count", filters)):
+        if not (cache_key := self._cache_key("count", filters)):
             return super().count(filters)
-        if question not in self.results:
-            self.results[question] = super().count(filters)
-        return self.results[question]
+        if cache_key not in self.results:
+            self.results[cache_key] = super().count(filters)
+        return self.results[cache_key]
 
-    def _question(self, method: str, filters: dict[str, Any], *others: Any) -> str | None:
-        """Return a lookup's cache key, or None if the invariant has written to the state, or `repr`
-        may not identify a value."""
+    def _cache_key(self, method: str, filters: dict[str, Any], *others: Any) -> str | None:
+        """Return a lookup's cache key, or None if the lookup must not be cached. That is so if the
+        invariant has written to the state, or if `repr` may not identify one of the values."""
         for value in (*filters.values(), *others):
             for item in value if type(value) in (list, tuple, set) else (value,):
                 if item.__class__ not in PLAIN_TYPES and not isinstance(item, Enum):
@@ -55,8 +59,8 @@ class CachedLookup(Lookup):
 
 
 def cached_lookups(machine: Machine) -> dict[type, Lookup]:
-    """The lookups of the indexed classes, for the machine's current context. A scan has no limit,
-    as in `Machine.read`."""
+    """Create a caching lookup for each indexed class, for the machine's current context. As in
+    `Machine.read`, a lookup may scan any number of actors."""
     state, rules = machine.state, machine.active_rules
     transaction: Any = machine._executor.transaction  # pyright: ignore[reportPrivateUsage]
     actors = ((machine.app.actor_types[id], of) for id, of in (machine.indexes or {}).items())

@@ -1,7 +1,9 @@
-"""The extreme values of each scalar type, which some histories send in place of ordinary ones.
+"""The extreme values of each scalar type, which some simulated histories send in place of ordinary
+ones.
 
-They are what any client can send. So NaN and the infinities are among them only for a field that
-is `Unbounded`, and a Decimal has no more digits than the web server accepts.
+The list has only values that a real client could get past the checks of its message. So NaN and the
+infinities are among them only for a field that is `Unbounded`, and a Decimal has no more digits
+than the web server accepts.
 """
 
 import math

@@ -1,7 +1,12 @@
 """Reads the history of a `Folded` that a test has prepared, so that a search can start from it.
 
-The steps come from the fixture's log, and from what a `Scenario` notes beside it. Each is taken on a
-copy as it is read, and writes the same entries there. The fixture itself never changes.
+That `Folded` is the *fixture*, which the user passes as `simulate(start=...)`. The search needs it
+as steps (steps.py), so that it can vary and shrink them. The steps come from the fixture's log, and
+from `Scenario.noted_calls` for the calls that the log does not show.
+
+Each step is taken on a second scenario, the *copy*, as soon as it is read. It writes the same
+entries there, so the length of the copy's log says which entry to read next. The fixture itself
+never changes.
 """
 
 from collections import deque
@@ -49,7 +54,8 @@ LOGGED_CALLS = ("connect", "ask_system")
 
 
 def starting_from(fixture: object, setup: Setup) -> Setup:
-    """The setup with the fixture's settings and steps. Raises if they cannot be repeated."""
+    """Return the setup with the fixture's settings and steps. Raise ValueError if the steps cannot
+    be repeated."""
     if not isinstance(fixture, Folded):
         raise TypeError(f"`start` is a Folded or a Scenario, not {fixture!r}")
     if fixture.apps not in ([setup.app], [setup.previous], [setup.previous, setup.app]):
@@ -80,6 +86,7 @@ def starting_from(fixture: object, setup: Setup) -> Setup:
     if upgrades and Upgrade() not in history:
         history.append(Upgrade())
 
+    # The steps up to the last unlogged call become `given`, which the search never changes.
     given_count = 0
     for count, step in enumerate(history, 1):
         if isinstance(step, Call) and step.method not in LOGGED_CALLS:
@@ -98,7 +105,8 @@ def _actors_of(fold: Folded) -> dict[tuple[int, bytes], bytes]:
 
 
 class _Reader:
-    """Turns a log into steps. The length of the copy's log is its position in the fixture's."""
+    """A reader that turns a fixture's log into steps. The length of the copy's log is the reader's
+    position in the fixture's log."""
 
     def __init__(self, fixture: Folded, copy: Trial, setup: Setup) -> None:
         self._fixture = fixture
@@ -106,6 +114,7 @@ class _Reader:
         self._setup = setup
         self._noted = deque(fixture.noted_calls if isinstance(fixture, Scenario) else ())
         self._callers = {SESSION: ""}
+        """The caller of each session in the log."""
         for entry in fixture.log:
             if entry.kind == EntryKind.COMMANDS:
                 command = _Command(entry)
@@ -113,6 +122,7 @@ class _Reader:
                     self._callers[command.session] = command.key.decode()
 
     def read(self) -> Iterator[Step]:
+        """Yield the fixture's steps in order, and take each on the copy."""
         log = self._fixture.log
         while self._noted or len(self._copy.log) < len(log):
             position = len(self._copy.log)
@@ -128,7 +138,8 @@ class _Reader:
                     raise _unrepeatable(position)
 
     def _take(self, step: Step) -> Step:
-        with suppress(CommandFailed):  # The search reports it, with a test.
+        # The search will meet this failure again, and report it with a test.
+        with suppress(CommandFailed):
             steps.run(step, self._copy, self._setup)
         return step
 
@@ -142,12 +153,15 @@ class _Reader:
         return Call(call.method, call.arguments, call.keywords)
 
     def _firing_at(self, position: int) -> FireTimers | None:
-        """The step for an entry of timers that is no part of an `advance`, if it is one."""
+        """Return a FireTimers step if this entry for timers comes from `fire_timers`. Return None
+        if it is part of an `advance`."""
         log = self._fixture.log
+        # An entry whose pace allows only one timer comes from `fire_timers` with a count.
         if 1 in (decode(log[position].body).pace or {}).values():
             return FireTimers(1)
         time_ns = self._copy.time_ns
         entries = list(takewhile(lambda entry: entry.kind == EntryKind.TIME, log[position:]))
+        # An `advance` would move the time, or end with an entry that has no pace.
         is_timeless = all(
             entry.time_ns == time_ns and isinstance(decode(entry.body), Paced) for entry in entries
         )
@@ -212,7 +226,8 @@ class _Reader:
         return entry.kind == EntryKind.COMMANDS and _Command(entry).session == session
 
     def _request(self, request: object) -> Step:
-        """The step for a request of a worker, an importer or an operator."""
+        """Return the step for a system request, as a worker, an importer or an operator would send
+        it."""
         if isinstance(request, FinishEffect | GiveUpEffect):
             for effect in pending_effects(self._copy):
                 if effect.key == request.key:
@@ -222,14 +237,19 @@ class _Reader:
         return Call("ask_system", (request,))
 
     def _carried(self, request: ImportMessage, arrived: Post) -> Step:
-        """The step for a post that `carry` has brought. One of the fixture's own posts must come
-        back only in a history that has sent it, and only once."""
+        """Return the step for a post (a command from another cluster) that `carry` has delivered.
+
+        If it is one of the fixture's own posts that has failed, the step is a ReturnPost. That step
+        does nothing in a history that has not sent the post, and returns it only once.
+        """
         if arrived.failure is not None:
             for number, sent in enumerate(self._copy.posts):
                 is_same_command = (sent.to, sent.command) == (request.sender, arrived.command)
+                # These two items of a stamp are the index and the ordinal of the sending command.
                 if is_same_command and sent.stamp[1:3] == arrived.posted:
                     return ReturnPost(number, arrived.failure)
-        # The returned posts leave gaps in the copy's stream.
+        # A ReturnPost does not advance this source's position, so the request has to continue from
+        # wherever the copy's source is now.
         source = self._copy.ask_system(ReadSource(request.source)).source
         return Call("ask_system", (evolve(request, previous=source.position),))
 

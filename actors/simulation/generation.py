@@ -1,8 +1,17 @@
-"""Random histories for an App. The same seed gives the same histories.
+"""Generates and runs the histories of a simulation. A history is a sequence of steps, such as
+commands and pauses. The same seed gives the same histories.
 
-A history begins as an earlier one or a fixture did (beginnings.py), goes on with new steps (walk.py),
-and ends by letting its timers and effects run. Histories run without the checks of strict mode; one
-that fails, reaches something new or has extreme values is repeated with them.
+A *random history* has three parts. It begins (beginnings.py) with the steps of the user's fixture,
+or with a *way*: the steps with which an earlier history reached a *landmark*, such as a line of the
+App (landmarks.py). It goes on with new steps (walk.py). It ends by letting its timers and effects
+run.
+
+Two other sorts of history have budgets of their own. A *repetition* is a way in which one step or
+one item of a list occurs twice (repetitions.py). A *late history* is a way with an outage that
+makes its timers late (lateness.py).
+
+Histories run without the checks of strict mode, which are slow. A history is run again with those
+checks if it fails, reaches something new, or sends extreme values (edges.py).
 """
 
 import sys
@@ -39,33 +48,41 @@ from .walk import Choices, Walk
 
 FROM_NOTHING = 0.05
 FROM_FIXTURE = 0.2
-"""The shares of the histories that begin there. The others begin with the way to a landmark."""
+"""The shares of the random histories that begin with an empty state, and with the fixture. The
+others begin with the way to a landmark."""
 TOWARD_A_GOAL = 0.4
 """At most this share of the histories is spent on commands that have never succeeded."""
 VARIED = 0.35
 COMBINED = 0.25
-"""The shares of the beginnings that are changed, and that are joined by a second way."""
-TWINS = 0.4
-"""The share of the second ways that are the same as the first."""
+"""The shares of the beginnings in which the way is changed at random, and in which it is combined
+with a second way."""
+SAME_WAY_TWICE = 0.4
+"""The share of the combined beginnings that take the same way twice."""
 PATIENCE = (4, 6, 12, 30)
-"""How many steps in a row may reach nothing rare, after a history's beginning, before the history
-ends."""
+"""After its beginning, a history ends once this many steps in a row have reached no rare landmark.
+Each history draws one of the numbers."""
 TRIES_PER_STEP = 2
 """A history ends early if its successful steps take more tries than this, on average."""
 ENDING_STEPS_MAX = 20
+"""The most steps that a history spends at its end on pending jobs, effects and timers."""
 REPETITION_STEPS_MAX = 2_000
-"""The budget of all repetitions, which is enough for a fixture of about thirty commands."""
+"""The most steps that all repetitions together may take. It is enough for a fixture of about thirty
+commands."""
 QUICK_FIXTURE_ENTRIES_MAX = 200
-"""A fixture with no more entries is repeated exactly."""
+"""A fixture with at most this many log entries is repeated exactly. In a longer one, pauses skip
+the runs of schedules that change nothing."""
 LATE_SHARE = 0.3
-"""The budget of the late histories, next to that of the random ones. Their steps are quicker."""
+"""The steps that late histories may take, as a share of the steps that random histories have
+taken."""
 LATE_START_STEPS = 4
+"""The steps that each late history is charged for starting a scenario."""
 TIMERS_PER_STEP = 10
-"""What the start of a late history costs, and how many of its timers take as long as a step."""
+"""A late history is charged one step for this many fired timers, which take about as long."""
 
 
 class Generator:
-    """Chooses the steps of histories, each based on the state that the earlier ones left."""
+    """The search of one simulation. It chooses each step from the state that the earlier steps have
+    left, and from what earlier histories have reached."""
 
     def __init__(
         self,
@@ -94,32 +111,39 @@ class Generator:
         self._late_steps = 0
         """The steps that the late histories have spent."""
         self._late_choices = Counter[Hashable]()
+        """How often the late histories have aimed an outage at each timer."""
         self._known_steps = 0
-        """How many steps of the current history follow a way on which the invariants have held."""
+        """How many of the current history's first steps repeat a known way. The invariants have
+        held after those steps before, so they are not checked again."""
 
     def history(self, number: int, steps_max: int) -> tuple[list[Step], Scenario, Exception | None]:
-        """Generate and run the next history. It ends at the first step that raises."""
+        """Generate and run the random history with this number. It ends at the first step that
+        raises. Return its steps, its scenario, and the exception if there was one."""
         rng = Random(f"{self._seed} {number}")
-        # The first history repeats the fixture, so it begins with the same version.
+        # If there is a previous version of the App, every second history begins with it and
+        # upgrades. History 0 repeats the fixture, so it must begin with the fixture's version.
         upgrading_turn = 0 if Upgrade() in self._fixture else 1
         upgrades = self.setup.previous is not None and number % 2 == upgrading_turn
-        has_edges = number % edges.HISTORY_PERIOD == edges.HISTORY_PERIOD - 1
+        has_extremes = number % edges.HISTORY_PERIOD == edges.HISTORY_PERIOD - 1
         run = self._new_run(upgrades)
         history = run.history
-        arguments = Arguments(run, self.guide, self.values, self._code, rng, has_edges)
+        arguments = Arguments(run, self.guide, self.values, self._code, rng, has_extremes)
         walk = Walk(run, self.guide, self.values, arguments, Pauses(run, rng), rng)
         self.guide.begin_history()
         self._known_steps = 0
-        limit = Lines(self.setup.app, self.setup.previous) if has_edges else nullcontext()
-        for choice in self._steps(walk, number, upgrades, has_edges, steps_max):
+        limit = Lines(self.setup.app, self.setup.previous) if has_extremes else nullcontext()
+        for choice in self._steps(walk, number, upgrades, has_extremes, steps_max):
             step = choice.step if isinstance(choice, Candidate) else choice
             if isinstance(choice, Candidate):
                 self._known_steps = 0
             is_new = len(history) >= self._known_steps
             try:
-                with limit if is_new else nullcontext():  # The limit is for the invariants.
+                # `run.take` stops only a handler that never ends. An extreme value may keep an
+                # invariant busy too, and `limit` stops that.
+                with limit if is_new else nullcontext():
                     run.take(step, is_checked=is_new, is_traced=is_new)
-            except PauseTooBusy:  # The history ends before it: no test could repeat half a pause.
+            # End the history before this pause, since no test could repeat half a pause.
+            except PauseTooBusy:
                 self.guide.spend(run)
                 self.shortfalls.note_history(run, was_too_busy=True)
                 return self._replayed(history[:-1], upgrades, None)
@@ -127,28 +151,32 @@ class Generator:
                 return self._replayed(history, upgrades, error)
             if isinstance(choice, Candidate):
                 self.guide.learn(choice, run)
-            self.guide.record(run, is_kept=not has_edges)
-            if not has_edges:
+            self.guide.record(run, is_kept=not has_extremes)
+            if not has_extremes:
                 self._logins.note(run)
-            if not has_edges and (not upgrades or len(run.scenario.apps) > 1):
+            runs_new_version = not upgrades or len(run.scenario.apps) > 1
+            if not has_extremes and runs_new_version:
                 self._openings.note(run)
             if isinstance(step, Ask) and run.scenario.refusal is None:
                 arguments.remember(step)
         is_long_fixture = number == 0 and len(self._fixture) > USUAL_LENGTH
-        if not is_long_fixture:  # A long fixture alone could use up the budget.
+        # A long fixture is not charged, since it alone could use up the budget.
+        if not is_long_fixture:
             self.guide.spend(run)
             self.shortfalls.note_history(run, was_too_busy=False)
         try:
-            self._repeat_strictly(history, upgrades, has_edges)
+            self._repeat_strictly(history, upgrades, has_extremes)
         except Exception as error:  # noqa: BLE001 - as above
             return self._replayed(history, upgrades, error)
-        if sys.gettrace() is not None:  # A debugger or a coverage tool is active.
+        # A debugger or a coverage tool is active. The search's own trace function has hidden the
+        # handlers from it, so run the history once more without that trace.
+        if sys.gettrace() is not None:
             steps.replay(history, self.setup, is_limited=False)
         return history, run.scenario, None
 
     def repetition(self) -> tuple[list[Step], Exception | None]:
-        """Run the next repetition (repetitions.py), if one is planned. It has a guide of its own, so
-        that it takes nothing away from the random histories."""
+        """Run the next repetition (repetitions.py), if one is planned. It has a guide of its own,
+        so that it changes neither the budget nor the choices of the random histories."""
         if not self._repetitions:
             return [], None
         beginning, upgrades = self._repetitions.popleft()
@@ -158,7 +186,8 @@ class Generator:
         return self._take_all(chain(beginning(walk), ending), walk, upgrades)
 
     def late_histories(self) -> Iterator[tuple[list[Step], Exception | None]]:
-        """Run as many late histories (lateness.py) as the random ones so far have earned."""
+        """Run late histories (lateness.py) until they have had their share of the steps so far.
+        Yield the steps of each, and its exception if there was one."""
         while self._openings and self._late_steps < LATE_SHARE * self.guide.steps_spent:
             rng = Random(f"{self._seed} late {self._late_steps}")
             way = self._openings.choose(rng)
@@ -172,7 +201,7 @@ class Generator:
 
     def _unguided_walk(self, upgrades: bool, rng: Random) -> Walk:
         run, guide = self._new_run(upgrades), Guide(self.setup.app, self._code)
-        arguments = Arguments(run, guide, self.values, self._code, rng, has_edges=False)
+        arguments = Arguments(run, guide, self.values, self._code, rng, has_extremes=False)
         return Walk(run, guide, self.values, arguments, Pauses(run, rng), rng)
 
     def _take_all(
@@ -195,15 +224,18 @@ class Generator:
         return run.history, None
 
     def _plan_repetitions(self, way: History, variants: Iterable[Beginning]) -> None:
+        """Queue these variants of a way, for as long as the budget of the repetitions lasts."""
         for beginning in variants:
             if self._repetition_steps + len(way) > REPETITION_STEPS_MAX:
                 return
             self._repetition_steps += len(way)
             self._repetitions.append((beginning, Upgrade() in way))
 
-    def _repeat_strictly(self, history: History, upgrades: bool, has_edges: bool) -> None:
+    def _repeat_strictly(self, history: History, upgrades: bool, has_extremes: bool) -> None:
+        """Run a history again with the checks of strict mode, up to its last step that reached
+        something new. A history with extreme values is run to its end."""
         unchecked = self.guide.unchecked
-        if not has_edges:
+        if not has_extremes:
             history = history[: max(unchecked, default=-1) + 1]
         if history:
             strict = steps.begin(self.setup, upgrades, StrictTrial)
@@ -215,7 +247,12 @@ class Generator:
     def _replayed(
         self, history: list[Step], upgrades: bool, error: Exception | None
     ) -> tuple[list[Step], Scenario, Exception | None]:
-        """The history as a test would see it. It may fail a few steps earlier than it did."""
+        """Run a history again as the printed test would, and return what `history` returns.
+
+        The replay has all checks, so it may fail a few steps earlier than the search did. If it
+        does not fail, the search's own `error` is returned. A failure before the upgrade is a bug
+        of the previous version, and is only counted.
+        """
         taken: list[Step] = []
         if not upgrades or Upgrade() in history:
             scenario, raised = steps.replay(history, self.setup, lambda step, _: taken.append(step))
@@ -223,39 +260,44 @@ class Generator:
                 return taken, scenario, raised or error
         if error is not None:
             self.shortfalls.note_failure_before_upgrade()
-        return [], steps.begin(self.setup, False), None  # The old version's bug.
+        return [], steps.begin(self.setup, False), None
 
     def with_current_ids(self, history: History, *, skips_refused: bool = False) -> History:
-        """Part of a history, in which each command uses the ids that the earlier steps produce
-        now."""
+        """Take the steps of a shortened history, and return them with the ids that the earlier
+        steps produce now (renaming.py). With `skips_refused`, leave out the refused steps."""
         run = self._new_run(Upgrade() in history)
         taken: list[Step] = []
         renaming = Renaming(run, self.values)
-        with suppress(Exception):  # The history ends where it fails.
+        with suppress(Exception):  # The result ends with the first step that raises.
             for step in history:
+                # Add the step first, so that it is part of the result if it raises. Otherwise it is
+                # replaced below by the run's copy, which knows the ids that it produced.
                 taken.append(renaming.apply(step))
                 run.take(taken[-1], is_checked=False, is_traced=False)
                 renaming.learn(step, run.history[-1])
                 taken.pop()
                 if not (skips_refused and run.is_refused()):
                     taken.append(run.history[-1])
+        # Leaving out refused steps moves the others in the log, which changes their ids again.
         return self.with_current_ids(taken) if skips_refused else taken
 
     def _steps(
-        self, walk: Walk, number: int, upgrades: bool, has_edges: bool, steps_max: int
+        self, walk: Walk, number: int, upgrades: bool, has_extremes: bool, steps_max: int
     ) -> Choices:
-        """The steps of a run, each chosen once the one before it has been taken."""
+        """Yield all steps of a random history. Each is chosen once the previous one has been
+        taken."""
         rng = walk.rng
         run = walk.run
         length_max = steps_max + len(self._fixture)
         if number == 0:
             yield from self._quick_fixture()
-            self._fixture = list(run.history)  # Now its steps know their ids.
+            # These copies of the steps know the ids that they produce.
+            self._fixture = list(run.history)
             self._plan_repetitions(self._fixture, repeated_items(self._fixture, self.values))
             self._plan_repetitions(self._fixture, repeated_steps(self._fixture))
-        elif not has_edges and not upgrades and (way := self._logins.search()):
+        elif not has_extremes and not upgrades and (way := self._logins.search()):
             yield from beginnings.follow(walk, way)
-        elif not has_edges and (way := self._discovery(upgrades)):
+        elif not has_extremes and (way := self._discovery(upgrades)):
             self._plan_repetitions(way, repeated_items(way, self.values))
             yield from beginnings.follow(walk, way)
         else:
@@ -263,7 +305,7 @@ class Generator:
         room = max(1, min(steps_max, length_max - len(run.changes)))
         count = rng.randint((room + 1) // 2, room)
         patience = rng.choice(PATIENCE) if run.history else inf
-        if has_edges:  # Extreme values soon leave a state in which little else can happen.
+        if has_extremes:  # Extreme values soon leave a state in which little else can happen.
             count = min(count, steps_max // 5 + 1)
         if upgrades and Upgrade() not in run.history:
             before_upgrade = rng.randrange(count)
@@ -278,8 +320,8 @@ class Generator:
         yield from islice(walk.ending(), ENDING_STEPS_MAX)
 
     def _quick_fixture(self) -> History:
-        """The fixture, with pauses that skip idle runs. That moves later steps in the log, and so
-        changes their ids."""
+        """Return the fixture's steps. In a long fixture, the pauses are changed to skip the idle
+        runs of schedules. That moves later steps in the log, so their ids are updated too."""
         if self.setup.fixture_entries_count <= QUICK_FIXTURE_ENTRIES_MAX:
             return self._fixture
         with_ids = self.with_current_ids(self._fixture)
@@ -291,13 +333,19 @@ class Generator:
         )
 
     def _discovery(self, upgrades: bool) -> History:
-        """The shortened way to some new code, if there is one."""
+        """Take the oldest way that has reached new code, and return it shortened. Return [] if
+        there is none, or if it does not begin with the same version of the App as this history."""
         discoveries = self.guide.landmarks.discoveries
-        if not discoveries or (Upgrade() in discoveries[0][0]) != upgrades:
+        if not discoveries:
             return []
-        return self._shortener.shorten(*discoveries.popleft())
+        way, new_lines = discoveries[0]
+        if (Upgrade() in way) != upgrades:
+            return []
+        discoveries.popleft()
+        return self._shortener.shorten(way, new_lines)
 
     def _beginning(self, walk: Walk, upgrades: bool, length_max: int) -> Choices:
+        """Choose how a random history begins, and return those steps."""
         rng = walk.rng
         if not upgrades and rng.random() < TOWARD_A_GOAL and (goal := self.guide.choose_goal(rng)):
             if goal.other_ways:
@@ -307,12 +355,15 @@ class Generator:
             return iter(())
         roll = rng.random()
         if roll < VARIED:
-            self._known_steps = len(way) // 2  # Or fewer, if it is changed earlier.
+            # `vary` omits and repeats steps only in the second half. If it inserts or redraws a
+            # command earlier, `history` resets this count.
+            self._known_steps = len(way) // 2
             return beginnings.vary(walk, way)
-        # A second way has the commands of the new version, so it must come after the upgrade.
+        # A second way has the commands of the new version. So in a history that upgrades, the first
+        # way must include the upgrade.
         if roll < VARIED + COMBINED and (Upgrade() in way) == upgrades:
             second = way
-            if upgrades or rng.random() >= TWINS:
+            if upgrades or rng.random() >= SAME_WAY_TWICE:
                 second = self._way(rng, False, length_max)
             if second:
                 return beginnings.combine(walk, way, second)
@@ -320,8 +371,9 @@ class Generator:
         return beginnings.follow(walk, way)
 
     def _way(self, rng: Random, upgrades: bool, length_max: int) -> History:
+        """Choose a way to begin with: the fixture, a first part of it, or the way to a landmark."""
         fixture = self._fixture
-        # Repeating a long fixture as often would use up the budget.
+        # The longer the fixture, the less often it is chosen, or it would use up the budget.
         share = FROM_FIXTURE * USUAL_LENGTH / max(USUAL_LENGTH, len(fixture))
         if fixture and (Upgrade() in fixture) == upgrades and rng.random() < share:
             return rng.choice((fixture, fixture[: rng.randint(1, len(fixture))]))
@@ -329,7 +381,8 @@ class Generator:
 
 
 def _at_most(count: int, choices: Choices, run: Run) -> Choices:
-    """The first choices, until so many have been taken without a refusal."""
+    """Yield choices until `count` of them have been taken without a refusal, or the tries run
+    out."""
     for choice in islice(choices, count * TRIES_PER_STEP):
         yield choice
         if not run.is_refused():

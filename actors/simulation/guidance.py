@@ -1,8 +1,18 @@
 """What the histories of one simulation have reached, and where the next ones should go.
 
-A step is chosen by its situation: the facts about its actor (survey.py), and how its arguments relate
-to them. It is promising if it has seldom been tried with those facts, and none of them has always
-meant a refusal.
+A *fact* is a short string that describes an actor, such as "balance: 0", and an actor's *kind* is
+the set of its coarse facts (survey.py). A step's *situation* is the facts about its actor, and
+about how its arguments relate to that actor. For each step and fact, a `Tally` counts the tries and
+the successes. A step is *promising* if it has seldom been tried with the facts of its situation,
+and none of those facts has always led to a refusal.
+
+The guide also keeps the *landmarks*, which are the things that histories have reached, each with
+the *way* (the steps) that leads there (landmarks.py). A *goal* is a command that has never
+succeeded. The number of lines that its handler ran before the refusal measures how close an attempt
+came.
+
+The exponents and offsets in the formulas are estimates. Judge any change by
+tests/tools/simulation/test_benchmark.py.
 """
 
 from collections import Counter, defaultdict
@@ -23,9 +33,10 @@ from .steps import Address, Ask, Step, name_of
 from .survey import ABSENT, Description
 
 GREED = 1.5
-"""With a larger exponent, less promising steps are taken less often."""
+"""The exponent of a step's promise. With a larger one, less promising steps are taken less
+often."""
 REFUSAL_WEIGHT = 0.3
-"""What a refusal takes from the novelty of a situation, next to a success."""
+"""How much a refusal reduces the novelty of a situation, where a success counts as 1."""
 STEPS_PER_LANDMARK = 30
 BUDGET_STEPS_MIN = 5_000
 BUDGET_STEPS_MAX = 8_000
@@ -35,21 +46,24 @@ OVERTIME_FACTOR = 1.5
 ENTRIES_PER_STEP = 2
 """How many entries of a long pause take about as long as a step."""
 USUAL_LENGTH = 60
-"""The default budget is for this `steps_max`, and grows in proportion to a larger one."""
+"""The default budget is meant for histories of this many steps. It grows in proportion to a larger
+`steps_max`."""
 GOAL_PATIENCE = 10
 """The number of histories without progress after which a goal is pursued less and less often."""
 GATHERED_WAYS = (1, 2, 3, 5, 8)
 """The numbers of other set-ups that a history may add to the way to its goal."""
 RELATED_MAX = 4
+"""How many of the actors that a step has touched are compared with the others."""
 STRICTLY_CHECKED = ("line", "path", "fact")
+"""A step that reaches a new landmark of these sorts is run again in strict mode."""
 FORBIDDEN = -1
-"""Stands for a count of lines, and is less than any. Some callers are meant to be refused: what
-matters is what stopped the others."""
+"""The count of lines for an attempt that a guard has refused. It is less than any real count: some
+callers are meant to be refused, and what matters is what stopped the other callers."""
 
 
 @define(eq=False)
 class Tally:
-    """The steps that were taken with some fact."""
+    """The counts of the steps that were taken while some fact held."""
 
     tries: int = 0
     successes: int = 0
@@ -57,22 +71,26 @@ class Tally:
     """How new this kind of step still is. It shrinks with each step that `learn` counts."""
 
     def odds(self, tries_per_success: float) -> float:
-        """The chance of another try, if a success is worth so many."""
+        """Return the probability of trying again, if one success is worth this many tries. It may
+        exceed 1."""
         return (tries_per_success * (self.successes + 1) / (self.tries + 1)) ** 2
 
 
 @define(eq=False)
 class Obstacle:
-    """One refusal of a command, and how often each remedy has got further."""
+    """One reason for which a command is refused, and how often each remedy has got past it. The
+    remedies are to send other arguments, and to wait."""
 
     lines_count: int
+    """How many lines run before this refusal."""
     other_arguments: Tally = field(factory=Tally)
     waiting: Tally = field(factory=Tally)
 
 
 @define(eq=False)
 class Candidate:
-    """A step that could come next, with the tallies of its situation and of its arguments' sources."""
+    """A step that could come next. Once it has been taken, its outcome is added to the tallies of
+    its situation, and to those of the sources of its arguments (arguments.py)."""
 
     name: str
     step: Step
@@ -92,7 +110,7 @@ class Goal:
     way: list[Step]
     """The steps that led to the attempt."""
     other_ways: Sequence[list[Step]] = ()
-    """The ways to other steps that it may need first."""
+    """The ways to other successful steps, which the command may need first."""
 
 
 class Guide:
@@ -101,6 +119,7 @@ class Guide:
     def __init__(self, app: App, code: Code) -> None:
         routes = (*app.commands.values(), *app.queries.values())
         self.outcomes = {route.message: Tally() for route in routes if is_external(app, route)}
+        """The tries and successes of each message class that a client or an import may send."""
         self.tallies = defaultdict[Hashable, dict[Hashable, Tally]](lambda: defaultdict(Tally))
         """The tallies, by a step's name or by its name and an argument, and then by fact. The fact
         None counts all steps."""
@@ -122,16 +141,21 @@ class Guide:
         self._pursuits = Counter[type]()
         """How many histories have had a command as their goal since it last got further."""
         self._writers: set[str] = set()
+        """The names of the steps that have changed an actor at least once."""
         self.limits_met = Counter[str]()
         """How often a command was refused after it had succeeded several times in a row."""
         self._taken = Counter[str]()
+        """How often each step has succeeded and touched an actor, by name."""
         self.milestone = ""
         """The name of the rarest step that has changed an actor in the current history."""
         self._prospects = Prospects()
         self.landmarks = Landmarks(self._prospects)
         self._orders: dict[Address, tuple[str, ...]] = {}
+        """The names of the last two steps that have touched each actor in the current history."""
         self._furthest: dict[type, tuple[int, str]] = {}
+        """Each command's refusal that came after the most lines: that count, and the reason."""
         self._variations = Counter[str]()
+        """How often each command has been followed by variations of itself."""
 
     def begin_history(self) -> None:
         """Forget what only the last history needed."""
@@ -143,13 +167,14 @@ class Guide:
         self.landmarks.begin_history()
 
     def candidate(self, name: str, step: Step, run: Run, address: Address) -> Candidate:
-        """A step in the situation of the actor at which it aims."""
+        """Make a candidate of a step, with the situation of the actor at `address`."""
         actor, order = run.described(*address), self._orders.get(address, ())
         facts = (*actor.facts, actor.kind, order[-1:], order, ("after", self.milestone))
         return Candidate(name, step, actor, [*map(self.tallies[name].__getitem__, facts)])
 
     def promise(self, name: str, actor: Description, situation: Sequence[Tally] = ()) -> float:
-        """How much a step may reveal; without a situation, whatever its arguments are."""
+        """Estimate how much a step may reveal: its novelty, weighted by its odds of success.
+        Without a `situation`, only the actor's facts count, and not the step's arguments."""
         tallies = self.tallies[name]
         situation = situation or [*map(tallies.__getitem__, (*actor.facts, actor.kind))]
         total, alike = tallies[None], tallies[actor.kind]
@@ -158,10 +183,12 @@ class Guide:
         for tally in situation:
             novelty += tally.novelty
             tries, successes = tally.tries, tally.successes
+            # The odds are those of the worst fact: its successes, relative to what the step's
+            # overall rate would predict.
             if successes < tries and successes + 1 < odds * (tries * rate + 1):
                 odds = (successes + 1) / (tries * rate + 1)
-        # Otherwise commands with many facts, and commands that always succeed, would displace the
-        # others.
+        # Without this scaling, commands with many facts, and commands that always succeed, would
+        # displace the others.
         novelty /= len(situation) ** 0.5 * (1 + total.successes / 20) ** 0.5
         odds = odds**1.5 * ((alike.successes + 2) / (alike.tries + 2)) ** 0.3
         gain, kept = self._prospects.of(name, actor.kind)
@@ -170,11 +197,18 @@ class Guide:
         ) ** GREED
 
     def worth(self, name: str, actor: Description, *, is_detour: bool) -> float:
-        """How rare a command is, and how likely to succeed. A detour should also leave the way open."""
+        """Rate a command for this actor by how rare it is and how likely to succeed.
+
+        A command is worth less if it tends to lead the actor into a dead end (prospects.py). That
+        counts more for a detour, which is inserted into a known way that should still work
+        afterwards.
+        """
         tallies = self.tallies[name]
         alike = tallies[actor.kind]
         chance = (alike.successes + 1) / (alike.tries + 1)
-        if not alike.successes:  # One of its facts may have meant a refusal in other kinds.
+        # It has never succeeded with this kind of actor. If one of the kind's facts has led to
+        # refusals in other kinds, that fact probably explains why.
+        if not alike.successes:
             total = tallies[None]
             rate = total.successes / (total.tries + 1)
             facts = (tallies[fact] for fact in actor.outline)
@@ -191,13 +225,14 @@ class Guide:
         return self._obstacles.setdefault(key, Obstacle(len(run.lines.path)))
 
     def is_rare(self, rng: Random, chosen: Candidate) -> bool:
-        """Return whether a step has so seldom succeeded with this kind of actor that it deserves
+        """Decide whether a step has so seldom succeeded with this kind of actor that it deserves
         retries."""
         alike = self.tallies[chosen.name][chosen.actor.kind]
         return rng.random() < 3 / (3 + alike.successes)
 
     def is_awaited(self, rng: Random, name: str, actor: Description) -> bool:
-        """Whether a history should wait for a timer before it ends. Most have fired often enough."""
+        """Decide whether a history should wait for the timer `name` before it ends. The more often
+        histories have waited for it in a like state, the less likely this is."""
         tallies = self.tallies["endings", name]
         alike = tallies[actor.kind], tallies[self.milestone]
         if rng.random() >= 2 / (1 + min(tally.tries for tally in alike)):
@@ -215,10 +250,11 @@ class Guide:
         return varies
 
     def learn(self, chosen: Candidate, run: Run) -> None:
-        """Count the candidate that the run has just taken."""
+        """Add the outcome of the candidate that the run has just taken to the tallies."""
         name, actor = chosen.name, chosen.actor
         has_succeeded = run.scenario.refusal is None
-        # Setting a field to the value that it has always succeeds, and shows nothing.
+        # A command that sets a field to its current value succeeds, but shows nothing. The sources
+        # of its arguments get no credit for that.
         is_idle = bool(run.touched and not run.written) and name in self._writers
         if run.written:
             self._writers.add(name)
@@ -236,8 +272,8 @@ class Guide:
             actor.repeats[name, actor.kind] = actor.repeats.get((name, actor.kind), 0) + weight
 
     def record(self, run: Run, *, is_kept: bool) -> None:
-        """Note what the run's last step has reached. Unless it `is_kept`, no other history continues
-        from there."""
+        """Note the landmarks that the run's last step has reached. If `is_kept` is false, no way to
+        them is kept, so no other history continues from there."""
         step, refusal, path = run.history[-1], run.scenario.refusal, run.lines.path
         if isinstance(step, Ask) and (outcomes := self.outcomes.get(cls := step.message.__class__)):
             outcomes.tries += 1
@@ -262,24 +298,24 @@ class Guide:
             if not self.milestone or self._taken[name] < self._taken[self.milestone]:
                 self.milestone = name
         for address in run.touched:
-            of, actor, former = address[0], run.described(*address), run.former[address]
+            class_name, actor, former = address[0], run.described(*address), run.former[address]
             self._prospects.add(name, former.kind, actor.kind)
             order = self._orders[address] = (*self._orders.get(address, ())[-1:], name)
             facts = [
                 at for at in actor.facts if at not in former.outline and at not in former.details
             ]
-            for other in (other for other in run.touched[:RELATED_MAX] if other[0] != of):
+            for other in (other for other in run.touched[:RELATED_MAX] if other[0] != class_name):
                 facts += run.surveyor.compare(actor.sizes, run.described(*other).sizes)
-            reached += [("fact", (of, fact)) for fact in facts]
-            reached += [("kind", (of, actor.kind)), ("order", (of, order))]
+            reached += [("fact", (class_name, fact)) for fact in facts]
+            reached += [("kind", (class_name, actor.kind)), ("order", (class_name, order))]
         if is_kept and run.scenario.apps[-1] is self._app:
             new_sorts = self.landmarks.reach(run, reached)
             if not new_sorts.isdisjoint(STRICTLY_CHECKED):
                 self.unchecked.append(len(run.history) - 1)
 
     def choose_goal(self, rng: Random) -> Goal | None:
-        """A command that has never succeeded. The longer the search has pursued it in vain, the more
-        likely the result is None."""
+        """Choose a command that has never succeeded, or return None. The longer the search has
+        pursued it in vain, the more likely the result is None."""
         goals = [cls for cls in self._goals if not self.outcomes[cls].successes]
         if not goals:
             return None
@@ -289,7 +325,8 @@ class Guide:
         self._pursuits[cls] += 1
         goal = self._goals[cls]
         ways = self.landmarks.ways_to_successes()
-        # Other ways may undo what has got the goal past a check, so every second pursuit has none.
+        # If the goal's way already gets past one of the handler's checks, other ways may undo that.
+        # So every second pursuit then adds no other way.
         has_passed_a_check = goal.lines_count > self._fewest_lines[cls]
         if not ways or (has_passed_a_check and self._pursuits[cls] % 2 == 0):
             return goal
@@ -303,14 +340,15 @@ class Guide:
         return 4 if self.sets_up_one_of(way, named) else 1
 
     def sets_up_one_of(self, way: list[Step], classes: set[str]) -> bool:
-        """Whether the way's last command is for an actor of these classes."""
+        """Return whether the way's last command is for an actor of one of these classes."""
         for step in reversed(way):
             if isinstance(step, Ask):
                 return self._app.route_for(step.message.__class__).actor.cls.__name__ in classes
         return False
 
     def _approach(self, run: Run, attempt: Ask) -> None:
-        """Keep the way to a refusal if it got further than the others, or as far in fewer steps."""
+        """Make a refused attempt its command's goal, if it got further than the earlier attempts,
+        or as far in no more steps."""
         lines_count = len(run.lines.path)
         cls: type = attempt.message.__class__
         self._fewest_lines[cls] = min(lines_count, self._fewest_lines.get(cls, lines_count))
@@ -326,7 +364,8 @@ class Guide:
         self.steps_spent += max(len(run.history), len(run.scenario.log) // ENTRIES_PER_STEP)
 
     def is_spent(self, steps_max: int) -> bool:
-        """Whether the default budget is used up. An App with few landmarks is explored sooner."""
+        """Return whether the default budget is used up. An App with few landmarks gets a smaller
+        budget."""
         landmarks = len(self.landmarks)
         ceiling = BUDGET_STEPS_MAX
         if not all(tally.successes for tally in self.outcomes.values()):
@@ -335,7 +374,8 @@ class Guide:
         return self.steps_spent >= steps * max(1, steps_max / USUAL_LENGTH)
 
     def never_succeeded(self) -> dict[str, str]:
-        """The commands and queries that have never succeeded, and what happened instead."""
+        """Map each command or query that has never succeeded to a phrase that says what happened
+        instead."""
         return {
             cls.__qualname__: f"refused {count:,} time{'s' * (count > 1)}; the attempt that got "
             f"furthest: {self._furthest[cls][1]}"
@@ -347,7 +387,8 @@ class Guide:
 
 
 def lines_before_refusal(run: Run) -> int:
-    """How far the run's last step got; FORBIDDEN if a guard has refused it."""
+    """Return how many lines the run's last step ran, or FORBIDDEN if a guard has refused the
+    step."""
     if str(run.scenario.refusal).startswith(Status.FORBIDDEN.name):
         return FORBIDDEN
     return len(run.lines.path)

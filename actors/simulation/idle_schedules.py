@@ -1,10 +1,12 @@
-"""Skips most runs of a poll in a long pause, so that a month takes as few entries as an hour.
+"""Skips most runs of a polling schedule in a long simulated pause, so that a month takes as few log
+entries as an hour.
 
 It does only what a busy cluster does too: an entry for timers comes late, and a schedule with
 `catch_up=False` then skips the runs that it has missed. No other timer is ever late.
 
-Such a schedule counts as *idle* while its runs change nothing. Each skip is a few times as long as it
-has been idle, so a poll that waits for a deadline is late by a share of that wait.
+A schedule with `catch_up=False` counts as *idle* while its runs change nothing. Each skip lasts at
+most a few times as long as the state has been unchanged. So if a schedule polls for a deadline, it
+notices that deadline late, but only in proportion to how long it has waited.
 """
 
 from ..machine.machine import Machine
@@ -13,6 +15,7 @@ from ..machine_state.timers import Timer
 WATCHED_ENTRIES = 4
 """The state is compared after this many entries."""
 GROWTH = 7
+"""A skip lasts at most this many times as long as the state has been unchanged."""
 
 
 class IdleSchedules:
@@ -20,14 +23,17 @@ class IdleSchedules:
 
     def __init__(self) -> None:
         self.ids: set[int] = set()
+        """The timer ids of the idle schedules."""
         self.has_skipped = False
         self._fired: set[int] = set()
+        """The schedules that may be skipped and have fired since the state was last compared."""
         self._entries = 0
         self._state: object = None
         self._unchanged_since_ns = 0
 
     def begin_pause(self) -> None:
-        """A request may have given the schedules work, so they have to be watched again."""
+        """Start watching afresh, since a request before this pause may have given the schedules
+        work."""
         self._fired.clear()
         self._entries, self._state = 0, None
 
@@ -55,7 +61,8 @@ class IdleSchedules:
         return schedule is not None and not schedule.catch_up
 
     def _is_unchanged(self, machine: Machine, time_ns: int) -> bool:
-        """Judge the schedules that have fired since the last comparison."""
+        """Return whether the state is the same as at the last comparison. If so, the schedules that
+        have fired meanwhile become idle. Otherwise they stop being idle."""
         before, self._state = self._state, _state_of(machine)
         fired, self._fired = self._fired, set()
         if before == self._state:

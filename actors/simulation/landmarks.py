@@ -1,7 +1,8 @@
-"""The shortest way to everything that a simulation has reached.
+"""Keeps the shortest way to everything that a simulation has reached.
 
-A landmark is a step that has succeeded, a line, a path through a handler, a fact, a kind of state or
-an order of two steps on one actor. The way to it is a history without the steps that it does not
+A *landmark* is one of these: a step that has succeeded, a line of the App, a path through a
+handler, a fact about an actor or a kind of state (survey.py), or two steps in a row on one actor.
+The *way* to a landmark is the history that reached it, without the steps that the landmark does not
 depend on. Most histories begin with the way to a rare landmark.
 """
 
@@ -19,24 +20,27 @@ from .steps import Address, Advance, Call, FireTimers, Pause, Step, Upgrade, nam
 from .survey import Kind
 
 SORTS = {"success": 2, "line": 2, "path": 2, "fact": 1, "kind": 1, "order": 1}
-"""Each sort of landmark, and how often it is chosen."""
+"""Each sort of landmark, and its weight when the next history's beginning is chosen."""
 RARE_HISTORIES_MAX = 2
-"""A landmark is rare until more histories have reached it."""
+"""A landmark is rare until more than this many histories have reached it."""
 UPGRADE = name_of(Upgrade())
 DEPTH = 1.5
-"""With a larger exponent, more histories begin behind a long set-up."""
+"""The exponent of a way's depth in its weight. With a larger one, more histories begin with a long
+set-up."""
 SHALLOW_STEPS_MAX = 3
-"""Chance finds a way of so few steps again by itself."""
+"""A way with at most this many steps is not queued as a discovery, since chance will soon find it
+again."""
 
 
 @define(eq=False)
 class Landmark:
-    """The shortest known way to something, and the kinds of the actors at its end."""
+    """The shortest known way to one landmark."""
 
     steps: list[Step]
     names: set[str]
     """The names of the steps."""
     kinds: list[Kind]
+    """The kinds of state of the actors that the last step has touched, or else read."""
     histories: set[int]
     """The numbers of the histories that have reached it."""
     starts: int = 0
@@ -66,7 +70,8 @@ class Landmarks:
         self.last_rare_step = 0
 
     def reach(self, run: Run, reached: Iterable[tuple[str, Any]]) -> set[str]:
-        """Note the landmarks of the run's last step. Returns the sorts of the new ones."""
+        """Note the landmarks of the run's last step, each given as its sort and its key. Return the
+        sorts of the landmarks that no history has reached before."""
         new_sorts: set[str] = set()
         new_lines: set[Line] = set()
         way: list[Step] = []
@@ -99,7 +104,8 @@ class Landmarks:
         return new_sorts
 
     def choose(self, rng: Random, upgrades: bool, steps_max: int) -> list[Step]:
-        """The way to a rare landmark, with fewer steps than `steps_max`. It may have none."""
+        """Choose the way to a rare landmark, with fewer steps than `steps_max`. It includes an
+        upgrade exactly if `upgrades` is true. Return [] if no way fits."""
         (sort,) = rng.choices(list(SORTS), list(SORTS.values()))
         candidates = [
             landmark
@@ -114,14 +120,18 @@ class Landmarks:
         return chosen.steps
 
     def ways_to_successes(self) -> list[list[Step]]:
-        """The way to each step that has succeeded, unless it takes an upgrade."""
+        """Return the way to each step that has succeeded, except the ways that include an
+        upgrade."""
         successes = self._by_sort["success"].values()
         return [landmark.steps for landmark in successes if UPGRADE not in landmark.names]
 
     def _weight(self, landmark: Landmark, steps_max: int) -> float:
+        """Weigh a landmark as the beginning of a history. The best is rare, needs a long set-up,
+        has a way without extra steps, and leaves its actors with somewhere to go."""
         length = len(landmark.steps)
         room = steps_max - length
         rarity = 1 / (len(landmark.histories) * (1 + landmark.starts))
+        # A step's depth is the length of the shortest set-up with which it has succeeded.
         depth = max(self._depths.get(name, 1) for name in landmark.names)
         # If a way is longer than its deepest step needs, most of the extra steps are there by
         # chance.
@@ -131,8 +141,12 @@ class Landmarks:
 
 
 def way_to(run: Run, also: Iterable[Address] = ()) -> list[Step]:
-    """The run's last change, and the earlier ones that have written what it read, directly or not.
-    Pauses stay too, since any handler may read the time. The way `also` sets up these actors."""
+    """Return the steps that the run's last change depends on, followed by that change.
+
+    A step is needed if it has written an actor that a later needed step has read, or one of the
+    actors in `also`. Pauses always stay, since any handler may read the time, and adjacent pauses
+    are joined.
+    """
     needed = {*run.read, *also}
     way: list[Step] = []
     for change in reversed(run.changes):

@@ -1,11 +1,18 @@
-"""Late histories: a known way, interrupted by an outage that makes its timers late.
+"""Chooses the steps of *late histories*, in which an outage makes timers fire late.
 
-A request that was in time on the way then comes after its deadline, a schedule misses several runs,
-and a job lasts across timers. The search takes only steps that a cluster can take. So requests
-overtake only ticks, unless the App waits for no timers. A backlog may be short here, since
-on a cluster the timers of other actors can come before it.
+A late history follows a *way*: the steps with which an earlier history got somewhere. The way ends
+with an *opening*, which is a step that succeeded while timers were pending (openings.py). An outage
+is inserted, usually just before that step. A request that used to meet its deadline then comes
+after it, a schedule misses several runs, or a job is still running when later timers fire.
 
-These histories have their own random numbers and budget, and so take nothing from the others.
+The timers that an outage leaves overdue are its *backlog*. The search takes only steps that a
+cluster can take, and a cluster normally fires overdue timers before it serves requests. So a
+request overtakes only ticks (timers that repeat at least once a second), unless the App has
+`wait_for_timers_s=0`. A request may overtake even a short backlog here, since on a cluster the
+timers of many other actors can come first.
+
+These histories have their own random numbers and budget, so they do not change the random
+histories.
 """
 
 from collections import Counter
@@ -27,26 +34,33 @@ T = TypeVar("T")
 
 BEFORE_OPENING_BELOW = 0.65
 AFTER_OPENING_BELOW = 0.8
-"""The thresholds of the one roll that decides where the outage begins. Above both, it comes
-earlier, or before the release."""
+"""The thresholds of the roll that decides where the outage begins: just before the way's last step,
+or just after it. For a roll above both, it begins just before the way's upgrade, or at a random
+step if the way has no upgrade."""
 BACKLOG_SHARE = 0.7
 """The share of the outages that leave a backlog. After the others, all timers and jobs run before
 the next request."""
 OWN_TIMER_SHARE = 0.8
+"""The share of the outages that aim at a timer of an actor that the next request names."""
 LATE_PERIODS = (1, 1, 2, 2, 3, 5, 12)
-"""How many periods after its deadline a timer fires. Two missed runs already see the same time."""
+"""How many periods after its deadline a timer fires. Small numbers are common, since two missed
+runs are enough for a schedule to see the same `context.now` twice."""
 MISSED_RUNS_MAX = (8, 8, 40, 40, 400)
-"""An outage ends before the quickest schedule has missed more runs than one of these."""
+"""The limits on the runs that any schedule which catches up may miss. Each outage draws one
+limit."""
 OVERTAKING_ROUNDS = (1, 1, 2, 3)
 """How often requests and overdue timers take turns."""
 LATER_STEPS = (0, 1, 2, 4)
-"""The random steps after an outage, which use what the late timers have left."""
+"""How many random steps follow an outage. They show whether the late timers have left a bad
+state."""
 OUTAGES = (1, 1, 2)
+"""How many outages a late history has."""
 ENDING_STEPS_MAX = 8
 
 
 class LateWalk:
-    """Chooses the steps of one late history."""
+    """The chooser of one late history's steps. In its methods, `rest` is the part of the way that
+    has yet to be taken, and they remove the steps that they take from it."""
 
     def __init__(self, walk: Walk, tried: Counter[Hashable]) -> None:
         """`tried` counts the choices of all late histories, so that each prefers new ones."""
@@ -57,7 +71,8 @@ class LateWalk:
         self._renaming = Renaming(walk.run, walk.values)
 
     def steps(self, way: History) -> Choices:
-        """The way with an outage in it or after it, and then the steps that show the harm."""
+        """Yield the way's steps with an outage among them or after them, and then some steps that
+        may show the harm."""
         rest = list(way)
         yield from self._follow(rest, self._steps_before_outage(way))
         while rest and not self._can_be_late():
@@ -81,13 +96,15 @@ class LateWalk:
         return way.index(Upgrade()) if Upgrade() in way else self._rng.randrange(len(way))
 
     def _follow(self, rest: list[Step], count: int) -> Choices:
-        """Take so many steps from the start of `rest`."""
+        """Yield up to `count` steps from the start of `rest`, with the ids of this run."""
         for _ in range(min(count, len(rest))):
             step = rest.pop(0)
             yield self._renaming.apply(step)
             self._renaming.learn(step, self._run.history[-1])
 
     def _outage(self, rest: list[Step]) -> Choices:
+        """Yield an outage, the requests that overtake its backlog, and the firing of that
+        backlog."""
         rng = self._rng
         timer = self._late_timer(rest[0] if rest else None)
         seconds = self._length_s(timer)
@@ -108,11 +125,13 @@ class LateWalk:
         while self._walk.ready_jobs() and rng.random() < 0.6:
             yield self._walk.run_jobs(rng.choice((1, 2)))
             yield from self._request(rest, timer)
-        if rng.random() < 0.5:  # A late timer may have reset a limit that they had used up.
+        # Send the overtaking commands again: a late timer may have reset a limit that they had used
+        # up.
+        if rng.random() < 0.5:
             yield from (step for step in overtakers if isinstance(step, Ask))
 
     def _overtaking(self, rest: list[Step], timer: Timer | None) -> Choices:
-        """Requests that come before the overdue timers, or between them."""
+        """Yield requests that come before the overdue timers, or between them."""
         rng = self._rng
         if rng.random() < 0.15:
             yield FireTimers(1)
@@ -125,9 +144,13 @@ class LateWalk:
                 yield FireTimers(1)
 
     def _request(self, rest: list[Step], timer: Timer | None) -> Choices:
-        """The way's next step, an earlier command again, or a new one."""
+        """Yield the next request. It is usually the way's next step. Otherwise it is a recent
+        command again, the last command with other amounts, a command for the late timer's actor, or
+        a random step."""
         rng, run = self._rng, self._run
         earlier = [change.step for change in run.changes if isinstance(change.step, Ask)]
+        # The first branch that applies wins. The three lower thresholds matter only when the way
+        # has no request to offer, since a roll of 0.9 or more is above them all.
         roll = rng.random()
         if rest and not isinstance(rest[0], Advance) and roll < 0.9:
             yield from self._follow(rest, 1)
@@ -141,8 +164,8 @@ class LateWalk:
             yield from islice(_without_pauses(self._walk.steps()), 2)
 
     def _late_timer(self, next_step: Step | None) -> Timer | None:
-        """The timer at which the outage aims, mostly one that the next step may depend on. None if
-        there are only jobs."""
+        """Choose the timer that the outage will make late, mostly one that the next step may depend
+        on. Return None if there are only jobs."""
         run, timers = self._run, self._walk.pauses.timers()
         if not timers:
             return None
@@ -160,8 +183,10 @@ class LateWalk:
         return chosen
 
     def _length_s(self, timer: Timer | None) -> float:
-        """An outage that ends a moment, a usual duration or some periods after the deadline."""
+        """Choose the length of an outage. It ends after the timer's deadline, by a second, by a
+        common duration, or by some of the timer's periods."""
         rng, pauses = self._rng, self._walk.pauses
+        # A duration in the App's code may be negative, hence `abs` below.
         usual_s = rng.choice([*PAUSES_S, *pauses.durations_s()])
         if timer is None:
             return abs(usual_s)
@@ -181,7 +206,7 @@ class LateWalk:
         return schedule is not None and schedule.catch_up
 
     def _period_s(self, timer: Timer) -> float | None:
-        """The time between a schedule's next two runs; None for any other timer."""
+        """Return the time between a schedule's next two runs, or None for any other timer."""
         machine = self._run.scenario.machine
         if timer.id not in machine.state.timers.schedules:
             return None
@@ -190,7 +215,7 @@ class LateWalk:
 
 
 def _without_pauses(choices: Choices) -> Iterator[Step | Candidate]:
-    """The choices up to the first pause, which would end the backlog."""
+    """Yield the choices up to the first pause, which would end the backlog."""
     for choice in choices:
         if isinstance(choice.step if isinstance(choice, Candidate) else choice, Advance):
             return

@@ -1,9 +1,13 @@
-"""Looks for a caller who may send a command that has been refused to everyone so far.
+"""Looks for a caller who may send a command that a simulation has so far seen refused to everyone.
 
 A role is given early in a history, and often only once: whoever signs up first appoints the others.
-Later histories inherit that step, so chance seldom corrects it. This tries the other roles in the
-steps that give roles, and then sends the command as everyone whom the state or the code names. Its
-trials draw no random numbers, and change the search only if one gets further.
+Later histories begin with a *way*, which is a part of an earlier history (landmarks.py). They
+inherit the step that gave the wrong role, so chance seldom corrects it.
+
+The search here repeats the way to the refusal, with other values in each field that may hold a
+role. It then sends the command as everyone whom the state or the code names. These trials draw no
+random numbers, so they affect the other histories only if one of them gets further into the
+handler.
 """
 
 from collections.abc import Callable, Iterator
@@ -20,7 +24,8 @@ from .steps import CALLERS, Ask, PauseTooBusy, Step
 from .values import Values
 
 SEARCH_AT_REFUSALS = (16, 48, 144)
-"""Chance gets past most checks sooner. A later search knows more set-ups."""
+"""A search starts when a command has been refused this often. Chance gets past most checks before
+the first count. The later searches know more set-ups to try."""
 SET_UPS_MAX = 40
 CALLERS_MAX = 12
 """These two limits keep a search to the time of a few dozen histories."""
@@ -38,7 +43,7 @@ class _Refusal:
 
 
 class Logins:
-    """The searches of one simulation."""
+    """The searches for callers in one simulation."""
 
     def __init__(
         self, new_run: Callable[[bool], Run], guide: Guide, values: Values, code: Code
@@ -50,6 +55,7 @@ class Logins:
         self._code = code
         self._refusals: dict[type, _Refusal] = {}
         self._due: dict[type, Code] = {}
+        """The commands for which a search is due, each with the code of its handler and guard."""
 
     def note(self, run: Run) -> None:
         """Count the run's last step, if it may have been refused because of its caller."""
@@ -85,16 +91,20 @@ class Logins:
         return []
 
     def _is_untested(self, cls: type) -> bool:
+        """Return whether a client may send this command, and it has never succeeded."""
         return cls in self._guide.outcomes and not self._guide.outcomes[cls].successes
 
     def _set_ups(self, way: list[Step], code: Code) -> Iterator[list[Step]]:
-        """The way, alone and after each set-up of a class that the command's code names."""
+        """Yield the set-ups to try: the way alone, and the way after the set-up of each class that
+        the command's code names. Each comes with its variants for other roles."""
         yield from self._with_other_roles(way, code)
         for other in sorted(self._guide.landmarks.ways_to_successes(), key=len):
             if self._guide.sets_up_one_of(other, code.names):
                 yield from ([*varied, *way] for varied in self._with_other_roles(other, code))
 
     def _with_other_roles(self, way: list[Step], code: Code) -> Iterator[list[Step]]:
+        """Yield the way itself, and then copies in which one field that may hold a role has another
+        value."""
         yield way
         for at, step in enumerate(way):
             if isinstance(step, Ask) and self._guide.sets_up_one_of([step], code.names):
@@ -102,6 +112,8 @@ class Logins:
                     yield [*way[:at], evolve(step, message=message), *way[at + 1 :]]
 
     def _try_callers(self, set_up: list[Step], refusal: _Refusal, code: Code) -> list[Step]:
+        """Take a set-up, and send the refused command as one caller after another. Return the steps
+        of the first attempt that gets further than before, or []."""
         run = self._new_run(False)
         renaming = Renaming(run, self._values)
         try:
@@ -120,7 +132,8 @@ class Logins:
         return []
 
     def _callers(self, run: Run, code: Code) -> list[str]:
-        """The strings in the state and in the code, unless the user has listed the callers."""
+        """Return the callers to try: the user's list if there is one, or else the strings in the
+        state and in the code."""
         if self._values.callers is not CALLERS:
             return list(self._values.callers)
         names: list[str] = []

@@ -1,7 +1,9 @@
-"""The steps at which an outage may matter, as the random histories come across them.
+"""Collects the steps at which an outage may matter, as a simulation's random histories come across
+them.
 
-An opening is a step that has succeeded while timers were pending: a request that may have a deadline,
-or a pause in which they fired. Late histories (lateness.py) repeat it after an outage.
+An *opening* is a step that has succeeded while timers were pending: a request that may have a
+deadline, or a pause in which they fired. Late histories (lateness.py) repeat it after an outage.
+For that, each opening keeps some *ways*: the steps of a history that led to it (landmarks.py).
 """
 
 from collections.abc import Hashable
@@ -14,6 +16,7 @@ from .run import Run
 from .steps import Address, Ask, Step, name_of
 
 WAYS_MAX = 6
+"""How many ways an opening keeps. The oldest gives way to a new one."""
 
 
 @define(eq=False)
@@ -22,7 +25,9 @@ class _Opening:
     """The ways that end with this step. They differ in their values, such as how close they are to
     a limit."""
     sightings: int = 0
+    """How often a random history has taken this step."""
     tries: int = 0
+    """How often a late history has been based on this step."""
 
 
 class Openings:
@@ -48,17 +53,19 @@ class Openings:
         if not (names or schedulers or state.jobs.running):
             return
         by_path = self._by_step.setdefault((name_of(step), frozenset(names)), {})
-        place = frozenset(run.lines.path), bool(schedulers), bool(state.jobs.running)
-        opening = by_path.setdefault(place, _Opening())
+        variant = frozenset(run.lines.path), bool(schedulers), bool(state.jobs.running)
+        opening = by_path.setdefault(variant, _Opening())
         opening.sightings += 1
-        if opening.sightings.bit_count() == 1:  # Finding a way takes too long to do it each time.
+        # Finding a way is slow, so do it only at the sightings whose count is a power of two.
+        if opening.sightings.bit_count() == 1:
             way = way_to(run, also=schedulers)
             if isinstance(step, Ask) and not (run.changes and run.changes[-1].step is step):
-                way.append(step)  # A query is no change.
+                way.append(step)  # `way_to` lists only changes, so a query is missing from it.
             opening.ways = [*opening.ways[-(WAYS_MAX - 1) :], way]
 
     def choose(self, rng: Random) -> list[Step]:
-        """The way to an opening that has seldom been chosen."""
+        """Choose an opening that has seldom been tried, and return one of its ways, preferably a
+        short one."""
         groups = [list(by_path.values()) for by_path in self._by_step.values()]
         weights = [1 / (1 + sum(each.tries for each in group)) ** 3 for group in groups]
         (group,) = rng.choices(groups, weights)
@@ -68,7 +75,8 @@ class Openings:
 
 
 def _schedulers(run: Run) -> list[Address]:
-    """An actor for each method that is on a schedule, which may start jobs for any other actor."""
+    """Return one actor for each method that runs on a schedule. A schedule may start jobs that
+    visit any other actor, so it belongs in the way even if the step has not read its actor."""
     timers = run.scenario.machine.state.timers
     owners = {timers.by_id[id].message_id: timers.by_id[id].owner for id in timers.schedules}
     return [run.address_of(*owner) for owner in owners.values()]

@@ -1,7 +1,8 @@
-"""How long a history lets time pass.
+"""Chooses how long a simulated history lets time pass.
 
-A handler may accept a command only between two moments, and a timer may end what an actor has begun.
-So most pauses end at a moment that matters to one actor, and many of them before its next timer.
+A handler may accept a command only between two moments, and a timer may cancel what an actor has
+begun, such as a reservation. So most pauses end at a moment that matters to one actor, and many of
+them before its next timer.
 """
 
 from collections.abc import Iterator
@@ -17,12 +18,13 @@ from .values import PAUSES_S
 
 WAIT_MAX_S = 400 * 86_400
 PERIODS = (*[1] * 100, *[2, 3, 5] * 4, 10, 10, 20, 100)
-"""The multiples of the wait for the nearest timer that a pause may last. That timer may repeat, and
-fire each time."""
+"""The limits on a pause, as multiples of the wait for the nearest timer. Most are 1, since that
+timer may repeat and would fire in each period."""
 LEG_PERIODS = 16
 LEGS_MAX = 4
-"""A long pause is taken in legs, each at most LEG_PERIODS times the wait for the nearest timer. So
-it gets past a daily schedule, and yet ends early if a timer fires every second."""
+"""A long pause is taken in up to LEGS_MAX parts, called legs, each at most LEG_PERIODS times the
+wait for the nearest timer. So it gets past a daily schedule, and yet ends early if a timer fires
+every second."""
 
 
 class Pauses:
@@ -33,7 +35,7 @@ class Pauses:
         self._rng = rng
 
     def timers(self) -> list[Timer]:
-        """The timers that a history can wait for, the nearest first."""
+        """Return the timers that a history can wait for, the nearest first."""
         scenario = self._run.scenario
         latest_ns = scenario.time_ns + WAIT_MAX_S * SECOND_NS
         timers = scenario.machine.state.timers.by_id.values()
@@ -41,30 +43,35 @@ class Pauses:
         return sorted(in_reach, key=lambda timer: timer.deadline_ns)
 
     def seconds_until(self, timer: Timer) -> float:
-        """The wait for a timer, rounded up to a millisecond."""
+        """Return the wait for a timer, rounded up to a millisecond."""
         wait_ms = max(0, -((self._run.scenario.time_ns - timer.deadline_ns) // 1_000_000))
         return wait_ms / 1_000 if wait_ms % 1_000 else wait_ms // 1_000
 
     def durations_s(self) -> list[float]:
-        """The durations in the App's code."""
+        """Return the durations in the App's code."""
         return _durations_s(self._run.surveyor.code)
 
     def any_pause(self) -> Advance:
-        """A usual duration, or a second more."""
+        """Choose a pause of a common duration or of a duration in the App's code, or a second
+        longer."""
         durations_s = [*PAUSES_S, *self.durations_s()]
         seconds = abs(self._rng.choice(durations_s))
         return self.at_most(seconds + self._rng.choice((0, 1)))
 
     def at_most(self, seconds: float) -> Advance:
-        """A pause of that length, but at most a few periods of the nearest timer."""
+        """Make a pause of this length, but cut it short at some multiple of the wait for the
+        nearest timer."""
         return Advance(min(seconds, self._quiet_s() * self._rng.choice(PERIODS)))
 
     def short_pause(self) -> Advance:
-        """A pause in which no timer fires, so that the next one is set for another time."""
+        """Choose a pause in which no timer fires. Timers that are set afterwards then get other
+        deadlines than the pending ones."""
         return Advance(min(self.any_pause().seconds, self._quiet_s() // 2))
 
     def seconds_to_a_moment(self, address: Address, code: Code) -> float | None:
-        """The wait for a time in an actor or in the code, or for a duration of the code away from it."""
+        """Choose the wait until a future time that an actor or the code holds, or return None if
+        there is none. In half of the cases, the time is first moved by one of the code's durations,
+        as for "a day before the show"."""
         rng = self._rng
         now = self._run.scenario.now
         values = self._run.described(*address).values
@@ -84,7 +91,7 @@ class Pauses:
         return sooner_s + rng.choice((0, 1))
 
     def legs(self, seconds: float) -> Iterator[Advance]:
-        """The steps of a pause, each chosen once the one before it has been taken."""
+        """Yield the legs of a pause. Each is chosen once the previous one has been taken."""
         for _ in range(LEGS_MAX):
             leg_s = min(seconds, self._quiet_s() * LEG_PERIODS)
             yield Advance(leg_s)
@@ -93,7 +100,8 @@ class Pauses:
                 return
 
     def _quiet_s(self) -> float:
-        """The time until the next timer fires, apart from idle schedules."""
+        """Return the time until the next timer fires, not counting idle schedules
+        (idle_schedules.py)."""
         idle_ids = self._run.scenario.idle_ids
         timers = [timer for timer in self.timers() if timer.id not in idle_ids]
         return self.seconds_until(timers[0]) if timers else WAIT_MAX_S

@@ -1,15 +1,21 @@
-"""Which steps lead an actor toward states where rare things happen, and which into a dead end.
+"""Estimates which steps of a simulation lead an actor toward states where rare things happen, and
+which lead into a dead end.
 
-The histories draw a graph whose nodes are kinds of state (survey.py), and whose edges are steps. The
-prospect of a kind is the rarity of the rarest edge that it leads to, discounted for each step on the
-way. So an order that can still be shipped is worth more than a cancelled one.
+The histories build up a graph whose nodes are kinds of state (survey.py), and whose edges are
+steps. The *prospect* of a kind is the rarity of the rarest edge that it leads to, discounted for
+each step on the way. So an order that can still be shipped is worth more than a cancelled one.
 """
 
 from collections import Counter, defaultdict
 
 from .survey import ABSENT, Kind
 
-DISCOUNT, STEPS_MAX, KEPT_MIN = 0.7, 6, 0.15
+DISCOUNT = 0.7
+"""The factor by which a prospect shrinks with each step that it lies ahead."""
+STEPS_MAX = 6
+"""How often prospects are propagated backward along all edges."""
+KEPT_MIN = 0.15
+"""A step counts as keeping at least this share of a prospect, so that dead ends are tried too."""
 
 
 class Prospects:
@@ -17,41 +23,58 @@ class Prospects:
 
     def __init__(self) -> None:
         self._edges = Counter[tuple[str, Kind, Kind]]()
+        """How often each edge was taken, by the step's name and the kinds before and after it."""
         self._added = 0
+        """How many steps have been added since the prospects were computed."""
         self._of_kinds: dict[Kind, float] = {}
         self._of_steps: dict[tuple[str, Kind], tuple[float, float]] = {}
 
     def add(self, name: str, before: Kind, after: Kind) -> None:
-        """A step of this name has touched an actor."""
+        """Record that a step of this name has taken an actor from one kind of state to another."""
         self._edges[name, before, after] += 1
         self._added += 1
 
     def of(self, name: str, kind: Kind) -> tuple[float, float]:
-        """Return two averages for this step from this kind of state: the prospect to which it has
-        led if it was progress, and the share of the former prospect that it has kept."""
+        """Return the gain and the kept share of a step from this kind of state, each averaged over
+        the times that it was taken.
+
+        The gain is the prospect of the kind that the step has led to, counted only if that is
+        another kind with no worse a prospect. The kept share is the new prospect relative to the
+        former one, and at most 1.
+        """
         return self._of_steps.get((name, kind), (0.0, 1.0))
 
     def best(self, kinds: list[Kind]) -> float:
-        """The best prospect among these. A kind that is too new to have one may lead anywhere."""
+        """Return the best prospect among these kinds. A kind that is too new to have one counts as
+        1, since it may lead anywhere."""
         known = (self._of_kinds.get(kind, 1.0) for kind in kinds if kind != ABSENT.kind)
         return max(known, default=KEPT_MIN**2)
 
     def update(self) -> None:
-        """Take the latest steps into account, once they are enough to pay for that."""
+        """Compute the prospects again, once enough steps have been added to justify the cost."""
         if self._added < len(self._edges) / 3:
             return
+        # Count the edges by step, by step and former kind, and by resulting kind.
         counts, prospects = defaultdict[object, int](int), defaultdict[Kind, float](float)
         for (name, before, after), count in self._edges.items():
             for part in (name, (name, before), after):
                 counts[part] += count
+        # A kind's own prospect is high if a rare step has left it, or if it has seldom been
+        # reached.
         for (name, before, after), count in self._edges.items():
             prospects[before] = max(prospects[before], (count * counts[name]) ** -0.5)
             prospects[after] = max(prospects[after], DISCOUNT / counts[after])
-        absent = ABSENT.kind  # The surveyor makes equal kinds identical.
-        moves = dict.fromkeys(at[1:] for at in self._edges if absent is not at[2] is not at[1])
+        absent = ABSENT.kind  # The surveyor interns kinds, so they can be compared by identity.
+        # A kind inherits the discounted prospect of each other kind that it leads to.
+        moves = dict.fromkeys(
+            (before, after)
+            for _, before, after in self._edges
+            if after is not absent and after is not before
+        )
         for before, after in [*moves] * STEPS_MAX:
             if (discounted := DISCOUNT * prospects[after]) > prospects[before]:
                 prospects[before] = discounted
+        # Finally, compute the two averages that `of` returns.
         self._of_kinds, self._of_steps, self._added = prospects, {}, 0
         for (name, before, after), count in self._edges.items():
             reached = 0.0 if after is absent else prospects[after]

@@ -1,6 +1,7 @@
-"""What usually cures a failure that needs an outage.
+"""Advice for the author of an App whose simulation fails only after an outage.
 
-The history has been shrunk, so each kind of lateness that is left in it is probably a cause.
+The failing history has been shrunk, so each kind of lateness that is left in it is probably a
+cause. A *backlog* is the timers that the outage has left overdue.
 """
 
 from . import steps
@@ -28,7 +29,8 @@ RELEASE = (
 
 
 def remedies_for(history: History, setup: Setup) -> list[str]:
-    """The advice for a failing history, the most specific first. None, unless it has an outage."""
+    """Return the advice for a failing history, the most specific first. The list is empty unless
+    the history has an outage."""
     if not any(isinstance(step, Outage) for step in history):
         return []
     remedies: dict[str, None] = {}

@@ -1,4 +1,9 @@
-"""Adapts a step to another history, in which the steps before it have produced other ids."""
+"""Adapts a step to another history, in which the steps before it have produced other ids.
+
+Suppose that one history created order 1 and then paid order 1. If its steps are repeated after
+another order has been created, the first step produces order 2, and the payment has to follow it.
+So the caller passes each step through `apply` before taking it, and to `learn` afterwards.
+"""
 
 from typing import Any
 
@@ -11,14 +16,16 @@ from .values import Values
 
 
 class Renaming:
-    """What the ids of one earlier history have become in a run."""
+    """A map from the ids of one earlier history to the corresponding ids in a run."""
 
     def __init__(self, run: Run, values: Values) -> None:
         self._run = run
         self._values = values
         self._ids: dict[Key, Key] = {}
+        """The new value of each id that has changed."""
         self._by_origin: dict[tuple[str, Key], Key] = {}
-        """Order 1 may have become order 2, while invoice 1 has kept its number."""
+        """The new value of each id, by its origin and its old value. The origin of a key is its
+        actor's class, so order 1 may have become order 2 while invoice 1 has kept its number."""
 
     def add(self, old: Key, new: Key, origin: str = "") -> None:
         """Use `new` in place of `old` from now on."""
@@ -37,7 +44,7 @@ class Renaming:
                     break
 
     def apply(self, step: Step) -> Step:
-        """The step with the current ids."""
+        """Return the step with the ids of this run."""
         if isinstance(step, Finish):
             return self._finish(step)
         if not isinstance(step, Ask) or not self._ids:
@@ -51,7 +58,8 @@ class Renaming:
         return evolve(step, message=message)
 
     def _finish(self, step: Finish) -> Finish:
-        """The result goes to the same actor as before, if that still waits for one."""
+        """Adapt an effect's result so that it goes to the same actor as before, if that actor still
+        waits for one."""
         if step.owner is None:
             return step
         name, key = step.owner
@@ -66,7 +74,7 @@ class Renaming:
         return evolve(step, number=numbers[0])
 
     def key(self, name: str, key: Key) -> Key:
-        """The current key of an actor of this class."""
+        """Return this run's key for the actor that had `key` in the earlier history."""
         return self._by_origin.get((name, key), self._ids.get(key, key))
 
     def _current(self, id: Key) -> Any:

@@ -1,6 +1,8 @@
-"""Beginnings in which something happens twice: an item in a list, or an order like the first.
+"""Makes beginnings of simulated histories in which something happens twice: an item is in a list
+twice, or a second order is placed like the first.
 
-Code that was tested with one of everything often fails with two. A way has few such variants, so
+Code that was tested with one of everything often fails with two. Each beginning is a variant of a
+*way*, which is a sequence of steps that is known to work (landmarks.py). A way has few variants, so
 each is tried once, rather than left to chance.
 """
 
@@ -16,7 +18,7 @@ from .values import Values
 from .walk import Choices, Walk
 
 Beginning = Callable[[Walk], Choices]
-CROWD = 3
+MANY_DUPLICATES = 3
 """How many duplicates of a step are tried at once. This many exceed a small limit, such as the open
 orders of one customer."""
 
@@ -34,8 +36,8 @@ def repeated_steps(way: History) -> Iterator[Beginning]:
     """Yield variants of the way, each with one command duplicated, along with the later steps that
     use what the command has created.
 
-    Commands that create something come first. At the end, each of them is tried with CROWD
-    duplicates.
+    Commands that create something come first. At the end, each of them is tried with several
+    duplicates at once.
     """
     positions = [at for at, step in enumerate(way) if isinstance(step, Ask)]
     for at in sorted(positions, key=lambda at: not way[at].ids):
@@ -43,33 +45,38 @@ def repeated_steps(way: History) -> Iterator[Beginning]:
         yield partial(_one_after_the_other, way=way, first=at)
     for at in positions:
         if way[at].ids:
-            yield partial(_side_by_side, way=way, first=at, count=CROWD)
+            yield partial(_side_by_side, way=way, first=at, count=MANY_DUPLICATES)
 
 
 def _side_by_side(walk: Walk, way: History, first: int, count: int = 1) -> Choices:
-    all_twins = [_Twins(walk) for _ in range(count)]
+    """Yield the way's steps. The step at `first`, and each later step that uses its ids, is
+    followed at once by `count` duplicates."""
+    duplicators = [_Duplicator(walk) for _ in range(count)]
     for at, step in enumerate(follow(walk, way)):
         yield step
         taken = walk.run.history[-1]
-        for twins in all_twins:
+        for duplicator in duplicators:
             if at == first:
-                yield from twins.begin(taken)
-            elif at > first and twins.is_affected(taken):
-                yield from twins.repeat(taken)
+                yield from duplicator.begin(taken)
+            elif at > first and duplicator.is_affected(taken):
+                yield from duplicator.repeat(taken)
 
 
 def _one_after_the_other(walk: Walk, way: History, first: int) -> Choices:
+    """Yield the whole way, and then duplicates of the step at `first`, of the later steps that use
+    its ids, and of the pauses between them."""
     yield from follow(walk, way)
     original, *later = walk.run.history[first:]
-    twins = _Twins(walk)
-    yield from twins.begin(original)
+    duplicator = _Duplicator(walk)
+    yield from duplicator.begin(original)
     for step in later:
-        if isinstance(step, Pause | FireTimers | RunJobs) or twins.is_affected(step):
-            yield from twins.repeat(step)
+        if isinstance(step, Pause | FireTimers | RunJobs) or duplicator.is_affected(step):
+            yield from duplicator.repeat(step)
 
 
-class _Twins:
-    """Duplicates the steps of a run, for the actors that the earlier duplicates have created."""
+class _Duplicator:
+    """The maker of one series of duplicates. Each duplicate is sent to the actors that the earlier
+    duplicates have created."""
 
     def __init__(self, walk: Walk) -> None:
         self._run = walk.run

@@ -1,9 +1,12 @@
 """`Run`: one history as it is taken, the actors that it has touched, and the ids that it has produced.
 
-An id is a value that could be a key: in a reply, in an event, as the key of a new actor, or new in
-an actor's fields. Many depend on the position in the log, as `context.uuid()` does. So each step
-remembers its ids, and when it is taken again in another history, renaming.py says what has become of
-them.
+An *id* is a value that could be a key: in a reply, in an event, as the key of a new actor, or new
+in an actor's fields. Many depend on the position in the log, as `context.uuid()` does. So each step
+remembers its ids, and when it is taken again in another history, renaming.py says what has become
+of them.
+
+A run also keeps a description of each actor (survey.py), and records which actors each step has
+read and written. From that record, landmarks.py finds the steps that a later step depends on.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -32,10 +35,12 @@ from .survey import ABSENT, ID_TYPES, Description, Surveyor
 
 ID_BYTES_MAX = 128
 STEP_IDS_MAX = 16
+"""How many ids one step remembers."""
 UNGUESSABLE_LENGTH = 8
+"""A new value in an actor's field counts as an id if its text has at least this length."""
 
 JOBS: Address = ("", "jobs")
-"""Stands for the jobs among what a step has read or written."""
+"""A made-up address that stands for all jobs in the lists of what a step has read or written."""
 
 
 @define
@@ -49,6 +54,7 @@ class Change:
     read: list[Address]
     """All actors on which the step's outcome may depend."""
     written: list[Address]
+    """The actors whose fields, timers or effects the step has changed."""
 
 
 @define
@@ -60,10 +66,11 @@ class AwaitedEffect:
     """The effect's position among the pending effects of its class, as in `Finish`."""
     key: str
     owner: tuple[int, bytes]
+    """The type id and the encoded key of the actor that awaits the result."""
 
 
 def pending_effects(scenario: Scenario) -> list[AwaitedEffect]:
-    """The effects in `scenario.effects`, without decoding their messages."""
+    """List the effects in `scenario.effects`, without decoding their messages."""
     timers = scenario.machine.state.timers
     counts: dict[type, int] = {}
     effects: list[AwaitedEffect] = []
@@ -84,12 +91,14 @@ class Trial(steps.BoundedScenario):
 
     _checks_strictly = False
     lines: AbstractContextManager[None] = nullcontext()
+    """The context in which each entry runs: a `Lines` that traces the handlers, or nothing."""
     changed: set[tuple[int, bytes]] | None = None
     """The actors that the entries touch. They are collected only once this is a set."""
     checks_invariants = True
     checked_ns = -1
     _cached: tuple[object, dict[type, Lookup]] = None, {}
-    """A context of the machine, and the lookups that invariants get in it."""
+    """The machine's context, and the caching lookups (caching.py) that were made for that
+    context."""
 
     def apply(self, kind: EntryKind, body: bytes) -> bytes:
         changed: set[tuple[int, bytes]] = set()
@@ -111,6 +120,7 @@ class Trial(steps.BoundedScenario):
         context: Any = self.machine.context
         if context is not self._cached[0]:
             self._cached = context, cached_lookups(self.machine)
+        # Only the invariants use the caching lookups. Handlers get the machine's own back.
         own, context._lookups = context._lookups, self._cached[1]
         try:
             super().check_invariants()
@@ -136,7 +146,8 @@ class StrictTrial(Trial):
     _checks_strictly = True
 
     def watch_finalizers(self, is_watched: bool) -> None:
-        """Switch the collection after each entry, which only a step that does something new needs."""
+        """Switch strict mode's garbage collection after each entry on or off. Only a step that does
+        something new needs it."""
         self._is_watched = is_watched
 
 
@@ -148,9 +159,12 @@ class Run:
         self.scenario = steps.begin(setup, upgrades, Trial)
         self.history: list[Step] = []
         self.began_ns = self.scenario.time_ns
+        """The log time at which the run began."""
         self.changes: list[Change] = []
+        """The steps that were neither refused nor queries."""
         self.read: list[Address] = []
-        """What the outcome of the last step may depend on, even if it was refused."""
+        """The actors on which the outcome of the last step may depend, even if the step was
+        refused."""
         self.touched: list[Address] = []
         """The actors that the last step has reached."""
         self.former: dict[Address, Description] = {}
@@ -160,13 +174,14 @@ class Run:
         self.ids: dict[type, list[Key]] = {}
         """The ids that the run has produced, by type, oldest first."""
         self._stored: set[Key] = set()
+        """The scalars that any actor has held so far, to tell which ones are new."""
         self.written: list[Address] = []
-        """What the last step has changed."""
+        """The actors that the last step has changed."""
         self._survey(set(), self._outdated())
 
     def take(self, step: Step, *, is_checked: bool = True, is_traced: bool = True) -> None:
-        """Take a step, and add it to the history even if it raises. It is quicker without the check
-        of the invariants, and without the trace of its lines."""
+        """Take a step, and add it to the history even if it raises. Turning off `is_checked` skips
+        the invariants, and turning off `is_traced` skips the trace of lines. Both save time."""
         scenario = self.scenario
         if isinstance(step, Finish):
             step = evolve(step, owner=self.owner_of(step))
@@ -178,7 +193,8 @@ class Run:
         events_count = len(scenario.events)
         jobs_count = self._jobs_count()
         changed = scenario.changed = set[tuple[int, bytes]]()
-        is_traced = is_traced or self.surveyor.code.may_never_end  # Only the trace could stop it.
+        # Only the trace function can stop a handler that never ends.
+        is_traced = is_traced or self.surveyor.code.may_never_end
         scenario.lines = self.lines if is_traced else Trial.lines
         scenario.refusal = None
         scenario.checks_invariants = is_checked
@@ -192,7 +208,9 @@ class Run:
         if isinstance(step, Ask) and scenario.app.id_of(cls := step.message.__class__):
             actor = scenario.app.route_for(cls).actor
             is_query = scenario.app.is_query(cls)
-            if not is_query:  # A command may have set a timer, and changed no field.
+            # The command's own actor counts as changed, since it may have set a timer without
+            # changing a field.
+            if not is_query:
                 changed.add((actor.id, actor.encode_key(step.key)))
         if not is_query and scenario.checked_ns != scenario.time_ns:
             scenario.check_invariants()
@@ -224,8 +242,9 @@ class Run:
         return sum(1 for _ in self.scenario.machine.state.jobs)
 
     def named_by(self, step: Ask) -> list[Address]:
-        """Return the actors that a command may ask about. The machine does not report the actors
-        that `exists` is asked for."""
+        """Estimate which actors a command may read: its own, and those whose keys it carries or its
+        actor holds. The machine does not report the actors that a handler only tests with
+        `exists`."""
         route = self.setup.route_of(step)
         code = self.surveyor.code.of_route(route)
         named = [(route.actor.name, step.key)]
@@ -242,7 +261,8 @@ class Run:
         return self.scenario.refusal is not None
 
     def owner_of(self, step: Finish) -> Address | None:
-        """The actor that this step would give its result to."""
+        """Return the actor that this step would give its result to, or None if no such effect is
+        pending."""
         alike = [effect for effect in pending_effects(self.scenario) if effect.cls is step.effect]
         if not alike:
             return None
@@ -258,7 +278,7 @@ class Run:
         ]
 
     def described(self, name: str, key: Key) -> Description:
-        """The actor of this class and key."""
+        """Return the description of an actor, or ABSENT if it does not exist."""
         return self.actors.get(name, {}).get(key, ABSENT)
 
     def instance(self, name: str, key: Key) -> Any:
@@ -277,7 +297,7 @@ class Run:
         return getattr(self.scenario.app.messages.get(id), "__qualname__", "")
 
     def _outdated(self) -> list[tuple[int, bytes]]:
-        """The actors that have no description, or one that depends on the time."""
+        """Return the actors that have no description, or whose description depends on the time."""
         return [
             (id, encoded)
             for id, instances in self.scenario.machine.state.actors.items()
@@ -288,7 +308,8 @@ class Run:
     def _survey(
         self, changed: set[tuple[int, bytes]], outdated: list[tuple[int, bytes]]
     ) -> list[tuple[str, Key]]:
-        """Describe these actors again. Returns the new ids among their keys and fields."""
+        """Describe these actors again, and add them to `touched` and `written` where that applies.
+        Return the new ids among their keys and fields, each with its origin."""
         state = self.scenario.machine.state
         now = self.scenario.now
         pending: dict[tuple[int, bytes], list[str]] = {at: [] for at in (*changed, *outdated)}
@@ -330,7 +351,7 @@ def _is_unguessable(value: Any) -> bool:
 
 
 def ids_in(value: Any) -> Iterator[Key]:
-    """The ids anywhere in a value, in an order that does not depend on the hash seed."""
+    """Yield the ids anywhere in a value, in an order that does not depend on the hash seed."""
     cls: type = value.__class__
     if value is None:
         return

@@ -34,6 +34,8 @@ from ..testing import START_NS, CommandFailed, Folded
 from .idle_schedules import IdleSchedules
 
 IGNORED_SLOT = COMMAND.pack(COMMAND.size, SlotType.PING, 0, bytes(16), 0, 0, 0, 0)
+"""A slot that the machine skips. `given_position` puts these before a command to raise its
+ordinal."""
 IMPORTED = "imported"
 """The name of the stream from which a scenario imports."""
 
@@ -41,7 +43,7 @@ IMPORTED = "imported"
 def pending_timers(
     app: App, timers: Iterable[Timer], now_ns: int
 ) -> list[tuple[Key, Any, timedelta]]:
-    """The timers that are not effects, as `Scenario.timers` lists them."""
+    """List the timers that are not effects, in the form of `Scenario.timers`."""
     return [
         (
             app.decode_key(timer.actor_type, timer.key),
@@ -105,8 +107,11 @@ class Scenario(Folded):
         self._skips_idle = False
         self._padding = b""
         self._returned = 0
+        """How many posts `return_post` has returned."""
         self._start_ns = time_ns
         self._needs_checkpoint = False
+        """Whether a `given` method has changed the state outside the log, so that a replay has to
+        start from a snapshot."""
         super().__init__(app, limits=limits, seed=seed, strict=self._checks_strictly)
         self._invariants = Invariants(self.app, self.added_invariants)
 
@@ -143,7 +148,7 @@ class Scenario(Folded):
         return self._idle.delay_ns(self.machine, deadline_ns, end_ns) if self._skips_idle else 0
 
     def _warn_of_unanswered(self, next_ns: int) -> None:
-        """A simulation leaves effects unanswered on purpose."""
+        """Do nothing, since a simulation leaves effects unanswered on purpose."""
 
     def ask(self, key: Any, command: Any = None, *, caller: str | None = "") -> Any:
         """Like `Folded.ask`. After an upgrade, it also accepts commands of an older version."""
@@ -187,6 +192,7 @@ class Scenario(Folded):
         return cls in self.app.imports and self.app.route_for(cls).method.internal
 
     def _import(self, key: Key, command: object) -> None:
+        """Run a command as an imported message. Raise Rejected if it becomes a dead letter."""
         self._wait_for_timers()
         self._note("attempt", key, command)
         route = self.app.route_for(type(command))
@@ -240,7 +246,8 @@ class Scenario(Folded):
         self._returned += 1
         stamp = self._returned, 0, 0, 0
         last = self.machine.state.streams.senders.get(post.to)
-        # After `carry`, this stamp would pass for a duplicate.
+        # The machine ignores a post whose stamp is not above the sender's last one. `carry` may
+        # have delivered posts with higher stamps, so continue after those.
         if last is not None and last >= stamp:
             time_ns, index, ordinal, number = last
             stamp = time_ns, index, ordinal, number + 1
@@ -279,6 +286,8 @@ class Scenario(Folded):
         )
 
     def _switch(self, activate: Callable[[], None], invariants: Iterable[Invariant]) -> None:
+        """Activate another build. No invariants are checked meanwhile, and the new build's apply
+        afterwards."""
         before, self._invariants = self._invariants, None
         try:
             activate()
@@ -299,6 +308,7 @@ class Scenario(Folded):
                 raise broken
 
     def _read_without_time(self, check: Callable[[], str | None]) -> str | None:
+        """Run an invariant's check, and count it as passed if it asks for the time."""
         try:
             with self.machine.hiding_time():
                 return self.machine.read(check)

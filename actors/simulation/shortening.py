@@ -1,7 +1,9 @@
-"""Removes the steps that the way to new code does not need.
+"""Removes unneeded steps from a *way*: the steps with which a simulated history has reached new
+code (landmarks.py).
 
-Every later history that goes there would repeat them, and pass them on to the ways that it finds.
-Unlike shrinking.py, this makes one pass and checks no invariants, since it runs many times.
+Every later history that begins with this way would repeat the unneeded steps, and pass them on to
+the ways that it finds. Unlike shrinking.py, this makes one pass and checks no invariants, since it
+runs many times.
 """
 
 from collections import Counter
@@ -16,7 +18,8 @@ from .steps import Advance, Finish, PauseTooBusy, Step, Upgrade, name_of
 from .values import Values
 
 LENGTH_MAX = 40
-"""The steps of a longer way are only removed by name, since each trial repeats the whole way."""
+"""In a longer way, single steps are not removed, since each trial repeats the whole way. Only all
+steps of one name are removed together."""
 
 
 class Shortener:
@@ -27,10 +30,11 @@ class Shortener:
         self._new_run = new_run
         self._values = values
         self._needed = set[tuple[str, str]]()
-        """The names of a step that was removed, and of a later one that then failed."""
+        """The known dependencies. Each pair has the name of a step that was removed, and the name
+        of a later step that then failed."""
 
     def shorten(self, way: list[Step], goal: set[Line]) -> list[Step]:
-        """A part of the way, whose last step still succeeds and runs the lines in `goal`."""
+        """Return a part of the way whose last step still succeeds and runs the lines in `goal`."""
         for name, count in Counter(map(name_of, way[:-1])).items():
             if count > 2:
                 others = [step for step in way[:-1] if name_of(step) != name]
@@ -43,6 +47,8 @@ class Shortener:
         return way
 
     def _is_needed(self, way: list[Step], at: int) -> bool:
+        """Return whether the step at this position is known to be needed, so that no trial is spent
+        on it."""
         names = [name_of(step) for step in way]
         if isinstance(way[at], Upgrade):
             return True
@@ -50,19 +56,23 @@ class Shortener:
         return is_only_one and any((names[at], later) in self._needed for later in names[at + 1 :])
 
     def _without(self, way: list[Step], at: int, goal: set[Line]) -> list[Step] | None:
+        """Return the way without the step at this position, or None if it then misses the goal."""
         removed = way[at]
         rest = way[:at] + way[at + 1 :]
         shorter = self._taken(rest, goal, name_of(removed))
         if shorter is None and isinstance(removed, Advance):
             for position in range(at, len(rest)):
-                # A later pause makes up for the time of the removed step.
+                # The removed step was a pause. Try again with its time added to the next pause.
                 if isinstance(pause := rest[position], Advance):
                     rest[position] = evolve(pause, seconds=pause.seconds + removed.seconds)
                     return self._taken(rest, goal)
         return shorter
 
     def _taken(self, way: list[Step], goal: set[Line], removed: str = "") -> list[Step] | None:
-        """Take the way, and return it with its current ids, or None if it misses the goal."""
+        """Take the way, and return it with its current ids, or None if it misses the goal.
+
+        `removed` is the name of the step that this trial leaves out.
+        """
         run = self._new_run(Upgrade() in way)
         renaming = Renaming(run, self._values)
         for count, step in enumerate(way, 1):

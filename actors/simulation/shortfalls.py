@@ -1,4 +1,5 @@
-"""What has kept a search from doing all that it would have, so that a thin one never passes in silence."""
+"""Counts what has cut a simulation short, so that a search that tested little passes only with a
+warning."""
 
 from collections import Counter
 
@@ -7,7 +8,8 @@ from .guidance import ENTRIES_PER_STEP
 from .run import Run
 
 ENDED_SHARE = 0.25
-"""Some histories end early in any search. From this share on, the author is told."""
+"""The author is warned if more than this share of the histories has ended early. A few do in any
+search."""
 BUDGET_SHARE = 0.5
 """The share of the budget that may go into timers before the author is told."""
 TIMER_REMEDY = (
@@ -17,7 +19,7 @@ TIMER_REMEDY = (
 
 
 class Shortfalls:
-    """Counts for the random histories of one search."""
+    """The counts of what has cut the random histories of one search short."""
 
     def __init__(self) -> None:
         self._histories = 0
@@ -28,7 +30,8 @@ class Shortfalls:
         """The budget that each timer method's pauses have taken, in steps."""
 
     def note_history(self, run: Run, *, was_too_busy: bool) -> None:
-        """A history has ended, perhaps at a pause in which too many timers fired."""
+        """Count a history that has ended. `was_too_busy` says that it ended at a pause in which too
+        many timers fired."""
         scenario = run.scenario
         self._histories += 1
         self._busy_pauses += was_too_busy
@@ -39,11 +42,13 @@ class Shortfalls:
             self._timer_steps[route.method.name if route else "a former timer"] += excess
 
     def note_failure_before_upgrade(self) -> None:
-        """A history has met a bug of the previous version, which is not reported."""
+        """Count a history that has met a bug of the previous version. The bug itself is not
+        reported."""
         self._failures_before_upgrade += 1
 
     def warnings(self, *, has_budget: bool) -> list[str]:
-        """`has_budget`: whether the default budget has ended the search."""
+        """Return the warnings for the author. `has_budget` says whether the default budget has
+        ended the search."""
         found: list[str] = []
         histories = self._histories + self._failures_before_upgrade
         busiest = next((name for name, _ in self._timer_steps.most_common(1)), "a timer")

@@ -11,14 +11,15 @@ from .steps import Advance, Ask, Finish, FireTimers, History, Outage, Pause, Ret
 from .values import PAUSES_S
 
 PAIRS_STEPS_MAX = 12
-"""Up to this length, any two steps are removed together: one may undo the other."""
+"""In a history of up to this length, every pair of steps is tried for removal, since one step may
+undo the other."""
 
 
 def shrink(history: History, fails: Callable[[History], bool], generator: Generator) -> History:
-    """A history that still fails, and has no step that could be removed or simplified.
+    """Return a history that still fails, and has no step that could be removed or simplified.
 
     Each history for which `fails` is true is the best one so far, so a caller that runs out of time
-    can raise from there, and keep it.
+    can keep that history, and raise an exception from `fails` to stop.
     """
     shrinker = _Shrinker(list(history), fails, generator)
     shrinker.adopt(generator.with_current_ids(history, skips_refused=True))
@@ -28,7 +29,8 @@ def shrink(history: History, fails: Callable[[History], bool], generator: Genera
         shrinker.remove_runs()
         shrinker.join_pauses()
         shrinker.postpone_outages()
-        if shrinker.history is before:  # Length matters most, and makes the other passes slow.
+        # The slower passes run only once the history has stopped getting shorter.
+        if shrinker.history is before:
             shrinker.simplify()
         if shrinker.history is before:
             shrinker.remove_a_pair()
@@ -37,8 +39,8 @@ def shrink(history: History, fails: Callable[[History], bool], generator: Genera
 
 @define
 class _Shrinker:
-    """Shrinks one history. Each pass goes on after a success, since what it has tried in vain would
-    mostly fail again."""
+    """The passes that shrink one history. After a success, a pass continues instead of starting
+    over, since the changes that it has tried in vain would mostly be in vain again."""
 
     history: History
     fails: Callable[[History], bool]
@@ -55,7 +57,8 @@ class _Shrinker:
         return True
 
     def remove_runs(self) -> None:
-        """Ever shorter runs of steps. Later ones go first, since they may need the earlier ones."""
+        """Try to remove ever shorter stretches of steps. Later stretches are tried first, since
+        they may need the earlier ones."""
         size = len(self.history)
         while size := min(size, len(self.history)) // 2:
             for start in reversed(range(0, len(self.history), size)):
@@ -77,7 +80,8 @@ class _Shrinker:
                         break
 
     def postpone_outages(self) -> None:
-        """A command that fails as well before an outage should not seem to overtake its timers."""
+        """Move each outage behind the command that follows it, if the history still fails.
+        Otherwise the test would wrongly suggest that the command has to overtake overdue timers."""
         for at in range(len(self.history) - 1):
             match self.history[at : at + 2]:
                 case [Outage() as outage, Ask() as ask]:
@@ -93,13 +97,18 @@ class _Shrinker:
                 at += 1
 
     def _replace(self, start: int, count: int, *steps: Step) -> bool:
-        if start >= len(self.history):  # A history may fail sooner with its current ids.
+        """Try the history with `count` steps from `start` replaced by `steps`. Return whether it
+        still fails, and so was adopted."""
+        # `adopt` may have cut the history short, if it fails sooner with its current ids.
+        if start >= len(self.history):
             return False
         return self.adopt([*self.history[:start], *steps, *self.history[start + count :]])
 
 
 def _simpler(step: Step, generator: Generator) -> Iterator[Step]:
-    if isinstance(step, Outage):  # A failure that needs no lateness should not seem to.
+    """Yield simpler steps that could replace this one."""
+    # Try an ordinary pause first, so that the test has an outage only if it needs one.
+    if isinstance(step, Outage):
         yield Advance(step.seconds)
         if step.backlog:
             yield Outage(step.seconds)
@@ -119,7 +128,8 @@ def _simpler(step: Step, generator: Generator) -> Iterator[Step]:
 
 
 def _rounder(seconds: float) -> list[float]:
-    """The durations that are easier to read, the easiest first: in a larger unit, or shorter."""
+    """Return the durations that are easier to read than this one, the easiest first. A duration is
+    easier if it is whole in a larger unit, or else if it is shorter."""
     units_s = [*filter(None, PAUSES_S)]
 
     def effort(length_s: float) -> tuple[int, float]:

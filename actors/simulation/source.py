@@ -46,7 +46,8 @@ class FunctionText:
     _modules: set[str] = field(factory=set[str], init=False)
 
     def name(self, module: str, qualified: str) -> str:
-        """How the test refers to something in a module."""
+        """Return the expression by which the test refers to something in a module, and note its
+        import. If another module already provides that name, the expression is qualified."""
         first = qualified.partition(".")[0]
         if module.startswith("leftfold.") and first in PUBLIC:
             module = "leftfold"
@@ -55,12 +56,13 @@ class FunctionText:
         return f"{self.module(module)}.{qualified}"
 
     def module(self, name: str) -> str:
-        """How the test refers to a module."""
+        """Note that the test imports this module, and return the module's name."""
         self._modules.add(name)
         return name
 
     def of(self, value: Any) -> str:
-        """An expression that equals the value. Fields that have their default are left out."""
+        """Return an expression that equals the value. Fields that have their default are left
+        out."""
         cls: Any = value.__class__
         if isinstance(value, type):
             return self.name(value.__module__, value.__qualname__)
@@ -102,7 +104,7 @@ class FunctionText:
         return repr(value)
 
     def arguments(self, value: Any) -> str:
-        """The fields of an instance as keyword arguments."""
+        """Write the fields of an instance as keyword arguments."""
         return ", ".join(
             f"{getattr(attribute, 'alias', attribute.name)}={self.of(item)}"
             for attribute in fields_of(value.__class__)
@@ -112,7 +114,7 @@ class FunctionText:
         )
 
     def function(self, name: str) -> str:
-        """The imports, and a function of this name whose body is `lines`."""
+        """Write the imports, and a function of this name whose body is `lines`."""
         by_module: dict[str, list[str]] = {}
         for imported, module in sorted(self._names.items()):
             by_module.setdefault(module, []).append(imported)
@@ -136,7 +138,7 @@ class FunctionText:
 
 
 def _units_of(duration: timedelta) -> str:
-    """The arguments of a timedelta as a person would write them."""
+    """Write the arguments of a timedelta as a person would, such as "days=1, hours=2"."""
     sign, rest = (-1 if duration < timedelta() else 1), abs(duration)
     arguments: list[str] = []
     for unit in ("days", "hours", "minutes", "seconds", "milliseconds", "microseconds"):

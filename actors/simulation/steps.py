@@ -1,4 +1,5 @@
-"""The steps of a history. Each can run on a Scenario, and write the line of a test that does the same.
+"""The steps of which a simulated history consists. Each can run on a Scenario, and write the line
+of a test that does the same.
 
 A step that does not apply, such as the result of an effect that is not pending, does nothing. So
 any part of a history is a history, which is what shrinking needs.
@@ -28,7 +29,8 @@ from .scenario import Scenario
 from .source import FunctionText
 
 CALLERS = ("", "a", "b")
-"""The callers, unless the user lists others. With these defaults, names from the state call too."""
+"""The default callers. Unless the user lists others, names that the state holds are used as callers
+too."""
 DEFAULT_SEED = 1
 DEFAULT_REASON = "rejected"
 PAUSE_ENTRIES_MAX = 2_000
@@ -36,7 +38,8 @@ PAUSE_ENTRIES_MAX = 2_000
 second. It also limits the late timers of an outage, of which one entry may fire many."""
 
 Address = tuple[str, Key]
-"""The name of an actor's class, which all versions of the App share, and its key."""
+"""The address of an actor: the name of its class, which all versions of the App share, and its
+key."""
 
 
 @frozen
@@ -45,21 +48,24 @@ class Setup:
 
     app: App
     previous: App | None
+    """The version of the App from which some histories upgrade."""
     invariants: tuple[Invariant, ...]
     limits: Limits | None
     seed: int = DEFAULT_SEED
     """The machine's seed, which is not that of the search."""
     time_ns: int = START_NS
     given: tuple[Step, ...] = ()
-    """The steps of a fixture up to the last that its log does not explain. They come before every
-    history and are never shrunk, since a part of them could leave an impossible state."""
+    """The first steps of the user's fixture, up to the last one that changes the state outside the
+    log, such as `given`. They come before every history and are never shrunk, since a part of them
+    could leave an impossible state."""
     fixture: tuple[Step, ...] = ()
     """The other steps of the fixture."""
     fixture_entries_count: int = 0
     """The length of the fixture's log. A pause may write that many entries beyond the usual limit."""
 
     def route_of(self, step: Ask) -> Route:
-        """The route of a command, in the version of the App that it was written for."""
+        """Return the route of a command, in the version of the App that the command was written
+        for."""
         cls: type = step.message.__class__
         if self.previous is None or self.app.id_of(cls):
             return self.app.route_for(cls)
@@ -69,7 +75,7 @@ class Setup:
 @frozen
 class _Step:
     ids: tuple[tuple[str, Key], ...] = field(default=(), kw_only=True, eq=False, repr=False)
-    """What the step produced when it was last taken, each id with its origin (run.py)."""
+    """The ids that the step produced when it was last taken, each after its origin (run.py)."""
 
 
 @frozen
@@ -108,7 +114,8 @@ class FireTimers(_Step):
 
 @frozen
 class Finish(_Step):
-    """A pending effect of this class gets its result. They are numbered from the oldest."""
+    """A pending effect of this class gets its result. `number` counts the pending effects of the
+    class, from the oldest."""
 
     effect: type
     number: int
@@ -119,7 +126,8 @@ class Finish(_Step):
 
 @frozen
 class ReturnPost(_Step):
-    """A post comes back."""
+    """One of `scenario.posts` comes back to its sender, as if it had failed in the other
+    cluster."""
 
     number: int
     reason: str = DEFAULT_REASON
@@ -141,7 +149,8 @@ class Restart(_Step):
 
 @frozen
 class Upgrade(_Step):
-    """The previous version of the App is replaced. Without this step, a history has no such version."""
+    """The previous version of the App is replaced by the new one. A history without this step runs
+    the new version from its start."""
 
 
 @frozen
@@ -231,7 +240,7 @@ S = TypeVar("S", bound=BoundedScenario)
 
 
 def name_of(step: Step) -> str:
-    """What steps have in common that differ only in their values."""
+    """Return the name that steps share if they differ only in their values."""
     if isinstance(step, Finish):
         is_choice = isinstance(step.message, bool | Enum)
         return f"{step.effect.__qualname__}: {step.message if is_choice else type(step.message)}"
@@ -239,7 +248,8 @@ def name_of(step: Step) -> str:
 
 
 def begin(setup: Setup, upgrades: bool, cls: type[S] = BoundedScenario) -> S:
-    """The scenario in which a history begins."""
+    """Create the scenario in which a history begins. With `upgrades`, it runs the previous
+    version."""
     create = partial(cls, limits=setup.limits, seed=setup.seed, time_ns=setup.time_ns)
     if upgrades and setup.previous is not None:
         return create(setup.previous)
@@ -264,7 +274,8 @@ def run(step: Step, scenario: BoundedScenario, setup: Setup) -> Any:
             if (at := _effect_at(step, scenario)) is not None:
                 scenario.finish(scenario.effects[at], step.message)
         case ReturnPost(number, reason):
-            # A post that has a failure is another cluster's, and is on its way back there.
+            # A post that has a failure came from another cluster and is going back there, so it
+            # cannot be returned to this one.
             if number < len(scenario.posts) and scenario.posts[number].failure is None:
                 scenario.return_post(scenario.posts[number], reason)
         case RunJobs(steps, number):
@@ -289,8 +300,12 @@ def replay(
     *,
     is_limited: bool = True,
 ) -> tuple[BoundedScenario, Exception | None]:
-    """Run a history until it fails; returns the scenario, and what was raised. Unless it
-    `is_limited`, a debugger sees it, and nothing stops a handler that never ends."""
+    """Run a history until it fails, and return the scenario and the exception, if any. `before` is
+    called before each step.
+
+    With `is_limited`, a trace function stops any handler that never ends. That trace hides the
+    handlers from a debugger.
+    """
     scenario = begin(setup, Upgrade() in history)
     limit = Lines(setup.app, setup.previous) if is_limited else nullcontext()
     try:
@@ -307,7 +322,8 @@ def replay(
 def write_test(
     history: History, setup: Setup, name_of: Callable[[App, FunctionText], str]
 ) -> FunctionText:
-    """The body of a test that takes the same steps. `name_of` gives the expression for an App."""
+    """Write the body of a test that takes the same steps. `name_of` gives the expression for an
+    App."""
     source = FunctionText()
     app = name_of(setup.app, source)
     invariants = _invariants_argument(setup.invariants, source)
@@ -364,6 +380,7 @@ def write_test(
 
 
 def _effect_at(step: Finish, scenario: Scenario) -> int | None:
+    """Return the position in `scenario.effects` of the effect that this step finishes, if any."""
     effects = [at for at, effect in enumerate(scenario.effects) if type(effect) is step.effect]
     return effects[min(step.number, len(effects) - 1)] if effects else None
 

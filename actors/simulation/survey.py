@@ -1,7 +1,11 @@
-"""What the actors of a history hold, and what kind of state each is in.
+"""Describes what the actors of a simulated history hold, and what kind of state each is in.
 
-A fact is a short string that many states share, such as "loans[].fine: 0" or "timer overdue". The
-search tells states apart only by their facts. Nothing here depends on the hash seed.
+A *fact* is a short string that many states share, such as ".loans[].fine: 0". It begins with the
+path to a value, in which "[]" stands for the items of a collection. The search tells states apart
+only by their facts. The coarse facts, such as a number's sign, are an actor's *outline*, and the
+set of them is its *kind*. Finer facts, such as a list's length, are its *details*.
+
+Nothing here depends on the hash seed.
 """
 
 from bisect import bisect
@@ -24,11 +28,14 @@ ITEMS_MAX = 12
 """The most items of one collection that are surveyed."""
 DEPTH_MAX = 6
 COUNT_MAX = 4
-"""Larger collections are alike, unless the code compares their length."""
+"""Collections with at least this many items have the same facts, unless the code compares their
+length."""
 DISTANCE_MAX = 12
-"""Up to this limit, each step of a count toward it is a new fact."""
+"""If the code compares a count with a constant of at most this size, each value up to the constant
+is a fact of its own, such as "is 3 short of 5"."""
 REMEMBERED_MAX = 4_096
-"""Descriptions are reused, since most histories begin as an earlier one did."""
+"""How many descriptions are cached. They are often reused, since most histories begin by repeating
+an earlier one."""
 NUMBERS = (int, float, Decimal)
 ID_TYPES = (str, int, bytes, UUID)
 SCALARS = frozenset((*NUMBERS, *ID_TYPES, datetime, date, timedelta))
@@ -39,26 +46,28 @@ Kind = frozenset[str]
 
 @define(eq=False)
 class Description:
-    """One actor at one moment."""
+    """The description of one actor at one moment. Dicts whose values are None serve as ordered
+    sets."""
 
     outline: dict[str, None]
     """The coarse facts, whose combination is the actor's kind."""
     details: dict[str, None]
+    """The finer facts, which do not change the actor's kind."""
     values: dict[type, dict[str, list[Any]]]
     """The actor's scalars, by type and by the path to them."""
     roles: dict[Any, dict[str, None]]
-    """The roles of each id or number: the paths to it, and the outline of the item that it
-    identifies."""
+    """The roles of each scalar: the paths at which the actor holds it. If the scalar identifies an
+    item of a collection, the item's outline is among its roles too."""
     sizes: dict[str, Any]
     """The numbers and lengths that the code compares, by the name of their field."""
     promises: dict[str, float]
-    """What guidance.py has computed for this actor, by command."""
+    """A cache of the promise that guidance.py has computed for each command to this actor."""
     repeats: dict[tuple[str, Kind], float]
     """How often each command has been sent to the actor, by the kind that it had then."""
     kind: Kind = frozenset()
     facts: tuple[str, ...] = ()
     content: Hashable = None
-    """Equal for actors with the same fields, timers and effects."""
+    """A value that is equal for actors with the same fields, timers and effects."""
     pending: Sequence[str] = ()
     """The names of the actor's timers and effects."""
 
@@ -69,6 +78,7 @@ class Description:
 
 
 ABSENT = Description({}, {}, {}, {}, {}, {}, {}, kind=frozenset(["absent"]), facts=("absent",))
+"""The description of an actor that does not exist."""
 
 
 class Surveyor:
@@ -109,7 +119,8 @@ class Surveyor:
         return described
 
     def compare(self, sizes: Mapping[str, Any], others: Mapping[str, Any]) -> list[str]:
-        """Facts about the comparisons between two actors, or between an argument and an actor."""
+        """Return facts about how the numbers of two actors compare, or those of an argument and an
+        actor. Only pairs of names that the code compares are considered."""
         return [
             f"{name} {_distance(size, others[other], other)}"
             for name, size in sizes.items()
@@ -120,6 +131,8 @@ class Surveyor:
     def _visit(
         self, value: Any, path: str, into: Description, outline: dict[str, None], depth: int
     ) -> None:
+        """Add the values and the facts of `value`, which lies at `path`, to a description. Coarse
+        facts go to `outline`, which may be that of an enclosing item."""
         cls: type = value.__class__
         if cls in SCALARS:
             if cls is Decimal and not value.is_finite():
@@ -148,6 +161,8 @@ class Surveyor:
                 if name in self._comparisons and (size := _size_of(item)) is not None:
                     sizes[name] = size
             into.sizes |= sizes
+            # Note how each field compares with the constants and the sibling fields that the code
+            # compares it with. Being exactly at a limit is a coarse fact.
             for name, size in sizes.items():
                 for other in self._comparisons[name]:
                     if (limit := other if type(other) is int else sizes.get(str(other))) and size:
@@ -157,6 +172,8 @@ class Surveyor:
     def _visit_items(
         self, items: Any, path: str, into: Description, outline: dict[str, None], depth: int
     ) -> None:
+        """Survey the last items of a collection. An item is identified by itself, by its key or by
+        its first field, and that id gets the item's outline as its roles."""
         is_mapping = hasattr(items, "keys")
         ordered = sorted(items, key=encode_unfolded) if hasattr(items, "isdisjoint") else items
         for item in islice(ordered, max(0, len(items) - ITEMS_MAX), None):
@@ -173,6 +190,8 @@ class Surveyor:
     def _visit_moment(
         self, moment: date, path: str, into: Description, outline: dict[str, None]
     ) -> None:
+        """Note whether a date lies in the future, and how many of the code's durations it is
+        away."""
         now: Any = self._now.date()
         if isinstance(moment, datetime):
             moment, now = as_moment(moment), self._now
@@ -181,12 +200,14 @@ class Surveyor:
         into.details[f"{path}: {moment > now, moment < now, distance}"] = None
 
     def _is_read(self, path: str) -> bool:
-        """A name or a street that the handlers only store makes no other kind of state."""
+        """Return whether any handler may read the string at this path. A name or a street that
+        handlers only store should not make another kind of state."""
         field = path.rpartition(".")[2].rstrip("[]")
         return path.endswith("[].value") or field in self.code.attributes_read
 
     def _class_of(self, value: Any) -> object:
-        """What a scalar has in common with others of its type."""
+        """Return the coarse class of a scalar: a number's sign, a string itself if the code
+        mentions it, or else the value's truth."""
         if type(value) is str:
             return repr(value) if value in self._words else bool(value)
         if type(value) in NUMBERS:
@@ -200,7 +221,8 @@ class Surveyor:
 
 
 def _size_of(value: Any) -> Any:
-    """What a comparison with this value would probably compare."""
+    """Return the number that a comparison with this value would probably use: the value itself, or
+    its length. Return None if there is neither."""
     if type(value) is int:
         return value
     if type(value) in NUMBERS:
@@ -209,7 +231,8 @@ def _size_of(value: Any) -> Any:
 
 
 def _distance(size: Any, limit: Any, other: str | int) -> str:
-    """How close a comparison is to flipping."""
+    """Describe how `size` compares with `limit`, and how far below the limit it is if that is
+    close. `other` is the limit as the code writes it: a name or a constant."""
     if type(size) is int and type(limit) is int:
         reach = DISTANCE_MAX if type(other) is int and limit <= DISTANCE_MAX else 1
         if -reach <= size - limit <= 0:

@@ -1,6 +1,8 @@
-"""The new steps of a history: each is drawn from a few candidates, by their promise.
+"""Chooses the new steps of a simulated history. Each is drawn from a few candidates, weighted by
+their *promise*: how likely they are to reveal something new (guidance.py).
 
-The methods that yield steps choose each one once the run has taken the one before it.
+Most methods are generators. The caller takes each step before it asks for the next, so after a
+`yield`, the run shows that step's outcome.
 
 The probabilities are estimates, of which only the rough size has a reason. Any change gives other
 histories, so judge it by tests/tools/simulation/test_benchmark.py.
@@ -31,55 +33,67 @@ from .values import KEYS, Values
 # One roll decides whether a step is of a special kind. Each kind takes the rolls from the previous
 # bound up to its own.
 RESTART_BELOW = 0.005
-"""A restart is slow, and one anywhere in a history shows what a snapshot loses."""
+"""Restarts are rare: they are slow, and a single one anywhere in a history shows what a snapshot
+loses."""
 ANY_PAUSE_BELOW = 0.02
 SHORT_PAUSE_BELOW = 0.035
-"""Blind pauses are rare, since they let expire what the history has set up."""
+"""Pauses that aim at nothing are rare, since whatever the history has set up may expire in them."""
 JOB_BELOW = 0.3
 """A running job gets about every fourth step, so that commands come between its visits."""
 RETURNED_POST_ABOVE = 0.9
-"""Most posts stay under way for some steps, in which their sender can change."""
+"""A roll above this returns a post to its sender. So most posts stay under way for some steps, in
+which their sender can change."""
 
 # The chances that a kind of step is among the candidates, of which the most promising usually wins.
 RESULT_CHANCE = 0.7
-"""High, since an actor that awaits a result can do little else."""
+"""The chance of an effect's result. It is high, since an actor that awaits a result can do little
+else."""
 TIMER_CHANCE = 0.3
 MOMENT_CHANCE = 0.4
 """The chances of a pause until a timer, and until a time that an actor holds. They are low, since a
 pause cannot be taken back."""
 NEXT_TIMER_SHARE = 0.5
-"""The other pauses aim at any timer, so that frequent ones do not hide a distant one."""
+"""The share of the pauses for a timer that aim at the nearest one. The others aim at any timer, so
+that frequent timers do not hide a distant one."""
 OLD_CLIENT_SHARE = 0.2
-"""After an upgrade, most commands should test the new code's own messages."""
+"""The share of the commands after an upgrade that use the previous version's messages. Most should
+test the new code's own."""
 
 FAVORED_SHARE = 0.8
 NEGLECTED_WEIGHT = 0.1
-"""Each history neglects some commands, or long sequences of the others would be rare."""
+"""Each history favors this share of the commands, and gives the others this weight. If all had the
+same weight, long sequences of a few commands would be rare."""
 QUERY_WEIGHT = 0.2
-"""A query can fail, but leads to no new state. A favored command has the weight 1."""
+"""The weight of a query, where a favored command has 1. A query can fail, but leads to no new
+state."""
 ANSWER_WEIGHT = 3
 """The weight of each type of result, where GaveUp has 1: giving up usually ends a workflow."""
 ANSWER_FIRST_SHARE = 0.9
-"""The share of an ending's results that come before the next timer. The others are late."""
+"""How often, at the end of a history, an effect's result comes before the next timer. Otherwise the
+result is late."""
 SAME_COMMAND_SHARE = 0.6
-"""The share of variations that repeat the same command, which exceeds an actor's own limits. Copies
-for other ids exceed shared limits."""
+"""The share of the variations that repeat the same command, which may exceed one actor's limits.
+The others copy it for other ids, which may exceed limits that actors share."""
 
 CANDIDATES = 2
-"""The commands that compete for a step. Each takes time to draw, and only one is sent."""
+"""How many commands compete for a step. Each takes time to draw, and only one is sent."""
 JOB_STEPS = (1, 1, 2, 100)
-"""Mostly a visit or two, and sometimes enough to finish."""
+"""How many steps a job takes at once: mostly a visit or two, and sometimes enough to finish."""
 REPEATS = (1, 1, 2, 3, 5, 12)
 """How often a command is repeated. Most limits are small, and the last count exceeds a limit of
 ten."""
 COPIES_MAX = 6
+"""For how many other ids a variation copies a command."""
 COPIED_STEPS_MAX = 6
+"""How many steps each of those copies may have, including the command itself."""
 RETRIES_MAX = 6
 PROBES = 0.35
-"""The share of the steps that are chosen by what the history has done, not by one actor's state."""
+"""The share of the steps that are probes: commands that are chosen by what the history has done,
+and not by one actor's state."""
 RETRIES_PER_SUCCESS = 3
 PAUSES_PER_SUCCESS = 2
-"""How many tries it is worth to get past a refusal. Pauses get fewer: they cannot be taken back."""
+"""How many tries it is worth to get past a refusal, with other arguments and with pauses. Pauses
+get fewer, since they cannot be taken back."""
 
 Choices = Iterator[Step | Candidate]
 
@@ -106,7 +120,7 @@ class Walk:
         self._routes = {app: self._some_routes(app) for app in apps}
 
     def steps(self) -> Choices:
-        """Steps of every kind, without end."""
+        """Yield steps of every kind, without end."""
         rng = self.rng
         posts = self.run.scenario.posts
         while True:
@@ -128,7 +142,8 @@ class Walk:
 
     def probe(self, occasion: Hashable, *, is_detour: bool = False) -> Choices:
         """Yield a command that has seldom been sent on this occasion, for one of the latest actors.
-        Rare commands come first, above all any that have never succeeded."""
+        An occasion is the moment before or after a step of some name. Rare commands are preferred,
+        above all any that have never succeeded."""
         run = self.run
         tallies = self.guide.tallies[occasion]
         options: list[tuple[Route, Key]] = []
@@ -159,7 +174,8 @@ class Walk:
             yield from self.insist()
 
     def promising_retry(self, refused: Ask) -> Candidate:
-        """A command with other arguments, preferably of a sort that has not been refused yet."""
+        """Draw several retries of a refused command with other arguments, and choose one by its
+        promise."""
         return self._choose([self.arguments.retry(refused) for _ in range(RETRIES_MAX)])
 
     def insist(self) -> Choices:
@@ -193,13 +209,15 @@ class Walk:
             if not run.is_refused():
                 remedy.successes += 1
                 return
+            # The retry was refused too, but later in the handler. Go on against that next obstacle.
             if len(run.lines.path) > obstacle.lines_count:
                 remedy.successes += 1
                 best = cast(Ask, run.history[-1])
                 obstacle = self.guide.obstacle(run)
 
     def run_jobs(self, steps: int) -> RunJobs:
-        """Some steps of a random job, since each job has its own pace on replicas."""
+        """Make a step that runs one random job, since each job has its own pace on a real
+        cluster."""
         ready = self.ready_jobs()
         if len(ready) <= 1:
             return RunJobs(steps)
@@ -207,8 +225,8 @@ class Walk:
         return RunJobs(steps, ids.index(self.rng.choice(ready)))
 
     def ending(self) -> Choices:
-        """The steps that let pending jobs, effects and timers run. A forgotten timer or a late
-        result does its harm only when it arrives."""
+        """Yield the steps that let pending jobs, effects and timers run. A forgotten timer or a
+        late result does its harm only when it arrives."""
         considered: set[Hashable] = set()
         while True:
             if self.ready_jobs():
@@ -216,7 +234,9 @@ class Walk:
                 continue
             if self.rng.random() < ANSWER_FIRST_SHARE and (results := self._results(CANDIDATES)):
                 chosen = self._choose(results)
-                if chosen.actor.content not in considered:  # Or it only starts the effect again.
+                # Answer only once in each state, since a result may only start the same effect
+                # again.
+                if chosen.actor.content not in considered:
                     considered.add(chosen.actor.content)
                     yield chosen
                     continue
@@ -225,6 +245,8 @@ class Walk:
             yield from self.pauses.legs(self.pauses.seconds_until(timer))
 
     def _awaited_timer(self, considered: set[Hashable]) -> Timer | None:
+        """Choose the next timer that is worth waiting for. Each is considered once for each kind of
+        state of its actor."""
         run = self.run
         for timer in self.pauses.timers():
             name = run.name_of(timer)
@@ -236,6 +258,7 @@ class Walk:
         return None
 
     def _promising_step(self) -> Choices:
+        """Yield the choice among a few candidates, and then any retries or variations of it."""
         run = self.run
         is_old_client = self.rng.random() < OLD_CLIENT_SHARE
         routes = self._routes[run.scenario.apps[0 if is_old_client else -1]]
@@ -258,14 +281,14 @@ class Walk:
         return self.rng.choices(candidates, weights)[0]
 
     def _changing_routes(self) -> Iterator[Route]:
-        """The commands that an existing actor may take."""
+        """Yield the routes of the commands that an existing actor may take."""
         scenario = self.run.scenario
         for route in self._routes[scenario.apps[-1]]:
             if not route.method.creates and not scenario.app.is_query(route.message):
                 yield route
 
     def _some_routes(self, app: App) -> dict[Route, float]:
-        """The routes with their weights in this history."""
+        """Choose which commands this history favors, and return each route with its weight."""
         commands = [route for route in app.commands.values() if is_external(app, route)]
         if not commands:
             raise ValueError(f"App {app.name!r} has no command that a client may send")
@@ -280,7 +303,8 @@ class Walk:
         )
 
     def _variations(self) -> Choices:
-        """Sometimes more of what has just succeeded, since that is how limits are exceeded."""
+        """Sometimes yield more of the command that has just succeeded, since that is how limits are
+        exceeded."""
         rng = self.rng
         run = self.run
         step = run.history[-1]
@@ -295,7 +319,8 @@ class Walk:
                 if not run.written:
                     return
         elif ids := _ids_of(step):
-            # The steps that have led here, for another actor or item.
+            # Replace one of the command's ids with an unused one. Repeat the command with it, after
+            # some of the earlier commands that used the old id and so may be its set-up.
             old = rng.choice(ids)
             asks = [change.step for change in run.changes if isinstance(change.step, Ask)]
             earlier = [ask for ask in asks[:-1] if old in _ids_of(ask)]
@@ -310,7 +335,8 @@ class Walk:
                     return
 
     def _waits(self) -> Iterator[Candidate]:
-        """Sometimes a pause until a timer fires, and one until a moment that an actor holds."""
+        """Yield up to two candidate pauses: one until a timer fires, and one until a time that an
+        actor holds."""
         rng = self.rng
         run = self.run
         if rng.random() < TIMER_CHANCE and (timers := self.pauses.timers()):
@@ -348,5 +374,7 @@ class Walk:
 
 
 def _ids_of(step: Ask) -> list[Key]:
+    """Return a command's key, its caller, and the ids in its message. Integers in the message are
+    left out, since they may be amounts."""
     ids = [id for id in ids_in(step.message) if type(id) is not int]
     return [id for id in (step.key, *ids, step.caller) if id and type(id) in KEYS]

@@ -1,4 +1,5 @@
-"""The durations and dates that a handler writes in place, as in `timedelta(days=30)`.
+"""Finds the durations and dates that a handler writes out, as in `timedelta(days=30)`, so that a
+simulation can pause for that long.
 
 They are calls, and so are not among the constants of its code. Only calls of `timedelta`, `date` and
 `datetime` are evaluated, and only if their arguments are made of literals and globals.
@@ -17,7 +18,8 @@ from typing import Any
 CLASSES = timedelta, date, datetime
 NAMES = frozenset(cls.__name__ for cls in CLASSES)
 TIMER_OPTIONS = "after", "every", "at"
-"""A simulation waits for timers anyway."""
+"""The keywords that set a timer. Their values are left out, since a simulation waits for timers
+anyway."""
 
 
 def times_written_in(code: CodeType, names: dict[str, Any]) -> Iterator[timedelta | date]:
@@ -37,8 +39,10 @@ def _evaluate(expression: ast.expr, names: dict[str, Any]) -> Any:
 
 @lru_cache(4_096)
 def _calls_in(code: CodeType) -> list[ast.Call]:
+    """Parse a function's source, and return its calls of the three classes."""
     try:
         source = inspect.getsource(code)
+        # A method's source is indented, and so parses only as the body of a block.
         nodes = list(ast.walk(ast.parse(f"if 1:\n{source}" if source[:1].isspace() else source)))
     except OSError, SyntaxError, TokenError:
         return []
@@ -49,5 +53,6 @@ def _calls_in(code: CodeType) -> list[ast.Call]:
 
 
 def _is_plain_constructor(call: ast.Call) -> bool:
+    """Return whether this calls one of the three classes, with no other call in its arguments."""
     name = ast.unparse(call.func).removesuffix(".fromisoformat").rpartition(".")[2]
     return name in NAMES and sum(isinstance(node, ast.Call) for node in ast.walk(call)) == 1
