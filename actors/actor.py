@@ -1,5 +1,5 @@
-"""Actors whose methods take message classes. Actors with plain methods (plain/) are translated into
-this form.
+"""Actors whose methods take message classes. The more common *plain* actors, whose methods take
+ordinary arguments (plain/), are translated into this form.
 
     @actor(id=1, key=str, emits=(Deposited,))
     class Account:
@@ -49,11 +49,13 @@ from .versions import Versions, check_version, upcasters, versions_of
 C = TypeVar("C", bound=type)
 F = TypeVar("F", bound=Callable[..., object])
 Transform = Callable[[type, list[Any]], list[Any]]
-"""Takes a class and the fields that attrs found, and returns the fields that it is to have."""
+"""A function that takes a class and the fields that attrs has found in it, and returns the fields
+that the class is to have."""
 Kind = Literal["handler", "query", "on_timer", "on_result", "on_returned"]
 KEY_CLASSES, KEY_RULE = (str, int, bytes, UUID), "the key is a UUID, str, int or bytes"
 RESULT_KINDS = ("on_result", "on_returned")
-"""Methods that receive an outgoing message and its outcome."""
+"""The kinds of method that receive the outcome of an effect or a post, together with its
+message."""
 PARAMETERS: dict[Kind, tuple[tuple[int, ...], str]] = {
     "handler": ((3,), "(self, message, context)"),
     "query": ((2, 3), "(self, query)"),
@@ -61,11 +63,14 @@ PARAMETERS: dict[Kind, tuple[tuple[int, ...], str]] = {
     "on_result": ((4,), "(self, effect, result, context)"),
     "on_returned": ((4,), "(self, command, returned, context)"),
 }
+"""For each kind of method, the numbers of parameters that it may have, and the signature that an
+error shows."""
 
 
 @attrs.frozen
 class Mark:
-    """What `@handler` and the other decorators record on a method."""
+    """The options that `@handler` and the other decorators record on a method, as
+    `__leftfold__`."""
 
     kind: Kind
     internal: bool | None
@@ -78,7 +83,7 @@ class Mark:
     was: tuple[str, ...] = ()
     id: int | None = None
     message: type | None = None
-    """The message class that it takes, if no annotation can name it."""
+    """The message class that the method takes, if no annotation can name it."""
     creates: bool | None = False
     allow: Allow | None = None
     frees: bool | None = False
@@ -96,7 +101,8 @@ class Method:
     takes_context: bool
     name: str
     as_handler: Callable[[Method], Callable[[Any, Any, Any], Any]] | None = None
-    """For a plain method: builds a function that takes the actor, the message and the context."""
+    """For a plain method, a factory of the function that the machine calls with the actor, the
+    message and the context."""
     creates: bool = attrs.field(default=False, repr=False)
     """Whether the method is a `@command(creates=True)`."""
     guard: Guard | None = attrs.field(default=None, repr=False)
@@ -104,11 +110,12 @@ class Method:
     frees: bool = attrs.field(default=False, repr=False)
     """Whether a leader accepts this command even while memory is full."""
     leaves: bool = attrs.field(default=False, repr=False)
-    """Whether this is the command for leaving a presence."""
+    """Whether this is a command that runs when a user has left a page (`leaves=True`)."""
 
     @cached_property
     def handler(self) -> Callable[[Any, Any, Any], Any]:
-        """The result of `as_handler`, which analyses the method's types, and which all machines share."""
+        """The function that `as_handler` builds. That analyses the method's types, so it is done
+        once, and all machines share the result."""
         assert self.as_handler is not None
         return self.as_handler(self)
 
@@ -167,7 +174,8 @@ def handler(
 
 
 def query(method: F, /) -> F:
-    """`leftfold.query` (plain/methods.py) without options, under the name that stored sources import."""
+    """Mark a query, as `leftfold.query` (plain/methods.py) does without options. It stays here
+    because the sources in existing logs import it from this module."""
     method.__leftfold__ = Mark("query", False, None)  # type: ignore[attr-defined]
     return method
 
@@ -225,6 +233,7 @@ def on_result(method: F, /) -> F:
 
 
 def _is_standalone(function: object) -> bool:
+    """Return whether this is a function at the top of a module that does not take `self`."""
     if not isinstance(function, FunctionType) or "." in function.__qualname__:
         return False
     return function.__code__.co_varnames[:1] != ("self",)
@@ -409,7 +418,7 @@ def _with_required_defaults(cls: type, fields: list[Any]) -> list[Any]:
 
 
 def declaration(cls: type) -> Declaration:
-    """What `@actor` recorded on this class."""
+    """Return what `@actor` has recorded on this class. Raise DefinitionError if it is no actor."""
     declared = vars(cls).get("__actor__")
     if not isinstance(declared, Declaration):
         raise DefinitionError(
@@ -419,7 +428,7 @@ def declaration(cls: type) -> Declaration:
 
 
 def _methods(cls: type, key: type) -> tuple[Method, ...]:
-    """Every marked method, bases first, each checked."""
+    """Check and return every marked method of a class, those of its bases first."""
     marked: dict[str, FunctionType] = {}
     for base in reversed(cls.__mro__):
         for name, value in vars(base).items():
@@ -453,7 +462,7 @@ def checked_method(
     *,
     context_is_optional: bool = False,
 ) -> Method:
-    """A method that takes a message class."""
+    """Check a method that takes a message class, and describe it as a `Method`."""
     where = f"{cls.__qualname__}.{name}"
     check_plain_function(function, where)
     if mark.is_plain or mark.web or mark.was or mark.id:
@@ -464,10 +473,8 @@ def checked_method(
     parameters = list(signature_of(function).parameters.values())
     positional = [p for p in parameters if p.kind in (p.POSITIONAL_ONLY, p.POSITIONAL_OR_KEYWORD)]
     counts, expected = PARAMETERS[mark.kind]
-    if (
-        len(positional) != len(parameters)
-        or not counts[0] - context_is_optional <= len(parameters) <= counts[-1]
-    ):
+    count_min = counts[0] - 1 if context_is_optional else counts[0]
+    if len(positional) != len(parameters) or not count_min <= len(parameters) <= counts[-1]:
         raise DefinitionError(f"{where} must take {expected}")
     message = mark.message or _annotation(function, parameters[1], where)
     if not isinstance(message, type) or not is_message(message):
@@ -499,7 +506,7 @@ def checked_method(
 
 
 def _annotation(function: FunctionType, parameter: inspect.Parameter, where: str) -> object:
-    """The annotation of a parameter, evaluated, and without an alias."""
+    """Evaluate the annotation of a parameter, and resolve any type alias."""
     annotation = parameter.annotation
     if annotation is parameter.empty:
         raise DefinitionError(f"{where}: annotate `{parameter.name}` with its @message class")

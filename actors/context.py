@@ -5,9 +5,17 @@ handler sends, emits or schedules is encoded at once, so a later change to the o
 It takes effect only when the whole command has succeeded; a command that fails leaves nothing
 behind.
 
-Each machine has one context, which is reset for each handler. Do not keep it. Calls between
-actors need the undo log, so machine/transaction_context.py implements them. Logs of cluster versions
-1 to 5 get the subclass in machine/replay_only/context.py.
+These effects of a handler are its *outputs*. The context collects them in `_outputs`, as instances
+of the small classes below, and machine/committer.py applies them.
+
+A handler runs either for a client's command, or for another *cause*: a timer, a step of a job, an
+effect's result or an imported message. A cluster that is restored from a backup runs those other
+causes again. The effects that they start must then get the same idempotency keys as before, or a
+card could be charged twice. So the keys are derived from the cause, in `_identify_start`.
+
+Each machine has one context, which is reset for each handler. Do not keep it. Calls between actors
+need the undo log, so machine/transaction_context.py implements them. Logs of cluster versions 1 to
+5 get the subclass in machine/replay_only/context.py.
 """
 
 from __future__ import annotations
@@ -122,7 +130,9 @@ class EmitTo:
 
 @define(on_setattr=setters.NO_OP)
 class EmitToCurrent:
-    """An event that stores no callers, and may be its actor's first. C leaves it to committer.py."""
+    """An event for whoever is in the actor's audience when it is read, so it stores no callers. It
+    may be the actor's first such event, which has to be recorded, so C leaves it to
+    committer.py."""
 
     event: Emit
 
@@ -139,12 +149,12 @@ class SetTimer:
     body: bytes
     schedule: Schedule | None = attrs.field(default=None, repr=False)
     effect: PendingEffect | None = attrs.field(default=None, repr=False)
-    """What the body holds, if it is an effect."""
+    """The decoded body, if this timer stands for an effect."""
     cause: bytes | UnsetType = attrs.field(default=UNSET, repr=False)
     tick: int | UnsetType = attrs.field(default=UNSET, repr=False)
 
     def as_timer(self) -> Timer:
-        """The timer as the state will hold it."""
+        """Return the timer as the state will hold it."""
         call = self.actor_type, self.key, self.message_id, self.body
         return Timer(self.id, self.deadline_ns, *call, self.cause, self.tick)
 
@@ -197,11 +207,13 @@ class JobSteps:
         key = self.keys[ordinal - self.first_ordinal]
         if job.cause:
             return job.cause, self.is_final, key
-        return job.id, job.started_ns, job.retries, self.is_final, key  # Version 8 has started it.
+        # This job was started under cluster version 8, which stored no cause.
+        return job.id, job.started_ns, job.retries, self.is_final, key
 
 
 class NoFinalMethod:
-    """The default of `then`. None may be a mistake there: it is what `then=self.finish()` passes."""
+    """The default of `for_each(then=...)`. The default is not None, since None may be a mistake:
+    `then=self.finish()` calls the method at once, and passes its result."""
 
 
 JobChange = StoredJob | CancelJob
@@ -217,13 +229,15 @@ Output = (
     | Post
     | JobChange
 )
-"""C sets a timer by adding the `Timer` itself (machine/timer_calls.c)."""
+"""Any output of a handler. `Timer` is among them because C sets a timer by adding the finished
+`Timer`, and not a `SetTimer` (machine/timer_calls.c)."""
 Mode = Literal["handler", "query"]
 OnTimerSet = Callable[[int, object], None]
 
 
 def _by_rule(rule: str, active: object, before: object) -> Any:
-    """The default of a field of `Context` that depends on one of its `Rules`."""
+    """Make the default of a field of `Context`: `active` if the named rule applies, or else
+    `before`."""
 
     def default(context: Any) -> object:
         return active if getattr(context._rules, rule) else before
@@ -250,9 +264,10 @@ class Context:
     _state: State
     _limits: Limits
     _seed: int
-    # The three words of the machine's position; the second is the ordinal.
+    # The machine's position in the entry, as three words. The second is the command's ordinal.
     _position: memoryview
-    # A handler may put its context's repr in a reply, so newer fields are left out of it.
+    # A handler may put its context's repr into a reply, and a replay must give the same text. So
+    # fields that were added later have `repr=False`.
     _rules: Rules = attrs.field(default=Rules(FIRST), alias="rules", kw_only=True, repr=False)
     time_ns: int = 0
     """The log entry's timestamp ("log time"), in nanoseconds since 1970. All commands in an entry
@@ -265,7 +280,7 @@ class Context:
     _outputs: list[Output] = attrs.field(factory=list[Output])
     _rng: Random | None = None
     _rng_position: tuple[int, int] = (-1, -1)
-    # The constructor is released: its arguments keep their order, and new ones go last.
+    # The constructor has been released, so its arguments keep their order, and new ones go last.
     _no_timers_left: type[LimitExceeded] = attrs.field(
         default=_by_rule("timers_refused", NoTimersLeft, LimitExceeded), repr=False
     )
@@ -286,37 +301,39 @@ class Context:
     _own_timer_ids: bool = attrs.field(
         default=_by_rule("timer_ids_per_command", True, False), repr=False
     )
-    # Who sent the query; None if the query is part of a command.
+    # The caller of the running query, or None if the query is part of a command.
     _asking: str | None = attrs.field(default="", repr=False)
-    # What is running, unless it is a client's command: a timer, a result or an imported message.
+    # The cause of the running handler: a timer, a job's steps, a result or an imported message. For
+    # a client's command it is None, unless the command names a caller other than the session's.
     _cause: object = attrs.field(default=None, repr=False)
-    # The effects of this command, by actor and class. Other outputs, which new code may add, change
-    # no key.
+    # How many effects this command has started, by actor and class. An effect's key depends on this
+    # count alone, so new code can add events or timers without changing any key.
     _starts: dict[Origin, int] = attrs.field(factory=dict[Origin, int], repr=False)
     _starts_position: tuple[int, int] = attrs.field(default=(-1, -1), repr=False)
     # The named keys of this command's effects, including those that a failed call has rolled back.
     _named_starts: set[str] = attrs.field(factory=set[str], init=False, repr=False)
     _now: datetime | None = attrs.field(default=None, init=False, repr=False)
     _now_ns: int = attrs.field(default=0, init=False, repr=False)
-    # The command that last drew UUIDs from another source than `_rng`, and how many it drew.
+    # The position of the last command whose UUIDs did not come from `_rng`, and how many it drew.
     _uuid_position: tuple[int, int] = attrs.field(default=(-1, -1), init=False, repr=False)
     _uuid_count: int = attrs.field(default=0, init=False, repr=False)
-    # The UUIDs that a test wants next, the first one last (`Scenario.given_uuids`).
+    # The UUIDs that a test wants next, in reverse order (`Scenario.given_uuids`).
     _given_uuids: list[UUID] = attrs.field(factory=list[UUID], init=False, repr=False)
     _secure_rng: SecureRandom | None = attrs.field(default=None, init=False, repr=False)
     _timer_routes: dict[type, Route] = attrs.field(
         factory=dict[type, Route], init=False, repr=False
     )
-    # In a migration, this is told each timer's id, and its `at`, `cron` or `every`.
+    # In a migration, a callback that gets each new timer's id, and its `at`, `cron` or `every`.
     _on_timer_set: OnTimerSet | None = attrs.field(default=None, init=False, repr=False)
     _checks_outgoing: bool = attrs.field(
         default=_by_rule("outgoing_values_checked", True, False), init=False, repr=False
     )
-    # The shapes of the events, timers and replies that C may be unable to write.
+    # The shapes (declared types) of the events, timers and replies that C may be unable to encode.
     _message_shapes: dict[type, _native.Shape | None] = attrs.field(
         factory=dict[type, Any], init=False, repr=False
     )
-    # Whether a nested query is checked against its guard: in a client's query, and in tests to warn.
+    # Whether a nested query is checked against its guard. That is so within a client's query, and
+    # in tests, which warn of a refusal.
     _checks_queries: bool = attrs.field(default=False, init=False, repr=False)
     _read_time: ReadTime = attrs.field(factory=ReadTime, init=False, repr=False)
 
@@ -393,11 +410,13 @@ class Context:
         return self._secure_rng
 
     def _public_rng(self) -> Random:
-        """Numbers that follow from the log position, for older entries and for UUIDs in tests."""
+        """Return the command's generator whose numbers follow from the log position. It serves
+        entries of older cluster versions, and UUIDs in tests."""
         position = self._index, self._position[1]
         if self._rng is None or self._rng_position != position:
             self._rng = seeded(self._seed << 96 | self._index << 32 | position[1])
             self._rng_position = position
+            # Skip the numbers that this command's earlier UUIDs would have drawn from here.
             if self._uuid_position == position:
                 for _ in range(self._uuid_count):
                     self._rng.getrandbits(128)
@@ -548,6 +567,8 @@ class Context:
             self._emit_to(event, (actor.id, self._key, id, body), callers)
 
     def _emit_to(self, event: object, output: Emit, to: Iterable[str | None] | None) -> None:
+        """Emit an event that only some callers may receive: those in `to`, or else those whom the
+        actor's class names as its audience."""
         actor = self._actor
         assert actor is not None
         rule = actor.audience_of(output[2])
@@ -564,7 +585,8 @@ class Context:
         audience, remedy = encode_audience(to), AUDIENCE_REMEDY
         if is_marked:
             audience = FROM_CLASS + audience
-        # Only a class with a function can take audience="current".
+        # Suggest audience="current" only where it can be used: for a class whose rule is a
+        # function.
         if is_marked and (rule is actor.audience or actor.audience.is_function):
             remedy = CLASS_AUDIENCE_REMEDY
         if len(audience) > AUDIENCE_BYTES_MAX:
@@ -581,8 +603,11 @@ class Context:
         self._put(EmitTo(output, audience))
 
     def _to_current_audience(self, actor_type: int, output: Emit) -> EmitTo | EmitToCurrent:
+        """Make the output for an event that stores no callers."""
         state, key = self._state, self._key
-        # C commits an `EmitTo` faster. An earlier output may be a deletion, which ends the record.
+        # If the actor's first such event is already recorded, use an `EmitTo`, which C commits
+        # faster. That is only safe for a command's first output: an earlier one may delete the
+        # actor, and with it that record.
         if not self._outputs and state.first_events.has((actor_type, key)):
             return EmitTo(output, CURRENT_AUDIENCE)
         # After `delete`, the event would count as the first of the next actor with this key.
@@ -631,28 +656,34 @@ class Context:
         return id
 
     def _is_repeated_by_restore(self) -> bool:
-        """Whether a timer, a job, a result or an imported message is running, and not a command."""
+        """Return whether a restored cluster would run the current handler again. It does so for a
+        timer, a job, a result or an imported message, but not for a client's command."""
         return self._cause is not None and not isinstance(self._cause, str | OnBehalf)
 
     def _pass_on_cause(self, timer: SetTimer) -> None:
-        """Identify a new timer by what is setting it (machine_state/timer_causes.py)."""
-        # Only identical timers are numbered, so leaving one out never gives its keys to another.
+        """Derive a new timer's cause from the running handler's, so that the timer's effects keep
+        their keys after a restore (machine_state/timer_causes.py)."""
+        # Timers are counted separately for each time and message. So if the handler omits one timer
+        # after a restore, no other timer inherits that one's keys.
         call = hash_of((timer.key, timer.deadline_ns, timer.body))
         identity = self._identify_start((timer.actor_type, call, timer.message_id))
         timer.cause = inherited_cause(timer.actor_type, timer.key, hash_of(identity))
 
     def _follow_timer(self, running: Timer, timer: SetTimer, after_ns: int | None) -> None:
-        """Adjust a timer that another one is setting."""
+        """Adjust a timer that the running timer is setting. Mark it as a tick if it repeats the
+        running method quickly (machine_state/ticks.py), and keep it from jumping the queue."""
         step_ns = timer.deadline_ns - due_ns_of(running)
         is_same_method = (timer.message_id, timer.key) == (running.message_id, running.key)
         if is_same_method and self._rules.timers_awaited:
             timer.tick = tick_at(step_ns) if after_ns is None else tick_after(after_ns)
-        if step_ns <= 0:  # A timer that sets itself like this would stay first for ever.
+        # A timer that keeps setting itself for no later a time would starve all others.
+        if step_ns <= 0:
             self._move_turn_to_now(timer)
 
     def _move_turn_to_now(self, timer: SetTimer) -> None:
-        """The timer's effects keep the keys of the time that was asked for, which a restored cluster
-        asks for too."""
+        """Make a timer due now instead of in the past. Its cause records the difference, so that
+        its effects keep the keys of the requested time. A restored cluster requests that same
+        time."""
         delay_ns = self.time_ns - timer.deadline_ns
         timer.deadline_ns = self.time_ns
         cause = cause_of(timer.as_timer())
@@ -748,12 +779,15 @@ class Context:
         return key
 
     def _key_of_effect(self, route: Route, name: object) -> str:
-        # A named effect is counted too, so that naming it does not pass its former key to the next.
+        """Return the idempotency key of the effect that is being started."""
+        # Count a named effect too. Otherwise a release that names it would shift its former key to
+        # the next effect of the command.
         identity = self._identify_start((route.actor.id, self._key, route.message_id))
         return effect_key(self._state, identity) if name is None else self._claim_key(name)
 
     def _claim_key(self, name: object) -> str:
-        """Return the key with this name, unless another effect has it."""
+        """Return the idempotency key for this name. Raise EffectPending if another effect has that
+        key."""
         if not self._rules.effect_keys_named:
             raise TypeError("start takes a key from cluster version 10 on")
         if not isinstance(name, str) or not name:
@@ -765,7 +799,8 @@ class Context:
         return key
 
     def _has_started(self, key: str) -> bool:
-        """Whether this command has started an effect with this named key, and not rolled it back."""
+        """Return whether this command has started an effect with this named key, and not rolled it
+        back."""
         if key not in self._named_starts:
             return False
         effects = (output.effect for output in self._outputs if type(output) is SetTimer)
@@ -799,23 +834,30 @@ class Context:
         self._put(Post(cluster, by_name(encoded, route.message), route.actor.id, self._key))
 
     def _identify_start(self, origin: Origin) -> object:
-        """Return what tells the effect, job or timer that is being started from all others."""
+        """Return a value that tells the effect, job or timer that is being started from all others.
+
+        It consists of the machine's seed, the running handler's cause, the `origin` (the actor and
+        the message class), and how often this command has used that origin.
+        """
         position = self._index, self._position[1]
         starts = self._starts
         if self._starts_position != position:
             starts.clear()
             self._named_starts.clear()
             self._starts_position = position
-        # A restored backup fires timers, gets results and imports messages again, at other
-        # positions: their effects have to get the keys that they had. New commands reuse old
-        # positions there, so the time gives their effects different keys.
+        # A restored cluster fires timers, gets results and imports messages again, at other log
+        # positions. Their effects must get the same keys as before, so their identity has no
+        # position. A client's command is identified by its position. After a restore, new commands
+        # reuse the positions of lost ones, so the time is added to give their effects other keys.
         cause = self._cause or (*position, self.time_ns)
         if type(self._cause) is str:
             cause = OnBehalf.of_call(self._cause, position, self.time_ns)
         elif type(cause) is Timer:
             original = cause_of(cause)
             actor_type, key, message_id = origin
-            if (actor_type, key) == cause.owner:  # A migration may have moved the timer here.
+            # A migration may have moved the timer to this actor, so use the actor that first had
+            # it.
+            if (actor_type, key) == cause.owner:
                 origin = original.actor_type, original.key, message_id
             original_due_ns = cause.deadline_ns - original.turn_delay_ns - original.delay_ns
             cause = original.id, original_due_ns, original.body
@@ -830,7 +872,8 @@ class Context:
         return count
 
     def _encode_outgoing(self, message: object, kind: str) -> tuple[Route, bytes]:
-        """The method that receives an outgoing message's outcome, and the message's bytes."""
+        """Encode an effect or a post. Return the route to the method that will receive its outcome,
+        and its body."""
         actor, name = self._actor, type(message).__qualname__
         assert actor is not None
         route = self._app.result_route(actor.id, self._app.id_of(type(message)) or 0, self._rules)
@@ -861,11 +904,13 @@ class Context:
         return route, body
 
     def _is_exact(self, message: object) -> bool:
-        """Whether encoding and decoding this message would surely give the same message."""
+        """Return whether encoding and decoding this message would surely give the same message."""
         shape = self._message_shapes.get(type(message))
         return bool(shape and not may_hold_open_records(type(message)) and shape.fits(message))
 
     def _put_timer(self, deadline_ns: int, route: Route, message_id: int, message: object) -> int:
+        """Add the output that sets a timer, and return the timer's id. An effect is stored as a
+        timer too, with a `PendingEffect` as its message."""
         timers = self._state.timers
         timers_max = self._limits.timers_max * (2 if self._has_reserve else 1)
         if len(timers.by_id) >= timers_max and not self._replaces_timer():
@@ -888,7 +933,8 @@ class Context:
         return id
 
     def _replaces_timer(self) -> bool:
-        """Whether this command has cancelled a timer, and not set another in its place yet."""
+        """Return whether this command has cancelled a timer and not yet set another in its place.
+        It may then set one even at the limit."""
         surplus = 0
         for output in reversed(self._outputs) if self._rules.limits_adjustable else ():
             if isinstance(output, Timer | SetTimer):
@@ -919,7 +965,8 @@ class Context:
         return body
 
     def _encode_output(self, message: object, id: int) -> bytes:
-        """The body of an event or a timer, after all checks. C calls it for what it cannot write."""
+        """Check and encode an event or a timer. C calls this for the messages that it cannot
+        encode."""
         if checker(type(message)):
             self._check_constraints(message)
         body = self._encode_readable(message, id)
@@ -932,16 +979,19 @@ class Context:
     def _encode_readable(
         self, message: object, id: int, failure: type[TypeError] = Undecodable
     ) -> bytes:
-        """The body of an event, a timer or a reply. Raises if its receiver could not decode it.
+        """Encode an event, a timer or a reply. Raise `failure` if its receiver could not decode it.
 
-        An event or a timer gets the form that it is decoded to. A reply does not: it is encoded
-        after its handler, where nothing would refuse a default that is random."""
+        The fast encoders are tried first. If none applies, the message is encoded and decoded
+        again. An event or a timer is then stored as it was decoded, with its class's conversions
+        and defaults. A reply is not: it is encoded after its handler has ended, when nothing would
+        refuse a random default.
+        """
         if not self._checks_outgoing:
             return self._encode_body(message)
         converts = failure is Undecodable and self._rules.outgoing_values_declared
         codec = codec_for(type(message))
         if codec and (body := (codec.encode_declared if converts else codec.encode)(message)):
-            return body  # C writes no wrong value.
+            return body  # C encodes only values that fit their types.
         shape = self._message_shapes.get(type(message))
         may_hold_more = converts and may_hold_open_records(type(message))
         if shape is not None and not may_hold_more and shape.fits(message):
@@ -958,7 +1008,8 @@ class Context:
         return self._encode_decoded(decoded) if converts else body
 
     def _encode_decoded(self, message: object) -> bytes:
-        """Decoding has run the hooks, which may have added fields or other attributes."""
+        """Encode a message that has just been decoded. Decoding has run its hooks, which may have
+        added fields or other attributes."""
         is_open = may_hold_open_records(type(message))
         shape = self._message_shapes.get(type(message))
         if shape is not None and not is_open and not shape.deviations(message):
@@ -989,11 +1040,13 @@ class Context:
             near_limit(f"bytes in {name}", len(body), limit, remedy)
 
     def _has_one_size_limit(self) -> bool:
-        """Whether each message may have MESSAGE_BYTES_MAX, not counting its audience or envelope."""
+        """Return whether each message may have MESSAGE_BYTES_MAX, not counting its audience or
+        envelope."""
         return self._rules.messages_enlarged and self._limits.message_bytes_max == MESSAGE_BYTES_MAX
 
     def _count_large_output(self, body: bytes) -> None:
-        """The rules that have no transactions have no bound for these either."""
+        """Count a large message toward the command's limit. The subclass for transactions does
+        that. The cluster versions without transactions have no such limit."""
 
     def _with_remedy(self, problem: str, remedy: str) -> str:
         return f"{problem}: {remedy}" if self._rules.limits_adjustable else problem
@@ -1006,6 +1059,7 @@ class Context:
             near_limit("nested sends", depth + 1, limit, DEPTH_REMEDY)
 
     def _put(self, output: Output) -> None:
+        """Add an output, unless the command has reached its limit on outputs."""
         self._check_room()
         self._outputs.append(output)
 
@@ -1034,8 +1088,8 @@ def hash_of(identity: object) -> bytes:
 
 
 def effect_key(state: State, origin: object) -> str:
-    """A key for an effect with this origin that no pending effect uses. It is a UUID, since some
-    services accept no other idempotency keys."""
+    """Return a key for an effect with this identity that no pending effect uses. It is a UUID,
+    since some services accept no other idempotency keys."""
     while True:
         origin = key = _native.uuid4_text(hash_of(origin))
         if key not in state.timers.effects.by_key:

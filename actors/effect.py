@@ -33,16 +33,18 @@ Result_co = TypeVar("Result_co", covariant=True)
 C = TypeVar("C", bound=type)
 F = TypeVar("F", bound=Callable[..., object])
 PauseScope = Literal["class", "group", "url"]
-"""Which effects wait along with one that has failed."""
+"""Which other effects pause when one has failed: all of its class, its group or its URL."""
 RECEIVER_SCOPE: PauseScope = "url"
-"""The scope of the effects that have the same receiver, as logs spell it. Only webhooks use it."""
+"""The scope of the effects that go to the same receiver. Only webhooks use it, and logs call it
+"url"."""
 
 SECONDS_MAX = 10 * 366 * 86_400
 PER_SECOND_MIN, PER_SECOND_MAX = 0.00001, 1_000_000
 HEARTBEAT_TIMEOUT_MIN_S = 3
 """The shortest heartbeat timeout. Workers renew their leases every second."""
 KEY_NAMESPACE = UUID("6c656674-666f-4c64-a566-666563747321")
-"""Providers remember the keys that were made from it, so it can never change."""
+"""The namespace of the UUIDs that are made from effects' names. External services remember those
+keys, so it must never change."""
 
 
 class Effect(Generic[Result_co]):
@@ -91,12 +93,14 @@ class GaveUp:
 
 
 class _Delivery:
+    """The `GaveUp` that is being delivered to an @on_result method right now, if any."""
+
     untestable: ClassVar[GaveUp | None] = None
 
 
 @contextmanager
 def without_truth(result: GaveUp) -> Generator[None]:
-    """In this block, testing this one object for truth raises."""
+    """Within this block, make a truth test of this one object raise."""
     _Delivery.untestable = result
     try:
         yield
@@ -199,7 +203,8 @@ class EffectOptions:
 
     @property
     def interval_ns(self) -> int:
-        """The mean time between the starts of two attempts at its rate; 0 if it has none."""
+        """The mean time between the starts of two attempts at the class's rate, or 0 if it has no
+        rate."""
         return ceil(SECOND_NS / self.per_second) if self.per_second else 0
 
 
@@ -286,38 +291,39 @@ def effect(
 
 
 def is_effect(cls: object) -> bool:
-    """Whether `@effect` made this class."""
+    """Return whether `@effect` has made this class."""
     return isinstance(cls, type) and "__effect__" in vars(cls)
 
 
 def options_of(cls: type) -> EffectOptions:
-    """The options of an effect class."""
+    """Return the options of an effect class."""
     return vars(cls)["__effect__"]
 
 
 def options_by_id(messages: Mapping[int, type]) -> dict[int, EffectOptions]:
-    """The options of the effect classes among an app's messages."""
+    """Return the options of the effect classes among an app's messages."""
     return {id: options_of(cls) for id, cls in messages.items() if is_effect(cls)}
 
 
 def has_heartbeats(messages: Mapping[int, type]) -> bool:
-    """Whether any effect class among an app's messages has a heartbeat timeout."""
+    """Return whether any effect class among an app's messages has a heartbeat timeout."""
     return any(options.heartbeat_timeout_s for options in options_by_id(messages).values())
 
 
 def patience_ns(cls: type) -> int | None:
-    """How long after its start an effect of this class is given up; None if never."""
+    """Return how long after its start an effect of this class is given up, or None if never."""
     after_s = options_of(cls).retry.give_up_after_s
     return None if after_s is None else round(after_s * SECOND_NS)
 
 
 def named_key(name: str) -> str:
-    """The key that `context.start(..., key=name)` gives an effect."""
+    """Return the key that `context.start(..., key=name)` gives an effect."""
     return str(uuid5(KEY_NAMESPACE, name))
 
 
 def is_named_key(key: str) -> bool:
-    """Whether `named_key` made this key. One that is derived from its cause has version 4."""
+    """Return whether `named_key` has made this key. Those are UUIDs of version 5, and all other
+    keys have version 4."""
     return UUID(key).version == 5
 
 
@@ -402,17 +408,17 @@ running_attempt = ContextVar[Attempt]("running_attempt")
 
 
 def is_interruptible(function: object, cls: type) -> bool:
-    """Whether `@runs` has recorded `interrupt=True` on a function for this class."""
+    """Return whether `@runs` has recorded `interrupt=True` on a function for this class."""
     return cls in getattr(function, "__interrupted__", ())
 
 
 def effects_run_by(function: object) -> tuple[type, ...]:
-    """The classes that `@runs` has recorded on a function."""
+    """Return the effect classes that `@runs` has recorded on a function."""
     return getattr(function, "__dict__", {}).get("__runs__", ())
 
 
 def concurrency_of(function: object, cls: type) -> int | None:
-    """The limit that `@runs` has recorded on a function for this class, if any."""
+    """Return the limit that `@runs` has recorded on a function for this class, if any."""
     return getattr(function, "__concurrency__", {}).get(cls)
 
 

@@ -52,18 +52,21 @@ class Rejected(Exception):
         """Why the command was rejected."""
 
     def __reduce__(self) -> tuple[Any, ...]:
-        # By default a copy calls the class with `args`, which a subclass need not accept.
+        # By default, a copy or an unpickled exception is made by calling the class with `args`,
+        # which a subclass need not accept.
         return Exception.__new__, (type(self), *self.args), vars(self)
 
 
 @lru_cache(REMEMBERED_MAX)
 def is_field_name(name: str) -> bool:
-    """Whether an attribute with this name belongs to a subclass of `Rejected`, and is public."""
+    """Return whether an attribute with this name can be a field of a subclass of `Rejected`: it is
+    public, and `Rejected` itself lacks it."""
     return not name.startswith("_") and name != "reason" and not hasattr(Rejected, name)
 
 
 def annotated_fields(cls: type[Rejected]) -> dict[str, tuple[type, object]]:
-    """For each field of a subclass of `Rejected`, the class that annotates it, and its type."""
+    """Map each field of a subclass of `Rejected` to the class that annotates it, and to its
+    type."""
     return {
         name: (owner, hint)
         for owner in reversed(cls.__mro__)
@@ -84,6 +87,7 @@ def _declared_names(cls: type[Rejected]) -> dict[str, None]:
 
 
 def _set_fields(error: Rejected, fields: dict[str, object]) -> None:
+    """Check keyword arguments against the annotated fields of a rejection, and assign them."""
     cls = type(error)
     declared = _declared_names(cls)
     try:

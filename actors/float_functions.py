@@ -15,7 +15,8 @@ _DIGITS = 40
 
 
 def _context() -> Context:
-    """Traps only operations that have no result. The caller's context is ignored."""
+    """Create the `decimal` context for these functions, so that the caller's own has no effect. It
+    traps only operations that have no result."""
     return Context(
         prec=_DIGITS,
         rounding=ROUND_HALF_EVEN,

@@ -65,7 +65,8 @@ def invariant(function: F, /) -> F:
 
 
 def invariants_for(app: App, module: Mapping[str, Any]) -> list[Invariant]:
-    """The invariants among a module's globals, except those that are about another App's actors."""
+    """Return the invariants among a module's globals, except those that mention another App's
+    actors."""
     own = {actor.cls for actor in app.actor_types.values()}
     return [function for function in _marked(module) if own.issuperset(_actors_named(function))]
 
@@ -81,6 +82,7 @@ def _methods_of(cls: type) -> list[Invariant]:
 
 
 def _actors_named(function: Any) -> set[type]:
+    """Return the actor classes that a function's code or annotations mention."""
     names: set[str] = set()
     codes: list[CodeType] = [function.__code__]
     for code in codes:  # Comprehensions and nested functions are appended during the loop.
@@ -134,7 +136,8 @@ class Actors(Mapping[Key, Any]):
 
 
 def _with_key(instance: Any, key: bytes) -> Any:
-    """A plain actor learns its key when a transaction reaches it, and no transaction runs here."""
+    """Tell a plain actor its key, and return it. Normally a transaction does that when it reaches
+    the actor, but no transaction runs here."""
     if isinstance(instance, _native.ActorBase):
         _native.set_key(instance, key)
     return instance
@@ -211,7 +214,8 @@ class Invariants:
         return [*functions, *(Check(method, actor, []) for actor, method in self._methods)]
 
     def broken(self, state: State, read: Callable[[Any], Any]) -> Iterator[BrokenInvariant]:
-        """The invariants that fail. `read` comes from the machine, and rolls back their writes."""
+        """Yield an error for each invariant that fails. `read` is the machine's function that runs
+        a check and rolls back its writes."""
         return (verdict for verdict in self.verdicts(state, read) if verdict is not None)
 
     def verdicts(
@@ -229,6 +233,8 @@ class Invariants:
 def _checked(
     read: Callable[[Any], Any], name: str, check: Callable[[], str | None]
 ) -> BrokenInvariant | None:
+    """Run one invariant through `read`, and return how it is broken, or None if it holds."""
+
     def run() -> str | None:
         return check()
 
@@ -247,11 +253,15 @@ def _described(error: Exception) -> str:
 
 
 def _holds(function: Invariant, *arguments: object) -> str | None:
+    """Run an invariant. Return None if it holds, or else the detail for its error, which is
+    empty."""
     result = function(*arguments)
     return None if result is None or result else ""
 
 
 def _all_hold(method: Invariant, actor: ActorType, state: State) -> str | None:
+    """Run a method for each actor of a type. Return None if it always holds, or else the detail for
+    its error, which names the first actor that breaks it."""
     for key, instance in state.actors[actor.id].items():
         if _holds(method, _with_key(instance, key)) is not None:
             return f" for {actor.decode_key(key)!r}"
@@ -259,6 +269,7 @@ def _all_hold(method: Invariant, actor: ActorType, state: State) -> str | None:
 
 
 def _parameters(function: Invariant, app: App) -> list[ActorType]:
+    """Return the actor type that each parameter of an invariant asks for."""
     by_class = {actor.cls: actor for actor in app.actor_types.values()}
     names = inspect.signature(function).parameters
     hints = _hints(function) if names else {}

@@ -97,7 +97,7 @@ def message(
 def message_decorator(
     id: int | None, version: int, oldest: int, was: str | Iterable[str], *, takes_models: bool
 ) -> Callable[[type], Any]:
-    """What `@message`, `@event` and `@effect` have in common."""
+    """Make the decorator that `@message`, `@event` and `@effect` have in common."""
     check_id(id, "@message(")
     check_version(version, oldest, f"@message(id={id}, ")
 
@@ -156,7 +156,8 @@ def event(
         defined = message_decorator(id, version, oldest, was, takes_models=True)(cls)
         defined.__event__, defined.__web__ = True, web
         defined.__needs_key__ = needs_key
-        # The App checks it against the keys of each actor that emits the event.
+        # The key type here is provisional: the App checks the guard against the keys of each actor
+        # that emits the event.
         defined.__event_guard__ = guard_of(allow, cls.__qualname__, str)
         return defined
 
@@ -164,12 +165,12 @@ def event(
 
 
 def is_event(value: object) -> bool:
-    """Whether the value is a class with `@event`."""
+    """Return whether the value is a class with `@event`."""
     return issubclass(type(value), type) and bool(vars(cast(type, value)).get("__event__"))
 
 
 def needs_key(cls: type) -> bool | None:
-    """The option `needs_key` of an event; None if its author has not set it."""
+    """Return the option `needs_key` of an event, or None if its author has not set it."""
     return getattr(cls, "__needs_key__", None)
 
 
@@ -180,7 +181,7 @@ def check_id(id: object, where: str) -> None:
 
 
 def former_names(was: str | Iterable[str]) -> tuple[str, ...]:
-    """The value of a `was=` option."""
+    """Turn the value of a `was=` option into a tuple of names."""
     return (was,) if isinstance(was, str) else tuple(was)
 
 
@@ -195,18 +196,18 @@ def make_message(
     checks_types: bool = True,
     is_implicit: bool = False,
 ) -> C:
-    """A message class with an id, or with names, the current one first; or with both.
+    """Turn a class into a message class. It has an id, or names (the current one first), or both.
 
-    `is_implicit`: leftfold has written the class, for the arguments or the reply of a method. An app
-    has thousands of those, so they share the methods that attrs would compile for each, and skip
-    the checks that they cannot fail.
+    An *implicit* class is one that leftfold has written, for the arguments or the reply of a
+    method. An app may have thousands of them. To save time at import, they share one set of methods
+    where attrs would compile new ones for each, and they skip the checks that they cannot fail.
     """
     check_body(cls, "message")
     _check_inherits_no_message(cls)
-    inherits = _has_fields_only(cls)
+    is_built_in_c = _has_fields_only(cls)
     has_own_init = is_implicit and "__init__" in vars(cls)
     defined = attrs.define(
-        init=not inherits and not has_own_init,
+        init=not is_built_in_c and not has_own_init,
         slots=True,
         auto_attribs=True,
         on_setattr=attrs.setters.NO_OP,
@@ -215,10 +216,10 @@ def make_message(
         unsafe_hash=not is_implicit,
         weakref_slot=False,
         field_transformer=with_own_defaults,
-    )(_inheriting(cls) if inherits else cls)
+    )(_inheriting(cls) if is_built_in_c else cls)
     if is_implicit:
         _share_methods(defined)
-    if inherits:
+    if is_built_in_c:
         _set_by_position(defined)
     defined.__message_id__, defined.__message_names__ = id, names  # type: ignore[attr-defined]
     if not checks_types:
@@ -255,7 +256,7 @@ def _check_inherits_no_message(cls: type) -> None:
 
 
 def _has_plain_fields(cls: type) -> bool:
-    """Whether msgspec takes the type and the name of each field as they are."""
+    """Return whether msgspec takes the type and the name of each field as they are."""
     return all(
         field.type in PLAIN and field.name.isascii() and not field.name.startswith("_")
         for field in attrs.fields(cls)
@@ -293,25 +294,27 @@ def _repr(message: Any) -> str:
 
 
 def box_of(request: type, hint: object) -> type:
-    """The message whose one field, `value`, carries a reply that is not a message with an id."""
+    """Create the *box* for a request's reply: a message class whose one field, `value`, carries a
+    reply that is not itself a message with an id, such as an int."""
     body = {"__module__": request.__module__, "__annotations__": {"value": hint}, "__boxed__": True}
     names = tuple(f"{name}:reply" for name in message_names(request))
     return make_message(type(names[0], (_native.Message,), body), None, names, is_implicit=True)
 
 
 def is_boxed(cls: type) -> bool:
-    """Whether `box_of` made this class. Programs see only the value inside."""
+    """Return whether `box_of` has made this class. Programs see only the value inside a box."""
     return "__boxed__" in vars(cls)
 
 
 def is_implicit(cls: type) -> bool:
-    """Whether leftfold has written this class, for the arguments or the reply of a method."""
+    """Return whether leftfold has written this class, for the arguments or the reply of a
+    method."""
     return is_boxed(cls) or cls.__dict__.get("__repr__") is _repr
 
 
 def _has_fields_only(cls: type) -> bool:
-    """Whether the class has only fields, so that nothing of its own runs when an instance is
-    created. C then constructs it (message_base.c)."""
+    """Return whether the class has only fields, so that none of its own code runs when an instance
+    is created. C then constructs its instances (message_base.c)."""
     return (
         type(cls) is type
         and cls.__bases__ in ((object,), (Command,), (_native.Message,))
@@ -324,6 +327,7 @@ def _has_fields_only(cls: type) -> bool:
 
 
 def _inheriting(cls: C) -> C:
+    """Return the class, or a copy of it, with the base class in C that constructs instances."""
     if cls.__bases__ == (_native.Message,):
         return cls
     bases = (Command, _native.Arguments) if cls.__bases__ == (Command,) else (_native.Message,)
@@ -333,7 +337,8 @@ def _inheriting(cls: C) -> C:
 
 
 class _Signature:
-    """The signature of a class that C constructs. Few are ever asked for, so it is made on demand."""
+    """A descriptor for the signature of a class that C constructs. It computes the signature on
+    demand, since few are ever asked for."""
 
     def __get__(self, instance: object, cls: Any) -> inspect.Signature:
         signature = inspect.signature(cls.__attrs_init__)
@@ -341,6 +346,8 @@ class _Signature:
 
 
 def _set_by_position(cls: Any) -> None:
+    """Let C construct a class by storing its positional arguments in the fields, if the class is
+    simple enough. Give it the signature and the error texts of a constructor from attrs."""
     attrs_init = cls.__attrs_init__
     attrs_init.__qualname__ = f"{cls.__qualname__}.__init__"  # The name that its errors show.
     cls.__signature__ = _Signature()
@@ -351,30 +358,31 @@ def _set_by_position(cls: Any) -> None:
 
 
 def in_constructor_order(cls: type) -> list[attrs.Attribute[Any]]:
-    """The fields of a message class, beginning with those that can be passed by position."""
+    """Return the fields of a message class, beginning with those that can be passed by position."""
     return sorted(attrs.fields(cls), key=lambda field: field.kw_only or not field.init)
 
 
 def message_id(cls: type) -> int | None:
-    """The id that a message class was given; None for one that has only a name, and for any other
-    class. `App.id_of` knows the id of every message."""
+    """Return the id that the app gave a message class. Return None for a message that has only a
+    name, and for any other class. `App.id_of` knows the id of every message."""
     id: Any = vars(cls).get("__message_id__")
     return id
 
 
 def is_message(cls: type) -> bool:
-    """Whether this is a message class, with an id or with a name."""
+    """Return whether this is a message class, with an id or with a name."""
     return "__message_id__" in vars(cls)
 
 
 def message_names(cls: type) -> tuple[str, ...]:
-    """The name by which a log assigns its id, and then its former names; empty if it has only an
-    id."""
+    """Return the name under which a log assigns the class's id, and then its former names. The
+    tuple is empty if the class has only an id."""
     return vars(cls).get("__message_names__", ())
 
 
 def message_class(target: Any) -> type:
-    """The class itself, or that of the messages of a plain method."""
+    """Return the message class of a plain method such as `Account.deposit`. A class is returned as
+    it is."""
     return target.message if isinstance(target, _native.Method) else target
 
 
@@ -395,18 +403,18 @@ def note_key(cls: Any, key: type, actor: str) -> None:
 
 
 def keys_of(cls: type) -> dict[type, str]:
-    """The types of keys that the message may be sent to, each with an actor's name; empty where no
-    actor class that takes it was imported."""
+    """Map each type of key that this message may be sent to, to the name of an actor with such
+    keys. The dict is empty in a process that has imported no actor class that takes the message."""
     return vars(cls).get("__keys__", {})
 
 
 def message_versions(cls: type) -> Versions:
-    """The versions of a message class."""
+    """Return the versions of a message class."""
     versions = vars(cls).get("__versions__")
     assert isinstance(versions, Versions), f"{cls!r} is not a message"
     return versions
 
 
 def message_version(cls: type) -> int:
-    """The version that a message of this class is written with."""
+    """Return the version with which a message of this class is written."""
     return message_versions(cls).current

@@ -1,9 +1,10 @@
 """Migrations: functions that change the state once, in the entry that activates their build.
 
 A migration is an internal command without a key, so its name gets an id from the log when its build
-becomes active, and keeps it forever (protocol/assigned_ids.py). That is the record of its having run.
-machine/machine.py runs them, and releases/converting/former_state.py gives them what their build removes.
-Their inverses are such commands too, which releases/undoing.py runs.
+becomes active, and keeps it forever (protocol/assigned_ids.py). So a migration has run exactly if
+the log knows its name. machine/machine.py runs migrations, and releases/converting/former_state.py
+lets them read the values that their build removes. The inverse of a migration is an internal
+command too, which releases/undoing.py runs.
 """
 
 import inspect
@@ -31,7 +32,7 @@ class MigrationMark:
     """What `@migration` notes on the message class of its function."""
 
     source: str
-    """The definition as it was imported; empty if its module has no source."""
+    """The function's source code as it was imported, or "" if its module has no source."""
     again: bool
     repeatable: bool
     overtakes: tuple[str, ...]
@@ -40,7 +41,8 @@ class MigrationMark:
 
     @property
     def on_return(self) -> str | None:
-        """`after_rollback`, which `repeatable` also sets in a strict app."""
+        """What to do if the migration is deployed again after a rollback: "run", "skip", or None if
+        the app has not said. `repeatable` stands for "run"."""
         return self.after_rollback or ("run" if self.repeatable else None)
 
 
@@ -174,14 +176,16 @@ def inverse(
         if "__inverse__" in vars(message):
             raise DefinitionError(f"the migration {message.__name__} has two inverses: keep one")
         method = _as_command(function, (), "the inverse of a migration")
-        message.__inverse__ = (method,)  # A bare method would bind to its class.
+        # Wrap it in a tuple, since a method that is a class attribute would be bound when it is
+        # read.
+        message.__inverse__ = (method,)
         return method
 
     return decorate
 
 
 def source_of(function: FunctionType) -> str:
-    """The definition of a function; empty if its module has no source."""
+    """Return the source code of a function, or "" if its module has no source."""
     code, module, lines = function.__code__, function.__globals__, list[str]()
     with suppress(KeyError, AttributeError, ImportError):
         spec = module["__spec__"]
@@ -215,7 +219,8 @@ class FormerTimer:
 
 
 class PreviousBuild(Protocol):
-    """What the previous build has left (releases/converting/former_state.py)."""
+    """The access of a migration to the previous build's fields and timers
+    (releases/converting/former_state.py)."""
 
     def fields_of(self, actor: Any) -> Any: ...
     def take_timers(self, actor: Any, method: str) -> list[FormerTimer]: ...
@@ -223,7 +228,8 @@ class PreviousBuild(Protocol):
 
 
 class Migrating:
-    """A class variable is safe: one thread runs all handlers of a process."""
+    """The holder of the previous build while a migration runs. A class variable is safe, since one
+    thread runs all handlers of a process."""
 
     previous: ClassVar[PreviousBuild | None] = None
 

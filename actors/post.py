@@ -30,7 +30,8 @@ KEY_TYPES: dict[str, type] = {
 Uint16 = Annotated[int, msgspec.Meta(ge=0, le=65_535)]
 Int63 = Annotated[int, msgspec.Meta(ge=0, le=(1 << 63) - 1)]
 Stamp = tuple[Int63, Int63, Int63, Int63]
-"""The time and the position of a post's event. It increases even across a restore of the sender."""
+"""A post's stamp: the log time, index, ordinal and number of its event. Stamps increase even across
+a restore of the sender, so the receiver can recognize duplicates."""
 
 
 @frozen
@@ -76,11 +77,13 @@ class Post:
     """Why the command failed, if the post is on its way back."""
     stamp: Stamp = (0, 0, 0, 0)
     posted: tuple[Int63, Int63] | msgspec.UnsetType = msgspec.UNSET
-    """On the way back, the position of the command that posted it, in the sender's log. The stamp is
-    then the other cluster's. Clusters before version 6 neither write nor read it."""
+    """For a post on its way back: the position of the command that posted it, in the sender's log.
+    `stamp` is then the other cluster's. Clusters before version 6 neither write nor read this
+    field."""
     original: Stamp | msgspec.UnsetType = msgspec.UNSET
-    """On the way back, the stamp with which it was sent. Unlike `posted`, it tells apart the posts
-    of one command, and those before and after a restore. It exists from cluster version 10 on."""
+    """For a post on its way back: the stamp with which it was sent. Unlike `posted`, this tells
+    apart the posts of one command, and those before and after a restore. It exists from cluster
+    version 10 on."""
 
 
 _decoder = msgspec.msgpack.Decoder(Post)
@@ -92,31 +95,36 @@ def decode_post(body: bytes | memoryview) -> Post:
 
 
 def by_name(command: EncodedCommand, cls: type) -> EncodedCommand:
-    """The command as another log can read it. An id that this log has assigned means nothing there,
-    so the id is 0, and the name and a zero byte come before the body."""
+    """Return the command in the form that another cluster can read.
+
+    An id that this log has assigned means nothing there. So for a class that has only a name, the
+    id becomes 0, and the name and a zero byte are put before the body.
+    """
     if message_id(cls) is not None:
         return command
     return evolve(command, message_id=0, body=message_names(cls)[0].encode() + b"\0" + command.body)
 
 
 def by_id(command: EncodedCommand, ids: Mapping[str, int]) -> EncodedCommand:
-    """The inverse, with the ids of this log. An unknown name is left unchanged."""
+    """Undo `by_name`, with the ids of this log. A command with an unknown name is left
+    unchanged."""
     name, _, body = command.body.partition(b"\0") if not command.message_id else (b"", b"", b"")
     id = ids.get(name.decode(errors="replace")) if name else None
     return command if id is None else evolve(command, message_id=id, body=body)
 
 
 def is_hold_of_posts(name: str) -> bool:
-    """Whether `hold_name` made this name."""
+    """Return whether `hold_name` has made this name."""
     return name.startswith(hold_name(""))
 
 
 def posts_in(events: Iterable[RawEvent], hold: str) -> Iterator[Post]:
-    """The posts among these events that the hold with this name keeps."""
+    """Yield the posts among these events that the retention hold with this name keeps."""
     posts = (decode_post(event.body) for event in events if event.message_id == POST)
     return (post for post in posts if hold_name(post.to) == hold)
 
 
 def hold_name(cluster: str) -> str:
-    """The name of the hold that keeps the posts to this cluster."""
+    """Return the name of the retention hold that keeps the posts to this cluster until they are
+    exported."""
     return f"posts to {cluster}"

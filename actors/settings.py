@@ -31,7 +31,8 @@ class AppSettings:
     """The settings of one build."""
 
     values: Mapping[str, str] = field(factory=dict[str, str])
-    """Each value as JSON, by name. So every reader gets its own copy, with the same key order."""
+    """Each value as JSON, by name. Every reader parses its own copy, and gets the same order of
+    keys."""
     defaults: dict[str, object] = field(factory=dict[str, object])
     """The default of each setting that the app has asked for."""
 

@@ -21,7 +21,8 @@ strings, numbers, bytes, lists and dicts. A nested attrs object is a dict of its
 enum is its value; a date, a UUID or a Decimal is a string, unless `types` names the field. It may
 return real objects as well.
 
-An upcaster may have an inverse, which only a return to an older build runs.
+An upcaster may have an inverse, which runs only when an older build takes over again. In this file,
+to *lift* is to run upcasters, and to *lower* is to run inverses.
 
 An upcaster must use nothing but what it is given, because every replica runs it. Data of the
 current version skips all this.
@@ -68,7 +69,8 @@ L = TypeVar("L", bound=Lift)
 
 VERSION_MAX = 255
 INVERSE_MODE = TRIAL_MODE | _native.SORTED_SETS
-"""An inverse fails if it uses the clock, randomness or I/O, since replicas run it at different times."""
+"""The call mode (determinism/handler_calls.py) of an inverse. It fails if it uses the clock,
+randomness or I/O, since replicas run it at different times."""
 
 _decode_fields = msgspec.msgpack.Decoder(Fields, ext_hook=read_extension).decode
 _decode_many = msgspec.msgpack.Decoder(list[Fields], ext_hook=read_extension).decode
@@ -155,8 +157,8 @@ def _field_names(names: Iterable[str]) -> frozenset[str]:
 
 
 def _converter(upcaster: Lift, name: str, hint: object) -> Callable[[object], object]:
-    """Return a function that gives a field its type. An earlier upcaster may have left either a
-    plain value or a real one."""
+    """Return a function that converts a field's value to the type that `types=` names. It accepts a
+    plain value or a real one, since an earlier upcaster may have returned either."""
     body = {"__module__": upcaster.__module__, "__annotations__": {name: hint}}
     holder = frozen(type(f"{upcaster.__qualname__}: types", (), body))
     check_types(holder, is_last_try=True, is_state=True)
@@ -167,16 +169,18 @@ def _converter(upcaster: Lift, name: str, hint: object) -> Callable[[object], ob
 
 
 def _call(upcaster: Lift, fields: Fields) -> Fields:
+    """Run an upcaster, after converting the fields that its `types=` names."""
     converts: dict[str, Callable[[object], object]] | None = getattr(upcaster, "__converts__", None)
     if converts is None:
         return upcaster(fields)
     typed = {name: convert(fields[name]) for name, convert in converts.items() if name in fields}
-    # The order of a set differs between processes.
+    # Sort any sets that the conversion has made, since a set's own order differs between processes.
     return _native.with_sorted_sets(upcaster, fields | typed)
 
 
 def _under_watch(call: Callable[[Lift, Fields], Fields], upcaster: Lift, fields: Fields) -> Fields:
-    """Run an upcaster under the rule for the app's modules, since replicas convert in different orders."""
+    """Run an upcaster so that its changes to the app's modules are undone (module_watch/). Replicas
+    convert actors in different orders, so no conversion may affect the next."""
     watch = _native.current_watch() if RUNNING_ENTRY.rules.modules_watched else None
     return call(upcaster, fields) if watch is None else watch.run(call, upcaster, fields)
 
@@ -186,7 +190,7 @@ def _call_inverse(inverse: Lift, fields: Fields) -> Fields:
 
 
 def _copied(value: Any) -> Any:
-    """A copy of the dicts and lists, which the next upcaster may change in place."""
+    """Copy the dicts and lists in a value, since the next upcaster may change them in place."""
     if value.__class__ is dict:
         return {key: _copied(item) for key, item in value.items()}
     if value.__class__ is list:
@@ -201,7 +205,8 @@ class Versions:
     name: str
     current: int
     oldest: int
-    # The upcasters by the version that they read, without gaps, starting at the oldest.
+    # Each upcaster with its name, by the version that it reads. There is one for each version from
+    # the oldest on.
     steps: dict[int, tuple[str, Lift]]
     fields: frozenset[str] = frozenset()
     """The names of the fields of the current version."""
@@ -210,7 +215,7 @@ class Versions:
     """The inverses of the upcasters that have one, by the version that each returns."""
 
     def refusal(self, version: int) -> str | None:
-        """Why data of this version cannot be read; None if it can."""
+        """Return why data of this version cannot be read, or None if it can."""
         if self.oldest <= version <= self.current:
             return None
         wording = wordings.VERSION_TOO_NEW if version > self.current else wordings.VERSION_TOO_OLD
@@ -230,15 +235,22 @@ class Versions:
         removed: Iterable[str] = (),
         between: list[Fields] | None = None,
     ) -> Fields:
-        """Upcast the fields to the current version. An upcaster may write the `removed` fields,
-        although the class lacks them. `between` gets a copy of each result but the last."""
+        """Upcast the fields to the current version.
+
+        During a release, this refuses a result with a new field that the class lacks, unless that
+        field is in `removed`. If `between` is a list, it gets a copy of the fields at each
+        intermediate version.
+        """
         refusal = self.refusal(version)
         if refusal is not None:
             raise UnreadableVersion(refusal)
         is_checked = Decoding.source is DataOrigin.OTHER_BUILD and RUNNING_ENTRY.rules.values_kept
-        stored = tuple(fields) if is_checked else ()  # An upcaster may change the dict.
+        # Remember the names now, since an upcaster may change the dict.
+        stored = tuple(fields) if is_checked else ()
         if Decoding.source is DataOrigin.OTHER_BUILD and RUNNING_ENTRY.rules.upcasters_isolated:
-            with decimal.localcontext():  # Replicas convert in different orders and slices.
+            # Replicas convert actors in different orders, so a change to the `decimal` context must
+            # not reach the next actor.
+            with decimal.localcontext():
                 fields = self._lift_from(version, fields, between)
         else:
             fields = self._lift_from(version, fields, between)
@@ -257,8 +269,8 @@ class Versions:
         return fields
 
     def invention(self, version: int, name: str, owner: str, fields: Iterable[str]) -> str:
-        """The refusal of a field that the upcasters from this version on have added to an object of
-        the class `owner`, which has only these `fields`."""
+        """Word the refusal of a field that the upcasters from this version on have invented: they
+        added it to an object of the class `owner`, which has only these `fields`."""
         upcasters = " or ".join(self.steps[step][0] for step in range(version, self.current))
         nearest = get_close_matches(name, sorted(fields), n=1, cutoff=0)
         hint = f"the nearest name is {nearest[0]!r}" if nearest else "it has none"
@@ -276,19 +288,21 @@ class Versions:
         return self._run(step, _call, fields)
 
     def can_lower_to(self, version: int) -> bool:
-        """Whether this is an older version, and every upcaster since then has an inverse."""
+        """Return whether this is an older version, and every upcaster since then has an inverse."""
         steps = range(version, self.current)
         return bool(steps) and all(step in self.inverses for step in steps)
 
     def lower(self, version: int, fields: Fields) -> Fields:
         """Run the inverses that lead from the current version's plain fields to an older version."""
-        with decimal.localcontext():  # Replicas convert in different orders and slices.
+        # As in `lift`, a change to the `decimal` context must not reach the next actor.
+        with decimal.localcontext():
             for step in reversed(range(version, self.current)):
                 fields = self.lower_once(step, fields)
         return fields
 
     def lower_once(self, step: int, fields: Fields, objects: Collection[str] = ()) -> Fields:
-        """Run the inverse that returns this version. The fields in `objects` are not plain values."""
+        """Run the inverse that returns the version `step`. The fields named in `objects` hold real
+        objects already, so `types=` does not convert them."""
         name, function = self.inverses[step]
         converts = getattr(function, "__converts__", {})
         try:
@@ -311,7 +325,7 @@ class Versions:
         return frozenset(name for each in functions for name in each.__reinterprets__)
 
     def class_upcast_from(self, step: int) -> type | None:
-        """The class in `of=`, if the upcaster from this version has one."""
+        """Return the class in `of=` of the upcaster from this version, if it has one."""
         return getattr(self.steps[step][1], "__of__", None)
 
     def lift_objects(self, step: int, fields: Fields, plain: Collection[str] = ()) -> Fields:
@@ -332,7 +346,7 @@ class Versions:
         except MemoryError:
             raise
         except Exception as error:
-            # The error is the application's, and the first thing to fix.
+            # The error is the application's own, so keep it as the cause.
             raise UpcastFailed(f"{name}, from version {step}: {describe_error(error)}") from error
         if type(fields) is not dict:
             raise UpcastFailed(
@@ -341,11 +355,12 @@ class Versions:
         return fields
 
     def lift_body(self, version: int, body: bytes) -> bytes:
-        """The bytes of one value as the current version writes them."""
+        """Upcast one encoded value, and return it as the current version would encode it."""
         return encode(self.lift(version, _decode_fields(with_offsets(body))))
 
     def lift_bodies(self, version: int, payload: bytes) -> bytes:
-        """The bytes of a run of values as the current version writes them."""
+        """Upcast an encoded list of values, and return it as the current version would encode
+        it."""
         return encode([self.lift(version, fields) for fields in _decode_many(payload)])
 
 
@@ -362,7 +377,7 @@ def check_version(version: object, oldest: object, where: str) -> None:
 
 
 def versions_of(cls: type, version: int, oldest: int) -> Versions:
-    """The versions of a class that is being defined, with its upcasters checked."""
+    """Check the upcasters of a class that is being defined, and return its versions."""
     owner = cls.__qualname__
     steps: dict[int, tuple[str, Lift]] = {}
     for name, lift, step in upcasters(cls):
@@ -413,17 +428,20 @@ def _inverses(cls: type, steps: dict[int, tuple[str, Lift]]) -> dict[int, tuple[
 
 
 def first_version_of(cls: type) -> Versions:
-    """The versions of a record class that is known to have no upcasters."""
+    """Return the versions of a record class that is known to have no upcasters."""
     return Versions(cls.__qualname__, 0, 0, {}, frozenset(field_names(cls)), cls)
 
 
 def upcasters(cls: type) -> list[tuple[str, Lift, int]]:
-    """The upcasters of a class and its bases: name, function, version; each checked."""
+    """Check and return the upcasters of a class and its bases, each as its name, its function and
+    the version that it reads."""
     marked = _marked_functions(cls, "__upcasts__", "upcast")
     return [(name, function, function.__upcasts__) for name, function in marked]
 
 
 def _marked_functions(cls: type, mark: str, decorator: str) -> list[tuple[str, Any]]:
+    """Check and return the static methods of a class and its bases that have the attribute `mark`,
+    each with its name. A method that a subclass overrides without the mark does not count."""
     marked: dict[str, Any] = {}
     for base in reversed(cls.__mro__):
         for name, value in vars(base).items():

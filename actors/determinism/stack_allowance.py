@@ -6,7 +6,6 @@ from .._native import STACK_CALLS_MIN
 from ..protocol.rules import Rules
 from .python_versions import RUNNING
 
-
 REPLICA_FRAMES_ON_3_11 = 13
 REPLICA_FRAMES = 11
 """The frames below a handler before cluster version 7: on Python 3.11, and on later ones."""

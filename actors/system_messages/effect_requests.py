@@ -31,8 +31,8 @@ class EffectCount:
     oldest_ns: int = 0
     """When the oldest pending effect was started."""
     period_ns: int = 0
-    """How long after its start the oldest effect, or a new one, is given up, whichever is shorter.
-    0 means never."""
+    """The retry period: how long after its start an effect is given up, or 0 for never. If the
+    oldest effect and a new one have different periods, this is the shorter."""
     lease_ns: int = 0
     given_up: int = 0
     """How many given-up effects are kept for a retry."""
@@ -44,8 +44,8 @@ class EffectCount:
     per_second: float = 0
     """The rate limit of the class, or 0 if it has none."""
     turn_ns: int = 0
-    """When the rate allows another attempt. 0 if workers do not use all of it, or if the oldest effect
-    has failed: then the rate does not explain its age."""
+    """When the rate limit allows another attempt. It is 0 if the rate does not explain the oldest
+    effect's age: if workers stay below the rate, or if that effect has failed."""
 
     @property
     def backlog_s(self) -> float | None:
@@ -54,7 +54,7 @@ class EffectCount:
 
     @property
     def outlasts_period(self) -> bool:
-        """Whether some effects will be given up before their turn."""
+        """Whether some effects will be given up before the rate limit lets them start."""
         return 0 < self.period_ns / SECOND_NS < (self.backlog_s or 0)
 
 
@@ -62,7 +62,8 @@ class EffectCount:
 class EffectCounts:
     classes: list[EffectCount]
     awaits_purpose: bool = False
-    """Whether none is offered, since the cluster was restored (machine_state/restores.py)."""
+    """Whether workers are offered no effects, because the cluster was restored and no operator has
+    said yet whether it is a copy or a replacement (machine_state/restores.py)."""
 
 
 @system_message(150, since=11)
@@ -128,8 +129,8 @@ class ReadRestore(Command[RestoreState]):
 
 @system_message(201)
 class SetPurpose(Command[RestoreState]):
-    """Say what a restored cluster is. Only a log that marks a restore knows this request, under any
-    cluster version."""
+    """Say whether a restored cluster is a copy or a replacement. The request is known wherever the
+    log marks a restore, under any cluster version."""
 
     purpose: Purpose
     promotes: bool = False

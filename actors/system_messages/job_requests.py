@@ -1,4 +1,9 @@
-"""An operator's requests about jobs. machine/requests/jobs.py executes them."""
+"""An operator's requests about jobs. machine/requests/jobs.py executes them.
+
+They are system requests, as described in system_requests.py. A job sends one command to many
+actors, and each of those transactions is a *visit*. A job that has ended with work undone is a
+*debt*, which is kept until an operator finishes or discards it.
+"""
 
 from typing import Literal
 
@@ -27,8 +32,9 @@ class JobRow:
     started_ns: int
     ended_ns: int | None
     misses: list[MissRow]
-    """The first few, with failures before rejections."""
+    """The first few visits that were rolled back, with failures before rejections."""
     then_failure: str
+    """Why the job's final method (`then=`) has failed, if it has."""
 
 
 @system_message()
@@ -37,7 +43,8 @@ class JobRows:
     total: int
     awaited_hold: str | None
     """The exporter that the running jobs wait for."""
-    # A row is also a replicated reply, so what was added later is here.
+    # `JobRow` is also the reply to a command, so its fields are replicated and cannot change.
+    # Details that were added later are therefore listed here, by job id.
     debts: list[int] = attrs.Factory(list[int])
     """The ids of the rows that are debts."""
     waits: dict[int, str] = attrs.Factory(dict[int, str])

@@ -1,4 +1,5 @@
-"""The requests of workers, exporters and importers, which the machine answers itself.
+"""The *system requests*: the requests of workers, exporters and importers, which the machine
+answers itself, without any of the app's actors.
 
 They travel as regular commands and queries, so both clients can send them. Their message id is 0,
 which no application uses, and the version field holds the request's number, starting at 1. Their
@@ -6,6 +7,11 @@ key is empty. machine/requests/system.py executes them.
 
 A request or a field that is new in a cluster version is marked with `since`. Under older versions the
 machine answers as the releases of that version do: it does not know the request, and ignores the field.
+
+A worker takes a *lease* on an effect for each attempt. An exporter keeps a *hold*, which makes the
+cluster retain the events that it has yet to write. An importer reads a *source*, which is a stream
+or a file whose position the cluster tracks. The docstring of a query begins with "A query"; all
+other requests are commands.
 """
 
 from collections.abc import Callable
@@ -43,7 +49,7 @@ StreamPosition = Annotated[str, Meta(pattern=r"^[0-9-]{0,48}\Z")]
 
 
 def added(*, since: int, default: Any, repr: bool = True) -> Any:
-    """A field of a command that older cluster versions ignore."""
+    """Declare a field of a command that cluster versions before `since` ignore."""
     return attrs.field(default=default, repr=repr, metadata={"since": since})
 
 
@@ -51,10 +57,11 @@ def added(*, since: int, default: Any, repr: bool = True) -> Any:
 def system_message(
     number: int = 0, *, since: int = 0, role: Role | None = None
 ) -> Callable[[C], C]:
-    """Make the class a request with this number, or a reply. Logs keep a number forever."""
+    """Make the class a request with this number, or a reply if it has no number. Logs store the
+    number, so it must never change or be reused."""
 
     def decorate(cls: C) -> C:
-        # A test checks the types of their fields, which would slow every start.
+        # Checking the types of the fields would slow every start, so a test does it instead.
         defined: Any = make_message(cls, SYSTEM, (), number, number, checks_types=False)
         if number:
             assert REQUESTS.setdefault(number, defined) is defined
@@ -82,7 +89,8 @@ OFFERED_MAX = 100
 
 @attrs.frozen
 class ReadyGroup:
-    """Effects of one class and group. Released workers know its fields by these names."""
+    """The ready effects of one class and group (machine_state/effect_groups.py). The fields keep
+    their names, since released workers read them."""
 
     message_id: int
     host: str
@@ -102,7 +110,8 @@ class Keys:
     """The effects that may have killed their workers, if the request has `with_suspects`. There is
     one in each group, the least tried first. They are not in `groups`."""
     has_advanced: bool = False
-    """Whether the request's `passed` has made way for other effects, so that it is worth asking on."""
+    """Whether the groups in the request's `passed` have made way for other effects, so that the
+    worker should ask again."""
 
 
 @system_message(1, role="worker")
@@ -112,16 +121,19 @@ class ReadyEffects(Command[Keys]):
     message_ids: list[int]
     most: Count
     full_hosts: list[str] | None = None
-    """Leave out the effects of these groups and receivers."""
+    """The groups and receivers for which the worker has no capacity left. Their effects are left
+    out."""
     with_suspects: bool = added(since=8, default=False)
     wait_ms: Count = 0
-    """How long the answer may wait until there is one (runtime/logic/long_polls.py). Older releases
-    answer at once."""
+    """How long the replica may hold the query while no effect is ready
+    (runtime/logic/long_polls.py). Older releases answer at once."""
     passed: Annotated[tuple[tuple[int, str], ...], Meta(max_length=OFFERED_MAX)] = ()
-    """The class and the name of each group or receiver that the worker was just offered in vain. They
-    make way for the others (machine_state/effect_turns.py). Older releases ignore this."""
+    """The groups and receivers that the worker was just offered and could not take, each as its
+    class and its name. They make way for the others (machine_state/effect_turns.py). Older releases
+    ignore this."""
     copy_id: str = ""
-    """The copy whose keys the worker uses, or empty for production's (machine_state/restores.py)."""
+    """If the worker is meant for a restored copy of the cluster, the id of that copy. It is empty
+    for production (machine_state/restores.py)."""
 
 
 @system_message()
@@ -177,7 +189,8 @@ class RenewLeases(Command[Done]):
 
 @system_message(158, since=15, role="worker")
 class AwaitResults(Command[Done]):
-    """The results of these effects are on their way, but may have to wait for timers."""
+    """Announce that the results of these effects are on their way, but may have to wait for overdue
+    timers."""
 
     keys: Annotated[list[str], Meta(max_length=RENEWALS_MAX)]
 
@@ -234,7 +247,7 @@ class ListEffects(Command[EffectRows]):
 
     skip: Count = 0
     count: Count = added(since=8, default=0)
-    """How many are wanted, by a client that reads large answers."""
+    """How many rows are wanted, if the client can read large answers."""
 
 
 # Parked timers, results and returned posts
@@ -264,7 +277,7 @@ class ListParked(Command[ParkedRows]):
 
     skip: Count = 0
     count: Count = added(since=8, default=0)
-    """How many are wanted, by a client that reads large answers."""
+    """How many rows are wanted, if the client can read large answers."""
 
 
 @system_message()
@@ -341,9 +354,11 @@ def retry_all_dropped(
     request: type[RetryDropped | RetryDroppedTimers],
     total: int,
 ) -> int:
-    """Retry this many dropped items, in as many requests as it takes. Returns how many could be."""
+    """Retry `total` dropped items, in as many requests as it takes. Return how many could be
+    delivered."""
     retried = 0
     for passed in range(0, total, DROPPED_PER_REQUEST):
+        # Delivered items have left the list, so skip only those that could not be delivered.
         retried += ask(request(None, skip=passed - retried)).count
     return retried
 
@@ -393,9 +408,9 @@ class ListQuarantined(Command[QuarantinedRows]):
 @system_message()
 class Events:
     run: bytes
-    """EVENT slots."""
+    """The events, as EVENT slots back to back (protocol/slot_layout.py)."""
     floor: Position
-    """The newest event that is no longer kept."""
+    """The position of the newest event that is no longer kept."""
 
 
 @system_message(8, role="worker")
@@ -444,7 +459,8 @@ class ReadFormerClasses(Command[FormerClasses]):
 @system_message()
 class HoldPosition:
     position: Position | None
-    """The hold's position, or None if there is a gap and nothing has changed."""
+    """The hold's position. It is None if events after the requested position are already gone, and
+    the request has therefore changed nothing."""
 
 
 @system_message(9, role="worker")
@@ -466,9 +482,11 @@ class KeepHold(Command[HoldPosition]):
 @system_message(10)
 class ReleaseHold(Command[Done]):
     name: str
-    # The audit log has the repr of a request, and this is no part of the operator's decision.
+    # The audit log shows the repr of a request. This field is left out of it, since it is no part
+    # of the operator's decision.
     checked: Position | None = added(since=10, default=None, repr=False)
-    """The sender has found no unsent post up to here. Refuse if the hold has one after that."""
+    """The position up to which the sender has found no unsent post. The request is refused if the
+    hold has a post after it."""
 
 
 # Import
@@ -476,10 +494,10 @@ class ReleaseHold(Command[Done]):
 
 @system_message(11, role="worker")
 class ImportMessage(Command[Done]):
-    """Import a stream's message, if `previous` is the last one imported. It holds a command, or a
-    post with the name of its source cluster, or the reason why it is neither. With none of these,
-    the message is only consumed.
-    """
+    """Import one message of a stream, provided that `previous` is the position of the last imported
+    one. The request holds a command, or a post with the name of the cluster that sent it, or in
+    `unreadable` the reason why the message is neither. With none of these, the message is only
+    consumed."""
 
     source: str
     previous: StreamPosition
@@ -490,8 +508,8 @@ class ImportMessage(Command[Done]):
     sender: str = ""
     unreadable: str = ""
     tracked: bool = added(since=6, default=False)
-    """Whether to take the message only if there is room for another dead letter that is not stored
-    yet."""
+    """Whether the importer stores dead letters in a file. If so, the message is taken only if the
+    state has room for one more dead letter that is not stored yet."""
     ordinal: Count = added(since=6, default=0)
     """How many messages the stream has had up to this one; 0 if its positions imply that."""
 
@@ -557,7 +575,8 @@ class BeginSource(Command[Begun]):
 
 @system_message(182, since=16, role="worker")
 class ResumeSource(Command[Done]):
-    """The sender goes on with a source, whose content up to this position it has found again."""
+    """Continue an existing source. The sender has checked that its input has the same content as
+    that source, up to this position."""
 
     name: str
     position: StreamPosition
@@ -574,7 +593,8 @@ class NameCluster(Command[Done]):
 
 @system_message(42, since=6, role="worker")
 class StoredDeadLetters(Command[Done]):
-    """The source's dead letters up to this number are in a file."""
+    """Report that the source's dead letters up to this number are stored in a file. `series`
+    identifies the numbering (`Tracking` in machine_state/streams.py)."""
 
     source: str
     series: int
@@ -656,15 +676,16 @@ class ReadIds(Command[Ids]):
 
 @system_message(40, since=6, role="read")
 class Denied(Command[Done]):
-    """What a gateway substitutes for a command that its client's token does not permit. It uses
-    up the request number, and is answered with FORBIDDEN."""
+    """The request that a gateway puts in place of a command which its client's token does not
+    permit. It uses up the request number, and is answered with FORBIDDEN."""
 
     reason: str
 
 
 @system_message(41, since=6, role="read")
 class Fence(Command[Done]):
-    """Uses up a request number like a command that no actor takes, and its reply is `memo`: so the
-    session keeps that for the next process that resumes it (runtime/client/session_resume.py)."""
+    """Use up a request number without running anything, so that a delayed command with that number
+    cannot run. The reply is `memo`. The session keeps that reply, so the next process that resumes
+    the session can read it (runtime/client/session_resume.py)."""
 
     memo: bytes

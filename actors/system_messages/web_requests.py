@@ -1,6 +1,11 @@
 """The system requests of web servers: idempotency keys, presence, live queries and the active build.
 
 system_requests.py says how such requests travel, and machine/requests/web_requests.py answers them.
+
+A *will* is a command that runs once its *owner*, a user or a page, has been disconnected for a
+grace period (machine_state/wills.py). A *live query* is one that a web server runs again whenever
+an actor that it has read changes. A *stamp* tells the replica by which build's rules the web server
+has admitted a request (machine/withdrawn_methods.py).
 """
 
 from typing import Annotated
@@ -45,14 +50,14 @@ class RunOnce(Command[Outcome]):
     fingerprint: Digest
     """A digest of the request. The key is refused with any other request."""
     keys_max: Count
-    """The quota of the session's caller."""
+    """How many idempotency keys the session's caller may have."""
     command: EncodedCommand
     with_details: bool = added(since=7, default=False)
     """Whether the web server can read the details of a rejection (rejection.py)."""
     guest: Annotated[bytes, Meta(max_length=DIGEST_BYTES)] = added(since=7, default=b"")
     """A digest that names a guest, whose quota is charged in place of the caller's."""
     stamp: int = added(since=13, default=0, repr=False)
-    """What the web server has relied on to admit the command (machine/withdrawn_methods.py)."""
+    """The stamp of the rules by which the web server has admitted the command."""
 
 
 @system_message()
@@ -73,8 +78,9 @@ class FindKeys(Command[UsedKeys]):
 
 @system_message(33, since=6, role="gateway")
 class SetWill(Command[Done]):
-    """Run the command for the session's caller once the owner has been absent for the grace period.
-    It replaces the owner's will of the same message and key, which `cancel` only removes."""
+    """Set a will: run the command for the session's caller once the owner has been absent for the
+    grace period. It replaces the owner's will with the same message and key. With `cancel`, that
+    will is only removed."""
 
     owner: Owner
     grace_ns: Grace
@@ -83,10 +89,10 @@ class SetWill(Command[Done]):
     former_owner: bytes = added(since=7, default=b"")
     """A former owner, who loses its will of the same message and key."""
     is_presence: bool = added(since=8, default=False)
-    """Whether the will is for leaving a presence. If its command is marked `leaves=True`, and the
-    guard admits the caller now, it will not be asked again."""
+    """Whether the will is for leaving a presence. If its command is marked `leaves=True` and the
+    guard admits the caller now, the guard is not asked again when the will runs."""
     stamp: int = added(since=13, default=0, repr=False)
-    """What the web server has relied on to admit the command (machine/withdrawn_methods.py)."""
+    """The stamp of the rules by which the web server has admitted the command."""
 
 
 @system_message(34, since=6, role="gateway")
@@ -102,26 +108,29 @@ class KeepPresent(Command[Done]):
 
 
 def actor_hash(actor_type: int, key: bytes) -> int:
-    """Identifies an actor in `Tracked`, `Changes` and `Creations`. A collision only reruns a query."""
+    """Return the hash that identifies an actor in `Tracked`, `Changes` and `Creations`. A collision
+    only runs a query again."""
     return crc32(key, actor_type)
 
 
 IndexRange = tuple[int, bytes, bytes]
-"""The replica's number for an index, and its entries from the first bound to before the second."""
+"""A range of an index that a query has read: the replica's number for the index, the first entry,
+and the entry before which the range ends."""
 
 
 @system_message()
 class Tracked:
-    """Older replicas leave out the fields that have defaults, and answer only the first caller."""
+    """The answer to a `TrackQuery`, and what that answer depends on. Older replicas leave out the
+    fields that have defaults, and answer only for the first caller."""
 
     outcome: Outcome
     """The answer for the first caller who is admitted; if there is none, the first refusal."""
     actors: list[int]
-    """The actors that the query looked for, present or not."""
+    """The hashes of the actors that the query has looked for, whether or not they exist."""
     actor_types: list[int]
     """The types of these actors, and of the ranges."""
     whole_types: list[int]
-    """The types of which it may have read any actor."""
+    """The types of which the query may have read any actor."""
     reads_time: bool
     ranges: tuple[IndexRange, ...] = ()
     refusals: tuple[tuple[str, Outcome], ...] = ()
@@ -167,8 +176,11 @@ class SharedUsage:
 
 @system_message()
 class Changes:
+    """The answer to `ReadChanges`."""
+
     actors: list[int] | None
-    """None if they are too many or no longer known: any actor of `actor_types` may have changed."""
+    """The hashes of the changed actors. None means that they are too many or no longer known, so
+    any actor of `actor_types` may have changed."""
     actor_types: list[int]
     build: int
     """A checksum of the active build's record."""
@@ -245,7 +257,8 @@ class FindActor(Command[Existence]):
 @system_message()
 class Creations:
     counts: list[tuple[str, int, int]]
-    """A caller, a command's message id, and how many actors its handlers have created."""
+    """The counts of created actors. Each has a caller, a command's message id, and how many actors
+    that command's handlers have created."""
     more_after: tuple[int, int] | None
     """The position at which to continue, if the answer is incomplete."""
     deleted: tuple[int, ...] | None = ()
