@@ -34,7 +34,8 @@ How a command runs:
 machine/            applies log entries to the state
 machine_state/      the state: actors, sessions, timers, the last events
 transaction/        the undo log, and the containers and fields that write to it
-graphs/             what may be stored without a declaration, and by which name
+declared/           checks each written value against its declared type
+undeclared/         objects that have no declared type or are shared: from the write to the snapshot
 table/              Table, a dict for large state
 determinism/        what a handler may call
 clock/              log time as datetimes, and schedules
@@ -50,7 +51,6 @@ protocol/           what the machine reads from the log and writes to clients, a
 codec/              messages and state as msgpack
 replies/            results and errors on their way to a client
 system_messages/    the requests that the machine answers itself
-heaps/              an actor with shared or undeclared objects as bytes, and back
 snapshot/           the state as bytes, and back
 
 What is built on all this:

@@ -1,7 +1,7 @@
 """Sorts the members of a set in an app that stores undeclared values, where they may be any objects.
 
 For the members that a declared set can hold, it is the order of set_order.py. A stored object that
-is hashed by its address is sorted by its serial number (transaction/serials.c), and comes before
+is hashed by its address is sorted by its serial number (undeclared/tracking/serials.c), and comes before
 the others. Any other object is sorted by those of its own attributes that are plain values, and
 then by its serial. If two members are alike in all that, nothing but their addresses could decide,
 so that is an error.

@@ -30,7 +30,7 @@ WITH_TEXT = (
     "uuid",
     "zoneinfo",
 )
-"""The modules of the leaves (graphs/leaves.py)."""
+"""The modules of the leaves (undeclared/storable/leaves.py)."""
 SECOND = "#2"
 """The suffix of the later of two equal times, as when the clocks go back."""
 

@@ -11,7 +11,7 @@ on where the data comes from:
     the same build     A snapshot is restored exactly, so the hook does not run, unless it may
                        compute attributes that are not fields.
 
-transaction/hook_runs.py says when a hook runs in a command.
+declared/hook_runs.py says when a hook runs in a command.
 """
 
 import dataclasses

@@ -1,7 +1,7 @@
 """Decides which annotations of the state leave their values undeclared. The code calls them *open*.
 
 No encoder can follow an annotation such as a Protocol, a plain class or `object`. A value there is
-stored with its own class instead (graphs/). annotations.py replaces the hint with `Any`, and with a
+stored with its own class instead (undeclared/). annotations.py replaces the hint with `Any`, and with a
 note of the classes that the value must have.
 
 A record is open as a whole if its fields do not say all that it holds. It is then a plain class:
@@ -30,11 +30,11 @@ from ..codec.containers import COLLECTIONS, is_collection, is_named_tuple, is_ty
 from ..codec.field_types import FIELD_TYPES
 from ..codec.records import HOOKS, field_names, is_frozen, is_model, is_record, slots_of
 from ..codec.unions import is_tagged_union
-from ..graphs.buffers import is_buffer_class
-from ..graphs.kinds import why_not_plain
-from ..graphs.leaves import leaf_of
-from ..graphs.stand_ins import STAND_INS
-from ..graphs.stored_locks import LOCKS
+from ..undeclared.storable.buffers import is_buffer_class
+from ..undeclared.storable.kinds import why_not_plain
+from ..undeclared.storable.leaves import leaf_of
+from ..undeclared.storable.stand_ins import STAND_INS
+from ..undeclared.storable.stored_locks import LOCKS
 from .aliases import alias_in
 
 NOTE = "undeclared"

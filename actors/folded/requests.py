@@ -7,6 +7,7 @@ from ..app import App
 from ..checks.notices.limit_warnings import KEY_REMEDY, REQUEST_REMEDY
 from ..codec.parser_limits import too_deep
 from ..codec.subclasses import refuse_subclasses
+from ..declared.sent_values import refuse_mistaken
 from ..fields.models import refuse_lost_attributes
 from ..fields.text_keys import Key
 from ..machine.machine import Machine
@@ -20,7 +21,6 @@ from ..protocol.slot_layout import (
     pack_command,
     padded,
 )
-from ..transaction.sent_values import refuse_mistaken
 from .errors import CommandFailed, failure_for
 
 SESSION = b"the tests' own \x01"

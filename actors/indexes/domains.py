@@ -22,11 +22,11 @@ from ..codec.field_types import class_of_values, scalar_class
 from ..codec.json_input import alternatives
 from ..codec.message_codec import MOMENT
 from ..codec.records import CLASSES_MAX
+from ..declared.conversion import is_namesake
 from ..errors import ContextMisuse
 from ..fields.required_fields import Unset
 from ..protocol.entry_rules import RUNNING_ENTRY
 from ..protocol.plain_text import shown
-from ..transaction.conversion import is_namesake
 from .sortable import ENCODERS, is_nan
 
 COMPARISONS = ("__lt__", "__le__", "__gt__", "__ge__")

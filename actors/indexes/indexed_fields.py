@@ -20,12 +20,12 @@ from msgspec import inspect
 
 from .. import _native
 from ..codec.field_types import scalar_class
+from ..declared.shapes import converter, hint_of
 from ..errors import DefinitionError
 from ..fields.constraints import members
 from ..fields.text_keys import PARTS
 from ..protocol.entry_rules import RUNNING_ENTRY
 from ..protocol.failure import WrongValue
-from ..transaction.shapes import converter, hint_of
 from .criteria import CONTAINS, NO_PREFIX, comparable
 from .sortable import (
     ABSENT,

@@ -14,12 +14,12 @@ from msgspec import inspect
 
 from .. import _native
 from ..codec.message_codec import KINDS
+from ..declared.shapes import slot_owner
 from ..errors import DefinitionError, IndexViolated, Rejected
 from ..protocol.plain_text import shown
 from ..protocol.rules import Rules
 from ..schema.routes import ActorType, decode_key
 from ..table import Table
-from ..transaction.shapes import slot_owner
 from .indexed_fields import IndexedField, indexed_field
 from .keys import order_of, rank_of_parts
 from .late_rejections import explain_late_rejection

@@ -1,6 +1,6 @@
 """Frees the cycles that graphs have dropped after the garbage collector had stopped watching them.
 
-A search for them visits all graphs, in slices (transaction/unreached.c). So the search waits until
+A search for them visits all graphs, in slices (undeclared/ownership/unreachable.c). So the search waits until
 the graphs have doubled, or until a replica's memory calls for it (runtime/logic/cycle_pacing.py).
 Objects without cycles are freed at once, and never count.
 """

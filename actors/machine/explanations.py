@@ -16,6 +16,7 @@ from ..app import App
 from ..checks.notices.app_warnings import line_naming, place_of
 from ..codec.parser_limits import describe_with_limit
 from ..codec.records import field_names
+from ..declared.hook_runs import CORRECTION_REMEDY, HANDLER_REMEDY
 from ..determinism.advice import CALENDAR_REMEDY, CLOCK
 from ..errors import ContextMisuse
 from ..fields.constraints import members
@@ -23,7 +24,6 @@ from ..protocol.failure import ModuleChanged, RefusedCall, WrongReply, WrongValu
 from ..protocol.file_paths import file_name
 from ..schema.routes import Route
 from ..system_messages.operator_requests import Correct
-from ..transaction.hook_runs import CORRECTION_REMEDY, HANDLER_REMEDY
 
 NO_ATTRIBUTE = re.compile(r"'(?:\w+\.)*(\w+)' object has no attribute '(\w+)'")
 UNPROMISED = re.compile(r"returned (\w+), which it does not promise")

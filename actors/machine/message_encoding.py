@@ -8,12 +8,12 @@ from ..codec import datetimes
 from ..codec.extended_codec import FormOf, encoding_in_c
 from ..codec.integers import Encode, encode, encoder
 from ..codec.subclasses import holds_subclass, may_hold_subclasses, refuse_subclasses
+from ..declared.sent_values import may_be_mistaken, refuse_mistaken, unless_exact
 from ..message import is_boxed
 from ..protocol.failure import WrongValue
 from ..protocol.rules import Rules
 from ..replies.cut_replies import refuse_emptied
 from ..schema.declared_values import without_subclasses
-from ..transaction.sent_values import may_be_mistaken, refuse_mistaken, unless_exact
 
 
 def _passed_classes(app: App) -> set[type]:

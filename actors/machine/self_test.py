@@ -15,11 +15,11 @@ from typing import Any
 
 from .. import _native
 from ..codec import set_order
+from ..declared.shapes import prepare_process
 from ..determinism import handler_calls
-from ..graphs.names import Names
 from ..protocol.failure import RefusedCall
-from ..transaction.open_shapes import OpenShapes
-from ..transaction.shapes import prepare_process
+from ..undeclared.naming.names import Names
+from ..undeclared.tracking.undeclared_shapes import OpenShapes
 
 REPEATS = 20
 """Often enough for the interpreter to specialize an instruction."""

@@ -25,7 +25,7 @@ struct actors {
     PyObject *field_names; /* a tuple */
     PyTypeObject *key_type;
     PyObject *key_parts, *encode_json; /* `TextKey.plain_parts`, and the function that encodes such a tuple */
-    int needs_owner;  /* they are always graphs (transaction/graph.h) */
+    int needs_owner;  /* they are always graphs (undeclared/tracking/graph.h) */
     int is_inspected; /* their depth has no bound, so it has to be watched */
     int keeps_key;    /* they are a struct keyed_actor */
     int is_created_explicitly; /* only by a route that `creates` */
@@ -115,7 +115,7 @@ struct effect_calls {
 
 /* What lifetime_calls.c needs. */
 struct lifetime_calls {
-    PyObject *state, *creation; /* creation: see transaction/conversion.py */
+    PyObject *state, *creation; /* creation: see declared/conversion.py */
     struct output_class lifetime;
     Py_ssize_t actors_max;
     size_t starts_position_at; /* a slot of the context */

@@ -33,6 +33,7 @@ from ..checks.warnings.strict_schedule import Serialized, StrictSchedule
 from ..codec.message_codec import codec_for
 from ..codec.unions import UNTOUCHED
 from ..context import Context, EmitTo, JobSteps, Lifetime, NoFinalMethod, Output, SetTimer, hash_of
+from ..declared.shapes import message_shape
 from ..determinism.secure_random import secret_uuid
 from ..effect import Effect
 from ..errors import ContextMisuse, LimitExceeded, Rejected, TargetQuarantined, is_field_name
@@ -58,7 +59,6 @@ from ..protocol.plain_text import shown
 from ..schema.declared_values import may_gain_fields
 from ..schema.routes import ActorType, Route, decode_key, key_and_message
 from ..transaction.finalizers import release_locals
-from ..transaction.shapes import message_shape
 from . import lost_writes
 from .cancellations import Cancellations
 from .jobs.starting import JobStarter

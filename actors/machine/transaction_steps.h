@@ -52,7 +52,7 @@ static inline void set_read_only(struct transaction *self, int is_read_only)
 PyObject *list_touched(const struct visits *touched);
 /* The objects that were changed from this mark on, with repetitions. */
 PyObject *list_written(const struct undo_log *log, size_t mark);
-/* See transaction/shared_objects.c. */
+/* See undeclared/ownership/shared_objects.c. */
 int check_single_places(struct transaction *self);
 /* See finalizers.py. The exception stays set. */
 void release_locals(struct transaction *self);

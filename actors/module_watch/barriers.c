@@ -223,7 +223,7 @@ static int on_dict_event(PyDict_WatchEvent event, PyObject *dict, PyObject *key,
 
 void add_dict_barrier(PyObject *dict) { PyDict_Watch(watcher, dict); }
 
-/* The subclasses of containers. Like those in the state (transaction/shape.c), they differ only under `type()`. */
+/* The subclasses of containers. Like those in the state (declared/shape.c), they differ only under `type()`. */
 
 static PyObject *base_class(PyObject *self, void *Py_UNUSED(unused)) { return Py_NewRef(Py_TYPE(self)->tp_base); }
 

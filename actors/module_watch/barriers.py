@@ -11,16 +11,25 @@ from types import LazyImportType
 from typing import Any
 
 from .. import _native
+from ..declared.shapes import prepare_process
 from ..determinism.logged_sources import CACHED_PROPERTY
 from ..determinism.stack_frames import EXEMPT
-from ..transaction.shapes import prepare_process
 
 OWN = __name__.partition(".")[0]
 OBSERVERS = EXEMPT - {"weakref"}
 """The packages that each replica may configure in its own way. What they cause stays, and fails nothing."""
 BOOKKEEPERS = frozenset({"enum", "importlib", "_frozen_importlib", "copyreg", "annotationlib"})
 """The packages whose own writes to a module or a class change nothing that a program sees."""
-MACHINE = tuple(f"{OWN}.actors.{part}." for part in ("machine", "releases", "heaps", "snapshot"))
+MACHINE = tuple(
+    f"{OWN}.actors.{part}."
+    for part in (
+        "machine",
+        "releases",
+        "undeclared.serializing",
+        "undeclared.converting",
+        "snapshot",
+    )
+)
 """The packages that run the app's code on a replica."""
 
 _OF_SEQUENCES = "__iadd__ __imul__ __setitem__ __delitem__ append clear extend insert pop remove"

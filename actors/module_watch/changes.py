@@ -17,8 +17,8 @@ from itertools import count
 from types import CellType, CodeType
 from typing import Any, NamedTuple
 
-from ..graphs import kinds
-from ..graphs.leaves import leaf_of
+from ..undeclared.storable import kinds
+from ..undeclared.storable.leaves import leaf_of
 
 VALUES = (tuple, frozenset, list, dict, set, deque)
 SMALL_COUNT = re.compile(r"count\(-?\d{1,18}\)")

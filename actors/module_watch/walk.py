@@ -36,9 +36,9 @@ from typing import Any
 
 from .. import _native
 from ..determinism.caching import CACHE_PACKAGES
-from ..graphs import kinds
-from ..graphs.leaves import leaf_of
-from ..graphs.paths import is_actor_class, is_from_attrs, is_plain
+from ..undeclared.naming.paths import is_actor_class, is_from_attrs, is_plain
+from ..undeclared.storable import kinds
+from ..undeclared.storable.leaves import leaf_of
 from .barriers import MUTATORS, OBSERVERS, OWN
 
 LISTED, CACHED, NAMESPACE, CACHE, IGNORED = 1, 2, 4, 8, 16

@@ -13,11 +13,11 @@ from types import ModuleType
 from typing import Any
 
 from .. import _native
-from ..graphs.names import Names
+from ..declared.shapes import Shapes
 from ..protocol.failure import ModuleChanged
 from ..protocol.file_paths import file_name
-from ..transaction.cached_results import call_on_return
-from ..transaction.shapes import Shapes
+from ..undeclared.hashing.cached_results import call_on_return
+from ..undeclared.naming.names import Names
 from . import changes
 from .barriers import OWN, prepare_barriers
 from .changes import Write, has_changed, lasting_writes

@@ -6,9 +6,9 @@ from functools import cache, partial
 from ..checks.notices.refusals import refuse
 from ..codec import set_order
 from ..codec.records import HOOKS, holds_undeclared
-from ..graphs.names import Names
+from ..declared.shapes import Shapes
 from ..protocol.rules import Definitions
-from ..transaction.shapes import Shapes
+from ..undeclared.naming.names import Names
 from .mentions import is_library, packages_of
 
 

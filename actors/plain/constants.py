@@ -1,7 +1,7 @@
 """The records that an app's modules hold when its App is created.
 
 A commit copies whatever has a second reference, so no actor ever holds one of these. A command that
-stores one need not search its actor for another reference to it (transaction/shared_objects.c). A
+stores one need not search its actor for another reference to it (undeclared/ownership/shared_objects.c). A
 record that is missing here gets the same verdict, only later.
 """
 

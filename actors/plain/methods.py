@@ -36,6 +36,8 @@ from ..checks.notices.refusals import refuse, refuse_new_code
 from ..codec.message_codec import kinds_of
 from ..codec.records import field_names, holds_any, holds_models
 from ..context import Context
+from ..declared.sent_values import refuse_unreadable
+from ..declared.shapes import Shapes
 from ..determinism.handler_code import check_method
 from ..errors import DefinitionError, Rejected
 from ..fields.constraints import checker, checker_under
@@ -48,8 +50,6 @@ from ..protocol.failure import WrongReply
 from ..replies.cut_replies import refuse_emptied, refuse_lost_methods
 from ..schema.declared_values import without_subclasses
 from ..schema.routes import reply_types
-from ..transaction.sent_values import refuse_unreadable
-from ..transaction.shapes import Shapes
 from .loose_arguments import collected, constructor_for, field_hint, taking_fields
 from .pickling import make_picklable
 from .unsent import truth_of_message

@@ -22,10 +22,10 @@ from ..actor import Declaration
 from ..errors import DefinitionError
 from ..fields.annotations import prepare_annotations
 from ..fields.text_keys import text_key_of
-from ..graphs.names import Names
 from ..message import is_event, message_id, message_names
 from ..schema.access_rules import check_event_guard, objection_of_pages, objection_to_unaddressed
 from ..schema.routes import Objection, SharedEvents
+from ..undeclared.naming.names import Names
 
 
 def defined_events(names: Names, taken: Iterable[type]) -> list[type]:

@@ -21,8 +21,6 @@ from ..codec.integers import encode
 from ..codec.unfolding import holds_objects
 from ..context import CancelTimer, Lifetime, Output, SetTimer
 from ..errors import BuildRefused, ContextMisuse
-from ..heaps.differences import differences
-from ..heaps.plain_fields import field_decoder
 from ..machine_state.pending_effects import EFFECT
 from ..machine_state.state import State
 from ..machine_state.timers import Timer, Timers
@@ -30,6 +28,8 @@ from ..migration import FormerTimer
 from ..protocol.rules import Rules
 from ..schema.routes import ActorType, Route
 from ..snapshot.writer import named
+from ..undeclared.converting.differences import differences
+from ..undeclared.converting.plain_fields import field_decoder
 from .converting.build_change import as_written, rules_of
 from .converting.former_state import FormerFields, FormerState, serving_former_state
 from .converting.former_timers import FormerTimers, PendingTimer

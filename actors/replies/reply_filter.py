@@ -24,8 +24,8 @@ from ..codec.json_input import alternatives, type_info
 from ..codec.object_keys import ARRAY_STARTS, MAP_STARTS, head_of, split_array, split_map
 from ..codec.records import CLASSES_MAX, GIVEN, has_other_slots, is_open
 from ..codec.unions import TAG
-from ..transaction.definitions import OTHER_ATTRIBUTE, OTHER_RECORD
-from ..transaction.shapes import message_shape
+from ..declared.definitions import OTHER_ATTRIBUTE, OTHER_RECORD
+from ..declared.shapes import message_shape
 
 ENCODED_TAG = encode(TAG)
 ENCODED_GIVEN = encode(GIVEN)

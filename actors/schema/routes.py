@@ -33,7 +33,7 @@ from ..message import Command, box_of, is_message, message_id, message_names
 from ..protocol import wordings
 from ..protocol.entry_rules import RUNNING_ENTRY
 from ..versions import Versions
-lazy from ..heaps.codec import Heaps, array_of, heaps_in, holds_heaps, is_heap
+lazy from ..undeclared.serializing.codec import Heaps, array_of, heaps_in, holds_heaps, is_heap
 
 Decode = Callable[[bytes], Any]
 

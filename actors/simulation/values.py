@@ -27,6 +27,7 @@ from ..codec.containers import is_collection, is_named_tuple, is_typed_dict
 from ..codec.model_texts import is_model_text
 from ..codec.records import is_model
 from ..codec.unions import is_tagged_union
+from ..declared.shapes import hint_of
 from ..effect import GaveUp
 from ..fields.arguments import built_by_pydantic
 from ..fields.constraints import KEY, note_for
@@ -37,7 +38,6 @@ from ..message import is_boxed, message_class
 from ..schema.routes import encode_body
 from ..table import dict_hint
 from ..testing import START_NS
-from ..transaction.shapes import hint_of
 from .source import fields_of, is_record
 
 Strategy = st.SearchStrategy[Any]

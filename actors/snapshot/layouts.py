@@ -24,10 +24,10 @@ from ..codec.message_codec import KINDS, MOMENT
 from ..codec.records import HOOKS, field_names, is_frozen
 from ..codec.set_order import in_order
 from ..codec.unions import TAG, tag_of
+from ..declared.shapes import slot_owner
 from ..fields.constraints import members
 from ..protocol.entry_rules import RUNNING_ENTRY
 from ..table import Table, table_hint
-from ..transaction.shapes import slot_owner
 
 Kind = IntEnum("Kind", "LEAF MOMENT DECIMAL UUID ARRAY TUPLE MAP TYPED_DICT RECORD", start=0)
 

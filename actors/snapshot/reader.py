@@ -21,7 +21,6 @@ from ..codec.integers import decode_untyped
 from ..determinism.logged_zones import divert_zones
 from ..errors import ActorDoesNotFit, SnapshotRefused
 from ..fields.hooks import decoding_other_build
-from ..heaps.codec import heaps_in, holds_heaps
 from ..limits import Limits
 from ..machine_state.pending_effects import EFFECT, decode_effect
 from ..machine_state.state import State
@@ -34,6 +33,7 @@ from ..protocol.zone_files import zone_files_of
 from ..schema.compatibility import of_stored
 from ..schema.routes import ActorType, encode_body
 from ..table import Table
+from ..undeclared.serializing.codec import heaps_in, holds_heaps
 from . import format as records
 from . import jobs, large_fields
 from .actor_codec import ActorCodec

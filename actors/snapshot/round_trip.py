@@ -92,7 +92,7 @@ def same_types(live: list[Any], decoded: list[Any], seen: Seen | None) -> bool:
 
 
 def class_of(value: object) -> type[Any]:
-    """A value's class; for a tracked list, dict or set, the plain one (transaction/shape.c)."""
+    """A value's class; for a tracked list, dict or set, the plain one (declared/shape.c)."""
     cls = cast(type[Any], type(value))
     return cls.__mro__[1] if "__shape__" in vars(cls) else cls
 

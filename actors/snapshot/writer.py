@@ -21,7 +21,6 @@ from msgspec import UNSET
 
 from ..app import App
 from ..errors import StateNotEncodable
-from ..heaps.codec import array_of
 from ..limits import Limits
 from ..machine_state.pending_effects import EFFECT
 from ..machine_state.retained_events import RetainedEvents
@@ -34,6 +33,7 @@ from ..protocol.rules import FIRST, Rules
 from ..protocol.zone_files import zone_files_of
 from ..schema.routes import ActorType, decode_key, encode_body
 from ..table import Table
+from ..undeclared.serializing.codec import array_of
 from . import format as records
 from . import jobs, large_fields, round_trip
 from .actor_codec import ActorCodec

@@ -11,7 +11,7 @@ struct table {
     struct hash_table items;
     size_t objects;    /* how many values are references or rows */
     struct rows *rows; /* rows.h; NULL: there are none */
-    struct shape *shape; /* a reference to its declared type while it is in the state (transaction/shape.h), or NULL */
+    struct shape *shape; /* a reference to its declared type while it is in the state (declared/shape.h), or NULL */
 };
 
 /* The last bits of a value say what it is. 1: an integer of 63 bits. 10: the record's row holds it. 00: a reference. */

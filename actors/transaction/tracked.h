@@ -43,7 +43,7 @@ void forget_key_order(PyObject *dict);
 int move_key_to_end(PyObject *dict, PyObject *key, PyObject *replacement);
 /* Add a key outside of the log, and keep the dict's key order. */
 int append_entry(PyObject *dict, PyObject *key, PyObject *value);
-/* A watched dict (open_values.c) is about to change. */
+/* A watched dict (plain_objects.c) is about to change. */
 int log_dict_event(struct undo_log *log, PyDict_WatchEvent event, PyObject *dict, PyObject *key, PyObject *value);
 /* The shape of the dict or the open set to which this change has added a key; else NULL. */
 const struct shape *shape_gaining_key(const struct undo_log *log, const struct change *change);
@@ -103,7 +103,7 @@ int report_addition(PyObject *set, PyObject *member);
 void forget_local_orders(void);
 int add_local_sets(PyObject *module);
 
-/* graphs/random_draws.c */
+/* undeclared/storable/random_draws.c */
 
 int add_random_draws(PyObject *module);
 

@@ -23,8 +23,8 @@ from ...actors.codec.former_names import former_names_of, with_mark
 from ...actors.codec.integers import decode_any, decoder, encode, request_form
 from ...actors.codec.records import GIVEN, HOOKS, field_names, is_open, is_record
 from ...actors.codec.unions import TAG, UNTOUCHED
+from ...actors.declared.sent_values import encode_request
 from ...actors.table import Table
-from ...actors.transaction.sent_values import encode_request
 from .record_notes import RecordNotes
 
 Plain = dict[str, Any]

@@ -27,6 +27,7 @@ from ...actors.codec.field_names import IRREGULAR, outline_of
 from ...actors.codec.integers import decoder, sender_encoder
 from ...actors.codec.message_codec import codec_for, row_codec
 from ...actors.codec.parser_limits import too_deep
+from ...actors.declared.sent_values import request_encoder
 from ...actors.errors import Rejected, UnreadableVersion, UpcastFailed
 from ...actors.fields.annotations import prepare_annotations
 from ...actors.fields.text_keys import Key, TextKey, key_as_sent, text_key_of
@@ -47,7 +48,6 @@ from ...actors.protocol.slot_layout import Status
 from ...actors.replies.rejections import decode_rejection
 from ...actors.schema.routes import decode_key, encode_key, reply_types
 from ...actors.system_messages.system_requests import SYSTEM
-from ...actors.transaction.sent_values import request_encoder
 from ..protocol import client_frames as frames
 from .carried_fields import (
     encode_with_carried_fields,

@@ -24,7 +24,7 @@ ALLOWED = {  # Random is seeded from the position.
     *(("determinism/logged_sources.py", name) for name in ("datetime", "random", "signal", "time")),
     ("transaction/set_pop.py", "weakref"),  # Only to free a cache, which changes no result.
     ("reading/app_code.py", "weakref"),  # Likewise.
-    ("transaction/cached_results.py", "weakref"),  # Likewise.
+    ("hashing/cached_results.py", "weakref"),  # Likewise.
     ("fields/collection_hints.py", "weakref"),  # Only to free a factory that nothing holds.
     ("reading/references.py", "random"),  # Only to recognize an app's own generator.
     ("mistakes/shared_objects.py", "random"),
@@ -37,7 +37,7 @@ ALLOWED = {  # Random is seeded from the position.
     ("indexes/sortable.py", "datetime"),  # Likewise.
     ("fields/models.py", "datetime"),  # Likewise.
     ("requests/cell_values.py", "datetime"),  # Likewise.
-    ("transaction/conversion.py", "datetime"),  # Likewise.
+    ("declared/conversion.py", "datetime"),  # Likewise.
     ("inspecting/upcaster_trials.py", "datetime"),  # Likewise.
     ("judging/type_changes.py", "datetime"),  # Likewise.
     ("frozen/meanings.py", "datetime"),  # Likewise.
@@ -48,8 +48,8 @@ ALLOWED = {  # Random is seeded from the position.
     ("codec/datetimes.py", "datetime"),
     ("codec/member_order.py", "datetime"),
     ("codec/shown_values.py", "datetime"),
-    ("graphs/leaves.py", "datetime"),
-    ("graphs/leaves.py", "pathlib"),  # Only PurePosixPath, which touches no file.
+    ("storable/leaves.py", "datetime"),
+    ("storable/leaves.py", "pathlib"),  # Only PurePosixPath, which touches no file.
     ("converting/former_state.py", "datetime"),
     ("simulation/written_times.py", "datetime"),
     ("box_office/__init__.py", "datetime"),
@@ -104,21 +104,22 @@ ALLOWED = {  # Random is seeded from the position.
     ("indexes/domains.py", "datetime"),
     ("inspecting/upcaster_comparisons.py", "datetime"),
     ("judging/value_changes.py", "datetime"),
-    ("heaps/differences.py", "datetime"),
+    ("converting/differences.py", "datetime"),
     ("fields/validators.py", "datetime"),
     # They read the recorded zone files from bytes in memory.
     ("protocol/zone_files.py", "io"),
     ("determinism/logged_zones.py", "io"),
     # They store these modules' objects, or recognize their classes.
-    *((f"graphs/{name}.py", "random") for name in ("names", "stand_ins", "stored_random")),
-    ("transaction/open_shapes.py", "random"),
-    ("graphs/leaves.py", "logging"),
-    ("heaps/plain_fields.py", "datetime"),
-    ("graphs/stored_locks.py", "threading"),
+    ("naming/names.py", "random"),
+    *((f"storable/{name}.py", "random") for name in ("stand_ins", "stored_random")),
+    ("tracking/undeclared_shapes.py", "random"),
+    ("storable/leaves.py", "logging"),
+    ("converting/plain_fields.py", "datetime"),
+    ("storable/stored_locks.py", "threading"),
     ("module_watch/walk.py", "threading"),
     # They cache facts about classes and builds, which never change.
-    ("graphs/kinds.py", "weakref"),
-    ("graphs/names.py", "weakref"),
+    ("storable/kinds.py", "weakref"),
+    ("naming/names.py", "weakref"),
     # It remembers the order of a local set, without keeping that set alive.
     ("codec/local_sets.py", "weakref"),
     # A `Folded` that recovers discards what its replay prints.

@@ -51,7 +51,7 @@ NEED_LINUX = {
     "releases/test_loaded_values.py": "imports an operator's command",
     "checks/mistakes/test_utc_dates.py": "loads builds as a replica does",
     "schema/test_known_fields.py": "starts a gateway",
-    "transaction/test_hooks.py": "imports an operator's command",
+    "declared/test_hooks.py": "imports an operator's command",
     "test_table_shrinking.py": "asks Linux what is resident",
     "test_cache.py": "starts Redis",
     "test_cache_dumps.py": "starts Redis",

@@ -38,7 +38,7 @@ def test_the_page_of_limits_has_the_values_of_the_source():
         "Changes": f"{constant_in_c('transaction/undo_log.h', 'CHANGES_MAX'):,}",
         "Digits": f"{INTEGER_DIGITS_MAX:,}",
         "The reason": f"{replicated.reason_bytes_max} bytes",
-        "Levels of nesting in an": f"{constant_in_c('transaction/shape.h', 'DEPTH_MAX'):,}",
+        "Levels of nesting in an": f"{constant_in_c('declared/shape.h', 'DEPTH_MAX'):,}",
         "Actors": f"{replicated.actors_max:,}",
         "Pending timers": f"{replicated.timers_max:,}",
         "Jobs": f"{limits.JOBS_MAX:,}",

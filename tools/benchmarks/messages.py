@@ -17,10 +17,10 @@ from rich.table import Table
 from ...actors.codec.extended_codec import is_read_by_c
 from ...actors.codec.integers import decode_any, encode
 from ...actors.codec.json_values import encode_json
+from ...actors.declared.sent_values import encode_request
 from ...actors.protocol.slot_layout import SlotType
 from ...actors.schema.extreme_numbers import extreme_number
 from ...actors.schema.routes import encode_body
-from ...actors.transaction.sent_values import encode_request
 from ...runtime.web.http.json_requests import message_of_body
 from ...runtime.web.messages.exposure import Exposure
 from ...runtime.web.pages.page_arguments import checked_frame

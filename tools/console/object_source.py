@@ -19,8 +19,8 @@ from typing import Any, Protocol
 from attrs import define, field
 
 from ...actors import App
-from ...actors.graphs import kinds
 from ...actors.simulation.source import fields_of
+from ...actors.undeclared.storable import kinds
 from ..objects.graph import Graph, Node
 from ..objects.values import ABSENT, Values, is_set, labeled
 

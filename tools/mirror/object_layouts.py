@@ -11,8 +11,8 @@ from msgspec import inspect as info
 
 from ...actors import App
 from ...actors.fields.constraints import all_members
-from ...actors.graphs import kinds
 from ...actors.schema.routes import ActorType
+from ...actors.undeclared.storable import kinds
 from ...runtime.errors import OperatorError
 from ..sql.actor_tables import ActorTable
 from ..sql.declared_types import simplified

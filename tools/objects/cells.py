@@ -21,7 +21,7 @@ from uuid import UUID
 from attrs import NOTHING, define, frozen
 
 from ...actors.codec.json_values import STATE, to_plain
-from ...actors.graphs import kinds
+from ...actors.undeclared.storable import kinds
 from .graph import Graph, Node
 from .values import ABSENT, SCALAR_CLASSES, is_container, is_set, labeled
 

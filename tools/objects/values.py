@@ -9,10 +9,10 @@ from typing import Any, Final, cast
 
 from ...actors import App
 from ...actors.codec.shown_values import text_of_leaf
-from ...actors.graphs import buffers, kinds
-from ...actors.graphs.names import SCALARS
-from ...actors.heaps.object_graph import Anatomy
 from ...actors.table import Table
+from ...actors.undeclared.converting.object_graph import Anatomy
+from ...actors.undeclared.naming.names import SCALARS
+from ...actors.undeclared.storable import buffers, kinds
 
 ABSENT: Final[Any] = object()
 """The value of an attribute or an item that does not exist."""

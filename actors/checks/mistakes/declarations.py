@@ -11,13 +11,13 @@ from msgspec import inspect
 from ... import _native
 from ...codec.field_types import has_only_scalars
 from ...codec.records import HOOKS, holds_models, is_pydantic_field, is_record
+from ...declared.conversion import converter, has_own_behavior
 from ...fields.constraints import all_members
 from ...fields.constructors import class_of, constructor_of, needs_constructors
 from ...fields.default_values import defaults_of
 from ...fields.field_places import place_of_field
 from ...indexes.indexes import Options
 from ...protocol.plain_text import shown
-from ...transaction.conversion import converter, has_own_behavior
 from ..notices.refusals import refuse_new_code
 from ..reading.defined_app import DefinedApp
 from .pydantic_features import Role, exposed_secrets, ignored_features, stray_decorators

@@ -5,10 +5,10 @@ from typing import get_type_hints
 import attrs
 
 from ...codec.json_input import type_info
+from ...declared.conversion import check_unchanged, converter, has_own_behavior
 from ...fields.default_values import defaults_of
 from ...fields.field_places import place_of_field
 from ...fields.untyped_values import declares_any
-from ...transaction.conversion import check_unchanged, converter, has_own_behavior
 from ..notices.refusals import refuse_new_code
 from ..reading.defined_app import DefinedApp
 

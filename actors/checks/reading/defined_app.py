@@ -2,8 +2,8 @@
 
 from typing import Protocol
 
+from ...declared.shapes import Shapes
 from ...schema.routes import ActorType, Route
-from ...transaction.shapes import Shapes
 
 
 class DefinedApp(Protocol):

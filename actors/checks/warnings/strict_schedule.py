@@ -12,10 +12,10 @@ from attrs import Factory, define
 
 from ... import _native
 from ...errors import StrictViolation
-from ...heaps.codec import is_heap
-from ...heaps.heap_format import HEAD
 from ...machine_state.state import State
 from ...schema.routes import ActorType
+from ...undeclared.serializing.codec import is_heap
+from ...undeclared.serializing.graph_format import HEAD
 from .strict_mode import Touched, check_instance, encoded
 
 LARGE_OBJECTS = 1_000

@@ -19,9 +19,9 @@ from ... import _native
 from ...codec.json_values import STATE, to_plain
 from ...codec.state_json import to_state
 from ...codec.unfolding import Spot, Unfolding, may_be_in_graph, unfolded
-from ...heaps.codec import Heaps
 from ...protocol.entry_rules import RUNNING_ENTRY
 from ...system_messages.operator_requests import Step
+from ...undeclared.serializing.codec import Heaps
 from .places import Place, digest_of, path_text
 
 

@@ -15,8 +15,8 @@ from ...codec.integers import decode_untyped, encode
 from ...codec.json_input import alternatives
 from ...codec.shown_values import read_shown, text_of_leaf
 from ...codec.unfolding import OPEN, unfolded
-from ...graphs import kinds
 from ...system_messages.operator_requests import Step
+from ...undeclared.storable import kinds
 
 MARKS = (b"$class", b"$ref", b"$name", b"$$")
 

@@ -12,7 +12,6 @@ from attrs import define
 
 from ...app import App
 from ...errors import Rejected
-from ...heaps.codec import Heaps
 from ...machine_state.state import State
 from ...machine_state.streams import Source
 from ...machine_state.wills import OnBehalf
@@ -25,6 +24,7 @@ from ...schema.extreme_numbers import PLAIN, REMEDY, is_extreme_for
 from ...schema.routes import Route, encode_body
 from ...system_messages import operator_requests as requests
 from ...system_messages.system_requests import SYSTEM, Done
+from ...undeclared.serializing.codec import Heaps
 from ..answers import OK, Answer
 from ..execution import Executor
 from ..transaction_executor import TransactionExecutor

@@ -19,7 +19,7 @@ class Leftovers:
         list[tuple[Instances, Iterable[_native.Index]]]
     )
     _dismantled: list[Any] = Factory(list[Any])
-    """What remains of a huge actor (heaps/dismantling.c)."""
+    """What remains of a huge actor (undeclared/converting/dismantling.c)."""
 
     def __bool__(self) -> bool:
         return bool(self._waiting or self._dismantled)

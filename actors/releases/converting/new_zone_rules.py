@@ -20,12 +20,12 @@ from ...codec.records import CLASSES_MAX
 from ...codec.unions import UNTOUCHED
 from ...errors import BuildRefused
 from ...fields.constraints import all_members
-from ...heaps.codec import is_heap
 from ...protocol.entry_rules import RUNNING_ENTRY
 from ...protocol.failure import describe_error
 from ...protocol.zone_files import ZoneFiles
 from ...schema.routes import ActorType
 from ...table import Table
+from ...undeclared.serializing.codec import is_heap
 
 HASHING_TYPES = (inspect.DictType, inspect.SetType, inspect.FrozenSetType, inspect.CustomType)
 """The types that hash their first part, which is the key or the member. A Table is a custom

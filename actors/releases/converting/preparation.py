@@ -9,7 +9,7 @@ The copy of each type holds the oldest actors, in their order of creation, and e
 next ones. Commits mark the actors that they change or delete, and later slices convert those again.
 The copy shares nothing mutable with the state. A huge actor would be a pause in any slice, so it is
 left for the switch, where its unchanged fields are moved and not copied. The undeclared objects of
-a huge actor can be copied a few at a time (heaps/early_copy.py).
+a huge actor can be copied a few at a time (undeclared/converting/early_copy.py).
 """
 
 import decimal
@@ -24,7 +24,6 @@ from attrs import Factory, define, frozen
 from ... import _native
 from ...app import App
 from ...errors import ActorsError, BuildRefused, IndexViolated
-from ...heaps.early_copy import EarlyCopy
 from ...indexes import indexes
 from ...limits import Limits
 from ...machine import adoption
@@ -37,6 +36,7 @@ from ...protocol.zone_files import ZoneFiles
 from ...schema.routes import ActorType
 from ...snapshot import reader, writer
 from ...table import Table
+from ...undeclared.converting.early_copy import EarlyCopy
 from ..judge_protocol import Judge
 from ..judges import try_upcasters
 from ..predicting.refusal_reasons import RefusalReasons

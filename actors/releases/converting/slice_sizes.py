@@ -13,7 +13,7 @@ even if slices are short of time."""
 UPCAST_STEP_MIN, UPCAST_STEP_MAX = 1, 8
 """The bounds if the app's code runs, which may be far slower for some actors than for others."""
 EARLY_STEP_COST = 32
-"""What a step of an early copy counts as (heaps/early_copy.py)."""
+"""What a step of an early copy counts as (undeclared/converting/early_copy.py)."""
 
 
 def cost_of(values: int) -> int:

@@ -14,11 +14,11 @@ from attrs import Factory, define, evolve
 from ...codec.former_names import renamer_for
 from ...codec.integers import decode_any, encode
 from ...errors import SnapshotRefused
-from ...heaps.adaptation import Unreadable
 from ...machine import adoption
 from ...protocol.entry_rules import RUNNING_ENTRY
 from ...schema.routes import ActorType
 from ...snapshot.writer import named
+from ...undeclared.converting.adaptation import Unreadable
 from ...versions import Fields
 from ..converting.findings import Instances
 from ..converting.rewritten_fields import RewrittenFields

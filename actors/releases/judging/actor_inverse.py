@@ -13,9 +13,9 @@ from attrs import frozen
 from ...codec.former_names import renamer_for
 from ...codec.integers import decode_any, encode
 from ...errors import UpcastFailed
-from ...heaps.differences import Attribute, Difference, differences
 from ...schema.field_compatibility import names_of
 from ...schema.routes import ActorType
+from ...undeclared.converting.differences import Attribute, Difference, differences
 from ...versions import Fields, Versions
 from .class_change import ClassChange
 from .declarations import IRREVERSIBLE, Problem

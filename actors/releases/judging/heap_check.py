@@ -1,6 +1,6 @@
 """Judges an actor by the objects that it really holds, where no schema describes them.
 
-The actor is written as a serialized graph and read with the new build's classes (heaps/loading.py).
+The actor is written as a serialized graph and read with the new build's classes (undeclared/serializing/loading.py).
 What that loses is a problem like a field that is gone, and whatever else does not fit makes the
 actor unreadable.
 """
@@ -14,12 +14,12 @@ from attrs import evolve, frozen
 from ...codec.integers import encode
 from ...codec.message_codec import KINDS
 from ...codec.records import field_names
+from ...declared.hook_runs import is_validated
 from ...fields.hooks import hook_of
-from ...heaps.adaptation import Loss, Unreadable
-from ...heaps.loading import Loading
 from ...schema.field_compatibility import Schema
 from ...schema.routes import ActorType
-from ...transaction.hook_runs import is_validated
+from ...undeclared.converting.adaptation import Loss, Unreadable
+from ...undeclared.serializing.loading import Loading
 from .class_change import ClassChange
 from .declarations import GONE, LEFT_OUT, Declarations, Problem, removal_of
 from .inventory import Harm

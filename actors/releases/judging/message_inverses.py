@@ -14,9 +14,9 @@ from attrs import Factory, define
 
 from ...codec.integers import decode_any, encode
 from ...codec.message_sizes import outside_bytes_max
-from ...heaps.differences import differences
 from ...machine_state.state import State
 from ...message import message_versions
+from ...undeclared.converting.differences import differences
 from ..converting.stored_messages import UNREADABLE_VERSION, Message, running_jobs, timer_with
 from ..judge_protocol import Inversions, Rewrite
 from ..report import counted

@@ -7,9 +7,9 @@ each command that fills one would fail. So the cluster keeps that build until it
 
 from ...app import App
 from ...errors import BuildRefused
-from ...graphs.succession import Fate
-from ...heaps.constant_copies import shown_name
 from ...protocol.rules import Rules
+from ...undeclared.converting.constant_copies import shown_name
+from ...undeclared.naming.succession import Fate
 
 NAMES_SHOWN_MAX = 5
 UNLISTED = (

@@ -17,9 +17,9 @@ from msgspec import inspect
 from ...codec.containers import TypedDictType
 from ...codec.json_input import alternatives
 from ...codec.unfolding import Info, declared_types, member_for
-from ...heaps.object_graph import Anatomy, ObjectGraph
+from ...declared.shapes import Shapes
 from ...table import Table
-from ...transaction.shapes import Shapes
+from ...undeclared.converting.object_graph import Anatomy, ObjectGraph
 
 WIDENED = ("Decimal", "float")
 DIGITS_MAX = 4_000

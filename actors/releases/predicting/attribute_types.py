@@ -16,12 +16,12 @@ from typing import Any
 
 from attrs import Factory, define
 
-from ...graphs.lambdas import parsed
-from ...graphs.names import Names
-from ...heaps.object_graph import Anatomy
 from ...machine_state.state import State
 from ...schema.routes import ActorType
 from ...snapshot.writer import named
+from ...undeclared.converting.object_graph import Anatomy
+from ...undeclared.naming.lambdas import parsed
+from ...undeclared.naming.names import Names
 from ..judging.build_pair import BuildPair
 
 DISPLAYS: dict[type, type] = {

@@ -17,12 +17,12 @@ from types import CodeType
 from typing import Any
 
 from ...app import App
-from ...graphs import kinds
-from ...heaps.differences import NOTHING, differences
-from ...heaps.object_graph import Anatomy
 from ...machine_state.state import State
 from ...module_watch.watch import ModuleWatch
 from ...schema.routes import ActorType
+from ...undeclared.converting.differences import NOTHING, differences
+from ...undeclared.converting.object_graph import Anatomy
+from ...undeclared.storable import kinds
 from ..converting.build_change import rules_of
 from ..judging.build_pair import BuildPair
 

@@ -10,12 +10,12 @@ from collections.abc import Iterator
 from attrs import frozen
 
 from ...app import App
-from ...heaps.differences import differences
 from ...machine_state.pending_effects import EFFECT
 from ...machine_state.state import State
 from ...machine_state.timers import Timer
 from ...message import message_versions
 from ...snapshot.writer import named
+from ...undeclared.converting.differences import differences
 from ..converting.build_change import as_written
 from ..report import counted
 

@@ -21,6 +21,7 @@ from ....actors.codec.json_input import alternatives, may_be_pairs
 from ....actors.codec.model_texts import ModelText, SecretType
 from ....actors.codec.records import GIVEN, computed_fields, is_model, is_pydantic
 from ....actors.codec.unions import TAG, TaggedUnion, tag_of
+from ....actors.declared.shapes import hint_of
 from ....actors.fields.constraints import members
 from ....actors.fields.constructors import class_of, constructor_of, field_hints
 from ....actors.fields.tuple_enums import takes_none
@@ -28,7 +29,6 @@ from ....actors.message import is_boxed
 from ....actors.replies.rejections import boxes_of
 from ....actors.schema.extreme_numbers import is_unbounded
 from ....actors.schema.routes import ActorType, Route
-from ....actors.transaction.shapes import hint_of
 from ..config import WebConfig
 from ..messages.aliases import reply_aliases, request_aliases
 from ..messages.exposure import Exposure

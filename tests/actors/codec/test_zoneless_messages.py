@@ -22,8 +22,8 @@ from leftfold import (
 )
 from leftfold.actors.codec.declared_types import may_hold_datetimes
 from leftfold.actors.codec.integers import decoder, encode_zoneless, sender_encoder
+from leftfold.actors.declared.sent_values import request_encoder
 from leftfold.actors.testing import CommandFailed
-from leftfold.actors.transaction.sent_values import request_encoder
 
 LOCAL = datetime(2030, 1, 31, 23, tzinfo=timezone(timedelta(hours=-5)))
 Deadline = NewType("Deadline", datetime)

@@ -10,10 +10,10 @@ import pytest
 from msgspec import ValidationError
 
 from leftfold import Actor, App, Folded, command, event
+from leftfold.actors.declared.shapes import Shapes
 from leftfold.actors.limits import Limits
 from leftfold.actors.schema.routes import reply_types
 from leftfold.actors.testing import CommandFailed
-from leftfold.actors.transaction.shapes import Shapes
 
 
 class Size(Enum):

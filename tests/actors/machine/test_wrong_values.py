@@ -31,7 +31,7 @@ from leftfold import (
 )
 from leftfold.actors.codec.integers import decoder, encode
 from leftfold.actors.codec.message_codec import codec_for
-from leftfold.actors.transaction.shapes import message_shape
+from leftfold.actors.declared.shapes import message_shape
 from leftfold.testing import CommandFailed
 
 

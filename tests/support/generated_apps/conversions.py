@@ -19,13 +19,13 @@ from random import Random
 from unittest import mock
 
 from leftfold import Folded
-from leftfold.actors.heaps import early_copy
 from leftfold.actors.machine.machine import Machine
 from leftfold.actors.protocol.build_record import BuildRecord, dropping_values
 from leftfold.actors.protocol.rules import NEWEST, Rules
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.actors.protocol.time_bodies import encode_batch
 from leftfold.actors.releases.converting import build_change, leftovers, preparation
+from leftfold.actors.undeclared.converting import early_copy
 from leftfold.runtime.logic import preparer
 from leftfold.runtime.protocol.preparation import Goal
 from leftfold.runtime.replica.running_command import WORDS

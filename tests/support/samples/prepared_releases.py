@@ -3,12 +3,12 @@
 from contextlib import contextmanager
 from unittest import mock
 
-from leftfold.actors.heaps import early_copy
-from leftfold.actors.heaps.codec import Heaps
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.rules import NEWEST
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.actors.releases.converting import preparation
+from leftfold.actors.undeclared.converting import early_copy
+from leftfold.actors.undeclared.serializing.codec import Heaps
 
 
 @contextmanager

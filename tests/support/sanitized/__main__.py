@@ -18,7 +18,7 @@ SHORT_STEPS = {
         "tests/runtime/gateway/test_back_pressure.py tests/runtime/gateway/test_tls_streams.py "
         "tests/system/protocols/test_redis_bursts.py"
     ),
-    "undeclared values": f"{PYTEST} -m 'not long' tests/actors/graphs/test_open_values.py",
+    "undeclared values": f"{PYTEST} -m 'not long' tests/actors/undeclared/test_undeclared_values.py",
     "a few mutations for each fuzzer": "-m fuzzers.mutations 100 0",
 }
 MUTATION_STEPS = {

@@ -16,9 +16,9 @@ from samples import object_worlds
 from samples.world_releases import LAST, has_attributes_of, pictured, source
 
 from leftfold import ActorFailed, Rejected
-from leftfold.actors.heaps import early_copy
 from leftfold.actors.releases.converting import leftovers, preparation
 from leftfold.actors.system_messages.system_requests import ReadyEffects
+from leftfold.actors.undeclared.converting import early_copy
 
 from .. import backups
 from ..builds import build_of

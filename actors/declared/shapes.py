@@ -1,0 +1,657 @@
+"""Describes an app's declared types to C (shape.h), and makes the fields of its classes tracked.
+
+A commit must know that a snapshot would restore each written value, and msgspec defines what a
+snapshot can hold. Encoding each value would be too slow, so a *shape* lists the values that are
+known to survive unchanged, such as any `str` in a `str` field. Any other value is encoded and
+decoded, which converts it or says what is wrong with it.
+"""
+
+from collections import Counter, deque
+from collections.abc import Iterable
+from decimal import Decimal
+from enum import IntEnum
+from functools import cache, cached_property, lru_cache, partial
+from sys import intern
+from types import MemberDescriptorType, UnionType
+from typing import Annotated, Any, Literal, Union, cast, get_args, get_origin, get_type_hints
+
+import attrs
+import msgspec
+from msgspec import inspect
+
+from .. import _native
+from .._native import Shape
+from ..codec import member_order
+from ..codec.containers import (
+    Collection,
+    DequeType,
+    MappingType,
+    NamedTupleType,
+    TypedDictType,
+    ZoneType,
+    described,
+)
+from ..codec.field_types import class_of_values, limits_of, scalar_class
+from ..codec.message_codec import KINDS, MOMENT
+from ..codec.records import CLASSES_MAX, holds_any, holds_models, holds_undeclared, is_frozen
+from ..codec.unions import DATES, is_tagged_union
+from ..errors import DefinitionError
+from ..fields.constraints import Member, StateCheck, constraints_in, extra_of, members
+from ..fields.constructors import is_handwritten
+from ..fields.default_values import DefaultValue, defaults_of
+from ..fields.hooks import hook_of
+from ..fields.open_hints import NOTE, note_on
+from ..fields.subclasses import is_declared_subclass
+from ..protocol.entry_rules import RUNNING_ENTRY
+from ..protocol.plain_text import shown
+from ..table import Table, table_hint
+from ..transaction import tracked
+from ..transaction.attributes import check_attributes, is_undeclared, watch_own_setter
+from ..transaction.tracked_collections import NEW_COUNTERS, check_counter
+from ..undeclared.hashing import own_code
+from ..undeclared.naming.names import Names
+from ..undeclared.ownership import conflicts
+from ..undeclared.tracking.undeclared_shapes import OpenShapes
+from .conversion import converter, has_own_behavior, takes_moments, zones_needed
+from .definitions import (
+    CONTAINERS,
+    HAS_CONTAINERS,
+    HAS_DATETIMES,
+    HAS_OPEN_DICT,
+    HAS_RECORDS,
+    HAS_UNDECLARED,
+    IS_FROZEN,
+    IS_MUTABLE,
+    IS_RECURSIVE,
+    NEEDS_OWNER,
+    OPEN_FLAGS,
+    Kind,
+    Part,
+    Trait,
+    define,
+)
+from .hook_runs import is_validated, may_be_validated_by_others, validator
+from .shallow_conversion import shallow_first, target_for
+
+Reads = IntEnum("Reads", "NEVER ALWAYS WITH_HOOK_RUNS", start=0)
+"""When the reads of a field are logged; see tracked_fields.c."""
+CLASS_FLAGS = [1 << bit for bit in range(9, 32)]
+
+
+class Shapes:
+    """The shapes of some classes and of all that they hold. Equal types share one shape, so a
+    container can move between two fields without being inspected."""
+
+    def __init__(
+        self,
+        classes: Iterable[type],
+        names: Names | None = None,
+        *,
+        admits_subclasses: bool = False,
+    ) -> None:
+        """Make the shapes. If the classes are an App's actors, `names` are that App's names."""
+        self.classes: dict[type, Shape] = {}
+        self.has_constraints = self.has_open_places = self.has_undeclared_sets = False
+        self._names = names
+        classes = [*classes]
+        self._holds_undeclared = any(map(holds_undeclared, classes))
+        self._admits_subclasses = admits_subclasses
+        if names is not None:
+            _prepare_graphs()
+        self._known: dict[object, Shape] = {}
+        self._converted: set[Shape] = set()
+        """The shapes for which a default such as `[]` or `(0, 0)` needs conversion."""
+        self._inside: dict[Shape, list[Shape]] = {}
+        self._flags: dict[Shape, int] = {}
+        self._fields: dict[type, list[Part]] = {}
+        self._class_flags: dict[type, int] = {}
+        self._keys: list[Shape] = []
+        """The shapes of the keys of dicts."""
+        self._collections: dict[Shape, type[Collection]] = {}
+        classes = list(classes)
+        self._is_state = not any("__boxed__" in vars(cls) for cls in classes)
+        for info in inspect.multi_type_info(classes):
+            self._value(info)
+        self._spread_flags()
+        if names is not None:
+            self._guard_fields()
+            self._prepare_own_code()
+        if self.has_open_places:
+            self._settle_collections()
+
+    def __deepcopy__(self, _memo: object) -> Shapes:
+        return self  # Old logs hold the error that a handler got from copying its context.
+
+    def is_recursive(self, cls: type) -> bool:
+        """Return whether instances of a class can be nested to any depth."""
+        return bool(self._flags[self.classes[cls]] & IS_RECURSIVE)
+
+    @property
+    def names(self) -> Names:
+        """The names under which the App's classes, functions and constants are stored."""
+        assert self._names is not None
+        return self._names
+
+    @cached_property
+    def open(self) -> OpenShapes:
+        """The shapes of undeclared values."""
+        return OpenShapes(self.names, self.classes)
+
+    def needs_owner(self, actor: type) -> bool:
+        """Return whether the actors of a class are always graphs (graph.h)."""
+        return bool(self._flags[self.classes[actor]] & NEEDS_OWNER)
+
+    def may_hold_undeclared(self, actor: type) -> bool:
+        """Return whether an actor class has an undeclared location, or one that admits a
+        subclass."""
+        return bool(self._flags[self.classes[actor]] & HAS_UNDECLARED)
+
+    def is_open(self, actor: type, field: str) -> bool:
+        """Return whether a field has an undeclared location, at any depth."""
+        place = next(place for place, name, _ in self._fields[actor] if name == field)
+        return holds_undeclared(actor) and any(
+            self._flags[each] == OPEN_FLAGS and not self._inside[each]
+            for each in (place, *self._below(place))
+        )
+
+    def has_identity(self, cls: type) -> bool:
+        """Return whether an instance of a declared class is stored once, however many references it
+        has."""
+        return bool(self._flags[self.classes[cls]] & (IS_MUTABLE | IS_RECURSIVE))
+
+    def may_decode_inexactly(self, actor: type) -> bool:
+        """Whether a hook or a default may leave a value of another type in a decoded actor."""
+        inside = {self.classes[actor], *self._below(self.classes[actor])}
+        return not inside.isdisjoint(self._converted) or any(
+            hook_of(cls) or any(map(has_own_behavior, defaults_of(cls).values()))
+            for cls, shape in self.classes.items()
+            if shape in inside
+        )
+
+    def declares(self, cls: type, field: str, value: object) -> bool:
+        """Whether the field gives this value back as an instance of its own class."""
+        hint = get_type_hints(cls, include_extras=True)[field]
+        if hint is Any or note_on(hint):
+            return True
+        try:
+            return converter(hint, is_state=False)(value).__class__ is value.__class__
+        except TypeError:
+            return False
+
+    def check_defaults(self, actor: type) -> None:
+        """Refuse an actor class whose actors would start with an invalid value."""
+        for declared, name, _ in self._fields[actor]:
+            default = attrs.fields_dict(actor)[name].default
+            factory = getattr(default, "factory", None)
+            if default is attrs.NOTHING or not isinstance(factory, DefaultValue | None):
+                continue  # The value is made in a command, whose commit checks it.
+            value = default if factory is None else factory.original
+            try:
+                declared.check(value)
+            except Exception as error:
+                if _has_declared_type(actor, name, value):
+                    raise DefinitionError(
+                        f"{actor.__qualname__}.{name}: the default is out of bounds "
+                        f"({error.__context__ or error}); change the default or the bounds"
+                    ) from error
+                kind = type(value).__name__
+                if type(value) not in self.classes and _is_of_declared_class(actor, name, value):
+                    raise DefinitionError(
+                        f"{actor.__qualname__}.{name}: the default {_problem_of_default(error)}"
+                    ) from error
+                if type(value) in self.classes:  # The mistake may be inside of the default.
+                    kind += f" ({error})"
+                remedy = "give it a default of its declared type, or declare `| None`"
+                raise DefinitionError(
+                    f"{actor.__qualname__}.{name}: the default is of type {kind}; {remedy}"
+                ) from error
+
+    def check_holds_no_actors(self) -> None:
+        """Refuse a field for a plain actor. It would get a copy, on which calls have no effect."""
+        for cls, fields in self._fields.items():
+            for declared, name, _ in fields:
+                inside = self._below(declared)
+                for other, shape in self.classes.items():
+                    if shape in inside and issubclass(other, _native.ActorBase):
+                        raise DefinitionError(
+                            f"{cls.__qualname__}.{name}: the state cannot hold an actor; store its "
+                            f"key, and get it with {other.__qualname__}.at(key)"
+                        )
+
+    def track_fields(self) -> None:
+        """Log writes to the fields of all these classes from now on, in the whole process."""
+        if self._names is not None:
+            self._prepare_own_code()  # A class may be defined below the App.
+        if self.has_open_places:
+            _ = self.names.inner_functions
+        for cls, fields in self._fields.items():
+            for declared, name, owner in fields:
+                reads = Reads.NEVER
+                if self._flags[declared] & IS_MUTABLE and is_validated(cls, name):
+                    reads = Reads.ALWAYS
+                elif self._flags[declared] & IS_MUTABLE and may_be_validated_by_others(cls):
+                    reads = Reads.WITH_HOOK_RUNS
+                track_field(cls, name, owner, reads)
+            if cls.__dictoffset__:
+                setter = _native.track_instance_dicts(cls, is_undeclared, check_attributes)
+                if cls.__setattr__ is object.__setattr__:
+                    cls.__setattr__ = setter
+                elif is_handwritten(cls.__setattr__):
+                    watch_own_setter(cls)
+
+    def _settle_collections(self) -> None:
+        """Give declared defaultdicts and Counters the traits that an app with undeclared values
+        needs.
+
+        A copy of a declared defaultdict may reach an undeclared location, where its factory is
+        stored. So the defaultdict gets its field's factory at once, as it would at a restart. A
+        Counter's attributes are watched, which only such an app can do.
+        """
+        for shape, collection in self._collections.items():
+            if collection.factory is not None:
+                shape.extend(factory=collection.factory)
+            if collection.cls is Counter:
+                shape.extend(traits=Trait.STAYS_BARE)
+
+    def _prepare_own_code(self) -> None:
+        if self.has_open_places:
+            own_code.hide_addresses(self.names)
+        if any(flags & NEEDS_OWNER for flags in self._flags.values()):
+            own_code.admit_probes(self.names)
+
+    def _declared(self, info: inspect.Type, *, is_field: bool = False) -> Shape:
+        hint = hint_of(info)
+        key = Kind.PLACE, hint, is_field, zones_needed(info)
+        if key in self._known:
+            return self._known[key]
+        choices = members(info)
+        if self._names is not None and isinstance(choices[0].info, inspect.AnyType):
+            return self._known.setdefault(key, self._open_place(info))
+        declared = self._known[key] = Shape()
+        holds, values = 0, list[Shape]()
+        containers: list[tuple[inspect.Type, Shape]] = []
+        if any(constraints.tests for choice in choices for constraints in choice.constraints):
+            declared.constrain(StateCheck(choices))
+            self.has_constraints = True
+        for choice in choices:
+            member, cls = choice.info, scalar_class(choice.info)
+            has_zone = isinstance(member, inspect.DateTimeType | inspect.TimeType | ZoneType)
+            if has_zone or (cls is not None and limits_of(member)):
+                continue  # Each value is converted, which checks it.
+            if cls in KINDS:
+                holds |= KINDS[cls]
+            elif isinstance(member, inspect.LiteralType):
+                for kind in dict.fromkeys(map(type, member.values)):
+                    allowed = frozenset(value for value in member.values if type(value) is kind)
+                    values.append(self._define(Shape(), Kind.LEAF, kind, holds=1, function=allowed))
+            else:
+                values.append(self._value(member, choice))
+                containers.append((member, values[-1]))
+        subclasses = self._subclasses(choices)
+        parts: list[Part] = [(value, "", None) for value in (*values, *subclasses)]
+        moment = MOMENT if takes_moments(hint) else None
+        takes_floats = holds & KINDS[float] and not holds & KINDS[int]
+        needs_zone = any(getattr(choice.info, "tz", None) for choice in choices)
+        convert = converter(
+            hint,
+            self._is_state,
+            is_field=is_field,
+            makes_floats=bool(takes_floats),
+            needs_zone=needs_zone,
+            place=declared,
+        )
+        if self._names is not None:
+            found = (
+                target_for(each, is_field, partial(self._holds_objects, shape))
+                for each, shape in containers
+            )
+            convert = shallow_first(convert, [*filter(None, found)], self._keeps_graphs)
+        self._define(declared, Kind.PLACE, moment, parts, holds, convert)
+        if any(isinstance(choice.info, inspect.DateTimeType) for choice in choices):
+            self._flags[declared] |= HAS_DATETIMES
+        if subclasses:
+            declared.extend(declared_count=len(values))
+            self._flags[declared] |= HAS_UNDECLARED | NEEDS_OWNER
+        return declared
+
+    def _keeps_graphs(self) -> bool:
+        return self.has_open_places or RUNNING_ENTRY.rules.graphs_kept
+
+    def _holds_objects(self, container: Shape) -> bool:
+        flags = IS_MUTABLE | IS_RECURSIVE | HAS_UNDECLARED
+        return any(self._flags[part] & flags for part in self._inside[container])
+
+    def _open_place(self, info: inspect.Type) -> Shape:
+        note, place = note_on(info), self.open.place
+        if note is not None and note.classes:
+            place = self.open.new_place()
+            place.constrain(note)
+        return self._opened(place)
+
+    def _opened(self, shape: Shape) -> Shape:
+        """Note a shape that undeclared_shapes.py has made."""
+        self.has_open_places = True
+        self._inside[shape], self._flags[shape] = [], OPEN_FLAGS
+        return shape
+
+    def _subclasses(self, choices: list[Member]) -> list[Shape]:
+        """Return the shapes of the app's subclasses of the record classes among `choices`, apart
+        from the subclasses that are choices themselves."""
+        if not self._admits_subclasses:
+            return []
+        records = [each.info for each in choices if type(each.info) is inspect.DataclassType]
+        named = [get_origin(info.cls) or info.cls for info in records]
+        found = dict.fromkeys(each for cls in named for each in self.names.subclasses(cls))
+        shapes = (
+            self._subclass(cls)
+            for cls in found
+            if cls not in named and "__actor__" not in vars(cls)
+        )
+        return [*filter(None, shapes)]
+
+    def _subclass(self, cls: type) -> Shape | None:
+        if cls in self.classes:
+            return self.classes[cls]
+        if is_declared_subclass(cls):
+            self.has_undeclared_sets |= "__holds_sets__" in vars(cls)
+            return self._value(inspect.type_info(cls))
+        shape = self.open[cls]
+        self.has_undeclared_sets |= shape is not None
+        return shape and self._opened(shape)
+
+    def _value(self, info: inspect.Type, choice: Member | None = None) -> Shape:
+        is_container = class_of_values(info) in CONTAINERS
+        constraints = choice.constraints if choice and is_container else ()
+        key = hint_of(info), constraints, zones_needed(info)
+        if key in self._known:
+            return self._known[key]
+        shape = self._known[key] = Shape()
+        if choice and any(each.tests for each in constraints):  # It may change in place.
+            shape.constrain(StateCheck([choice]))
+        if isinstance(info, TypedDictType):
+            return self._typed_dict(shape, info)
+        if isinstance(info, inspect.DataclassType):
+            cls = get_origin(info.cls) or info.cls
+            self.classes[cls] = shape
+            self._declare(cls)
+            if "__actor__" in vars(cls) and holds_undeclared(cls):
+                shape.extend(traits=Trait.HAS_SERIALS)
+            return self._record(shape, cls, info)
+        if isinstance(info, inspect.EnumType | NamedTupleType):
+            self._declare(info.cls)
+        if cls := info.cls if isinstance(info, inspect.EnumType) else scalar_class(info):
+            if cls is Decimal:
+                shape.extend(traits=Trait.HAS_NO_PARTS)
+            # `holds` says here whether equal values are indistinguishable.
+            return self._define(shape, Kind.LEAF, cls, holds=cls is not Decimal)
+        kind, cls, inside = _container(info)
+        parts: list[Part] = [(self._declared(inner), "", None) for inner in inside]
+        lengths = getattr(info, "min_length", None) or 0, getattr(info, "max_length", None)
+        if kind is Kind.TUPLE:
+            lengths = len(parts), len(parts)
+        if isinstance(info, DequeType | MappingType | NamedTupleType):
+            self._converted.add(shape)
+        collection = info.collection if isinstance(info, DequeType | MappingType) else None
+        check = collection.check if collection and collection.is_state else None
+        if collection and collection.is_state:
+            self._collections[shape] = collection
+        if check and cls is Counter:
+            check = check_counter
+        return self._define(shape, kind, cls, parts, function=check, lengths=lengths)
+
+    def _declare(self, cls: type) -> None:
+        if self._names is not None:
+            self._names.declare(cls)
+
+    def _record(self, shape: Shape, cls: type, info: inspect.DataclassType) -> Shape:
+        flag = CLASS_FLAGS[len(self._class_flags) % len(CLASS_FLAGS)]
+        flag = self._class_flags.setdefault(cls, flag)
+        fields = self._fields[cls] = [
+            (
+                self._declared(each.type, is_field=True),
+                intern(each.name),
+                slot_owner(cls, each.name),
+            )
+            for each in info.fields
+        ]
+        self._define(
+            shape, Kind.OBJECT, cls, fields, holds=flag, function=validator(cls, self._is_state)
+        )
+        may_share = self._holds_undeclared or self._admits_subclasses
+        is_value = is_frozen(cls) and not (may_share and cls.__eq__ is object.__eq__)
+        self._flags[shape] = flag | HAS_RECORDS | (IS_FROZEN if is_value else IS_MUTABLE)
+        if cls.__dictoffset__ and attrs.has(cls):
+            self._flags[shape] |= HAS_OPEN_DICT
+        return shape
+
+    def _typed_dict(self, shape: Shape, info: TypedDictType) -> Shape:
+        """Define the shape of a TypedDict, whose parts `value_place` in shape.h explains."""
+        names = tuple(field.name for field in info.fields)
+        required = [field.name for field in info.fields if field.required]
+
+        def check_keys(value: dict[Any, Any]) -> None:
+            for name in (name for name in required if name not in value):
+                raise TypeError(f"the key {name!r} of {info.cls.__qualname__} is missing")
+            for name in (name for name in value if name not in names):
+                raise TypeError(f"{info.cls.__qualname__} has no key {shown(name)}")
+
+        key, other = (
+            self._declared(inspect.LiteralType(names)),
+            self._define(Shape(), Kind.ANYTHING, None),
+        )
+        parts: list[Part] = [(key, "", None), (other, "", None)]
+        parts += [(self._declared(field.type), intern(field.name), None) for field in info.fields]
+        lengths = len(required), None
+        self._define(shape, Kind.DICT, dict, parts, function=check_keys, lengths=lengths)
+        self._flags[shape] |= HAS_RECORDS
+        return shape
+
+    def _define(
+        self,
+        shape: Shape,
+        kind: Kind,
+        cls: type | None,
+        parts: Iterable[Part] = (),
+        holds: int = 0,
+        function: object = None,
+        lengths: tuple[int, int | None] = (0, None),
+    ) -> Shape:
+        parts = tuple(parts)
+        define(shape, kind, cls, parts, holds, function, lengths)
+        if kind is Kind.DICT:
+            self._keys.append(parts[0][0])
+        self._inside[shape] = [part for part, _, _ in parts]
+        self._flags[shape] = IS_MUTABLE | HAS_CONTAINERS if cls in CONTAINERS else 0
+        return shape
+
+    def _spread_flags(self) -> None:
+        """Give each shape the flags of everything inside it, except HAS_OPEN_DICT and IS_FROZEN."""
+        below = {shape: self._below(shape) for shape in self._inside}
+        own = {
+            shape: flags | (IS_RECURSIVE if shape in below[shape] else 0)
+            for shape, flags in self._flags.items()
+        }
+        if self._names is not None:
+            recursive = (shape for shape, flags in own.items() if flags & IS_RECURSIVE)
+            mutable_keys = (
+                key for key in self._keys if any(own[each] & IS_MUTABLE for each in below[key])
+            )
+            for shape in (*recursive, *mutable_keys):
+                own[shape] |= NEEDS_OWNER
+        for shape, others in below.items():
+            for other in (shape, *others):
+                self._flags[shape] |= own[other] & ~(HAS_OPEN_DICT | IS_FROZEN)
+            shape.set_flags(self._flags[shape])
+
+    def _guard_fields(self) -> None:
+        """Mark the mutable fields whose changes a record's hook or validator has to see. Actors
+        need no marks, since every way into an actor passes its hook."""
+        for cls, fields in self._fields.items():
+            for number, (place, name, _) in enumerate(fields):
+                is_seen = is_validated(cls, name) or may_be_validated_by_others(cls)
+                if "__actor__" in vars(cls) or not (is_seen and self._flags[place] & IS_MUTABLE):
+                    continue
+                self.classes[cls].extend(guarded_field=number)
+                inside = {place, *self._below(place)}
+                if any(
+                    self._flags[each] == OPEN_FLAGS and not self._inside[each] for each in inside
+                ):
+                    inside.add(self.open.dict)  # This shape stands for all undeclared values.
+                for shape in inside:
+                    shape.extend(traits=Trait.IS_GUARDED)
+
+    def _below(self, shape: Shape) -> set[Shape]:
+        reached, waiting = set[Shape](), [shape]
+        while waiting:
+            new = set(self._inside[waiting.pop()]) - reached
+            reached |= new
+            waiting += new
+        return reached
+
+
+@lru_cache(CLASSES_MAX)
+def message_shape(cls: type) -> Shape | None:
+    """Return the shape of a message class, or None if it can have none. `Shape.fits` and
+    `Shape.deviations` let most messages skip the checks in Python."""
+    if holds_models(cls) or holds_any(cls):
+        return None
+    try:
+        return Shapes([cls]).classes[cls]
+    except Exception:  # noqa: BLE001 (such as a type that only a message may hold)
+        return None
+
+
+@cache
+def prepare_process() -> None:
+    """Set up what all transactions of a process share."""
+    tracked.intercept_libraries()
+    _prepare_graphs()
+
+
+@cache
+def _prepare_graphs() -> None:
+    """Give C its callbacks and provisional shapes for graphs. This is separate from
+    `prepare_process`, since a serialized graph may be read before any transaction runs."""
+    _native.prepare_graphs(member_order.ordered)
+    _native.judge_keys_with(member_order.cannot_change)
+    _native.describe_conflicts_with(conflicts.error_for)
+    anything: Part = Shape(), "", None
+    define(anything[0], Kind.ANYTHING, None, holds=sum(KINDS.values()))
+    for cls, kind in CONTAINERS.items():
+        provisional = define(shape := Shape(), kind, cls, (anything, anything))
+        if cls is Counter:
+            NEW_COUNTERS.add(provisional)
+        _native.set_provisional_shape(shape)
+
+
+def _container(info: inspect.Type) -> tuple[Kind, type, tuple[inspect.Type, ...]]:
+    if hint := table_hint(info):
+        return Kind.TABLE, Table, inspect.multi_type_info(list(get_args(hint)))
+    match info:
+        case DequeType():
+            return Kind.DEQUE, deque, (info.item_type,)
+        case MappingType():
+            return Kind.DICT, info.collection.cls, (info.key_type, info.value_type)
+        case NamedTupleType():
+            return Kind.TUPLE, info.cls, info.item_types
+        case inspect.ListType():
+            return Kind.LIST, list, (info.item_type,)
+        case inspect.SetType():
+            return Kind.SET, set, (info.item_type,)
+        case inspect.FrozenSetType():
+            return Kind.FROZENSET, frozenset, (info.item_type,)
+        case inspect.VarTupleType():
+            return Kind.SEQUENCE, tuple, (info.item_type,)
+        case inspect.TupleType():
+            return Kind.TUPLE, tuple, info.item_types
+        case inspect.DictType():
+            return Kind.DICT, dict, (info.key_type, info.value_type)
+        case _:
+            raise AssertionError(f"a field of type {info!r} passed the checks")
+
+
+def _has_declared_type(cls: type, field: str, value: object) -> bool:
+    """Whether the value would fit the field if that had no constraints."""
+    try:
+        converter(get_type_hints(cls)[field], is_state=False)(value)
+    except TypeError:
+        return False
+    return True
+
+
+def _is_of_declared_class(cls: type, field: str, value: object) -> bool:
+    """Return whether the field declares the value's class, so that only its contents can be
+    wrong."""
+    hint = get_type_hints(cls)[field]
+    choices = get_args(hint) if get_origin(hint) in (Union, UnionType) else (hint,)
+    return any((get_origin(choice) or choice) is type(value) for choice in choices)
+
+
+def _problem_of_default(error: Exception) -> str:
+    """Reword a command's error for a default, which cannot use the context that the error
+    recommends."""
+    problem = str(error).replace("use context.now, or add tzinfo", "add tzinfo=UTC, or use None")
+    return f"holds a wrong value: {problem}"
+
+
+def hint_of(info: inspect.Type) -> Any:
+    """Turn msgspec's description of a type back into a type hint."""
+    if note := note_on(info):
+        return Annotated[Any, msgspec.Meta(extra={NOTE: note})]
+    if isinstance(info, inspect.AnyType):
+        return Any
+    if isinstance(info, inspect.CustomType) and info.cls in DATES:
+        return info.cls
+    if isinstance(info, inspect.Metadata) and (own := constraints_in(info)):
+        rest = {name: note for name, note in extra_of(info).items() if name not in own}
+        inner = hint_of(inspect.Metadata(info.type, extra=rest))
+        return Annotated[inner, msgspec.Meta(extra=own)]
+    if isinstance(info, inspect.Metadata) and not table_hint(info):
+        return hint_of(info.type)
+    info = described(info)
+    if isinstance(info, DequeType | MappingType):
+        return info.collection
+    if items := table_hint(info):
+        return cast(Any, Table)[get_args(items)]
+    if isinstance(info, inspect.UnionType):
+        return cast(Any, Union)[tuple(map(hint_of, info.types))]
+    if isinstance(info, inspect.CustomType) and is_tagged_union(info.cls):
+        return info.cls
+    if isinstance(info, inspect.LiteralType):
+        return cast(Any, Literal)[info.values]
+    if isinstance(info, inspect.DataclassType | inspect.EnumType | NamedTupleType):
+        return info.cls
+    hint: Any = scalar_class(info)
+    if hint is None:
+        kind, cls, inside = _container(info)
+        arguments = (*map(hint_of, inside), *([...] if kind is Kind.SEQUENCE else []))
+        hint = cast(Any, cls)[arguments]
+    limits = limits_of(info)
+    return Annotated[hint, msgspec.Meta(**limits)] if limits else hint
+
+
+def slot_owner(cls: type, name: str) -> type | None:
+    """The class that has the slot of this field; None if the field is in a `__dict__`."""
+    for base in cls.__mro__:
+        attribute = vars(base).get(name)
+        if isinstance(attribute, MemberDescriptorType):
+            return attribute.__objclass__
+        if name in vars(base).get("__watched_slots__", {}):
+            return vars(base)["__watched_slots__"][name]
+    return None
+
+
+def track_field(cls: type, name: str, owner: type | None, reads: Reads = Reads.NEVER) -> None:
+    """Log the writes to a field; if it is validated, its reads too."""
+    attribute = vars(cls).get(name)
+    if isinstance(attribute, _native.TrackedAttribute):
+        return
+    if owner is not None and not reads:
+        slot = next(vars(base)[name] for base in cls.__mro__ if name in vars(base))
+        if isinstance(slot, MemberDescriptorType):
+            _native.track_slot(slot)
+        return
+    if owner is not None:
+        cls.__watched_slots__ = {**vars(cls).get("__watched_slots__", {}), name: owner}  # type: ignore[attr-defined]
+    default = [getattr(cls, name)] if owner is None and hasattr(cls, name) else []
+    setattr(cls, name, _native.TrackedAttribute(name, owner, reads, *default))

@@ -1,0 +1,58 @@
+"""Copies a stored constant that has no heir (undeclared/naming/succession.py) into the classes of a new build.
+
+A rollback to a build that names no such constants keeps the copy. In any other release, the copy only
+gives an upcaster the old content, and the release is refused if the actor still holds it afterwards.
+"""
+
+import re
+from collections.abc import Callable, Iterable
+
+from ... import _native
+from ...declared.shapes import Shapes
+from ..naming.succession import Succession
+from ..serializing.graph_format import Forms, Layout, layouts_of
+from .adaptation import Unreadable
+
+NAMES_SHOWN_MAX = 5
+TABLE = re.compile(r"[\w.]+")
+
+
+def read_copy(
+    name: str, succession: Succession, former: Shapes, reading_of: Callable[[Layout], object]
+) -> object:
+    """Write the former build's constant by its content, and read that with `reading_of`."""
+    constants = succession.to_copy_with(succession.constant_named(name))
+    _native.mark_named(constants, False)
+    try:
+        found, count, entries = _native.write_heap([constants[0]], Forms(former))
+    except TypeError as error:
+        raise Unreadable(f"the constant {shown_name(name)} cannot be copied: {error}") from error
+    finally:
+        _native.mark_named(constants)
+    readings = tuple(map(reading_of, layouts_of(found)))
+    return _native.read_heap(memoryview(entries), count, readings)[0]
+
+
+def shown_name(name: str) -> str:
+    """Write a stored name as `App(follow=...)` takes it."""
+    return name.replace(":", ".", 1)
+
+
+def refusal_of_changed(names: Iterable[str], succession: Succession) -> Unreadable:
+    """Make the error for stored constants whose names have other content in the new build."""
+    names = sorted(names)
+    shown = ", ".join(map(shown_name, names[:NAMES_SHOWN_MAX]))
+    others = " and others" if len(names) > NAMES_SHOWN_MAX else ""
+    lasting = (shown_name(name) for name in names if not succession.has_position(name))
+    tables = dict.fromkeys(match[0] for name in lasting if (match := TABLE.match(name)))
+    remedy = (
+        "to keep the stored content, leave it under its name and give the new content another name, "
+        "or store a `copy.copy` of it in an upcaster"
+    )
+    if tables:
+        listed = ", ".join(f'"{table}"' for table in [*tables][:NAMES_SHOWN_MAX])
+        remedy = f"to give stored objects the new content, write App(follow=[{listed}]); {remedy}"
+    if any(map(succession.has_position, names)):
+        remedy += "; a position in a list never follows, so add new items at the list's end"
+    problem = f"it holds the constant {shown}{others}, whose content has changed"
+    return Unreadable(f"{problem}: {remedy}", has_remedy=True)

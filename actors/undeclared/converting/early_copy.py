@@ -1,0 +1,98 @@
+"""Converts a huge actor for another build in steps, between which commands go on changing it.
+
+A *round* writes the actor, and reads and checks each object that is new or has changed since the
+round before. The first round runs before the switch, and leaves a copy that mixes the states of
+different times. So no object is hashed until the second round, which runs at the switch. Then the
+copy equals what converting the final actor in one step would give. Only then is the *border*
+checked: the actor, and the values that it declares.
+
+This only saves time. It gives up if anything is wrong, or if any object but the actor needs an
+`Adaptation`. The ordinary conversion then runs, and decides the outcome.
+"""
+
+from collections.abc import Callable, Iterator
+
+from ... import _native
+from ..serializing.graph_format import Forms, layouts_of
+from ..serializing.loading import Loading, Reading
+from .adaptation import Unreadable
+
+STEP_ENTRIES = 1_024
+
+
+class EarlyCopy:
+    """The copy of one actor that is made for another build ahead of the switch."""
+
+    def __init__(self, actor: object, forms: Forms, loading: Loading) -> None:
+        self.actor = actor
+        self.loading = loading
+        self.has_steps = True
+        """Whether a round is under way."""
+        self._rounds: _Rounds | None = _Rounds(actor, forms, loading)
+        """The state of the rounds; None once the copy has given up."""
+        self._steps = self._rounds.steps(is_last=False)
+
+    def step(self) -> None:
+        """Go on with the round."""
+        try:
+            next(self._steps)
+        except StopIteration:
+            self.has_steps = False
+        except MemoryError:
+            raise
+        except Exception:  # noqa: BLE001 (the new build's classes may raise anything)
+            self.has_steps = False
+            self._rounds = None
+
+    def finish(self) -> object | None:
+        """Run the last round, and return the actor as the new build reads it, or None if the copy
+        has given up. The caller has to check and adopt the actor's border."""
+        assert not self.has_steps
+        if self._rounds is not None:
+            self._steps = self._rounds.steps(is_last=True)
+            self.has_steps = True
+        while self.has_steps:
+            self.step()
+        rounds, self._rounds = self._rounds, None
+        return None if rounds is None else rounds.copy.take()
+
+
+class _Rounds:
+    """The state that the rounds share. It does not hold their generator, since that reference cycle
+    would outlast the release."""
+
+    def __init__(self, actor: object, forms: Forms, loading: Loading) -> None:
+        self.copy = _native.HeapCopy(actor, forms)
+        self._loading = loading
+        self._readings: list[Reading] = []
+
+    def steps(self, *, is_last: bool) -> Iterator[None]:
+        """Run one round, and yield after each step."""
+        copy = self.copy
+        copy.begin_round()
+        yield from self._stage(self._write)
+        copy.begin_reading(tuple(self._readings), self._loading.shapes.open.place)
+        yield from self._stage(copy.empty)
+        yield from self._stage(copy.fill)
+        if is_last:
+            copy.hash_keys()
+        yield from self._stage(copy.claim)
+        yield from self._stage(copy.adopt)
+        yield from self._stage(copy.confirm)
+        if is_last:
+            self._loading.finish({})
+            self._loading.find_dropped_values(copy.originals)
+
+    def _stage(self, run: Callable[[int, int], None]) -> Iterator[None]:
+        start = 0
+        while start < self.copy.count():  # The count grows while the entries are written.
+            run(start, start + STEP_ENTRIES)
+            start += STEP_ENTRIES
+            if not self._loading.keeps_contents:
+                raise Unreadable("the new build does not take all objects as they are")
+            yield
+
+    def _write(self, start: int, end: int) -> None:
+        self.copy.write(start, end)
+        new_layouts = layouts_of(self.copy.layouts()[len(self._readings) :])
+        self._readings += map(self._loading.reading_of, new_layouts)

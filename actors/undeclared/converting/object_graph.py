@@ -1,0 +1,130 @@
+"""Takes the objects of an actor apart, for the steps of a release that follow single references.
+
+No code of the app runs, apart from the hashing of keys that are plain values.
+"""
+
+# pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
+# pyright: reportUnknownVariableType=false
+
+from collections import Counter, deque
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from enum import IntEnum, auto
+from types import MethodType, ModuleType
+from typing import Any
+
+from ... import _native
+from ...declared.shapes import Shapes
+from ...table import Table
+from ..naming.names import CODE, SCALARS
+from ..storable import kinds
+from ..storable.buffers import is_buffer_class
+from ..storable.leaves import leaf_of
+
+
+class Role(IntEnum):
+    """The role of a part in its holder. It is the first item of a `Label`, and decides the
+    second."""
+
+    ATTRIBUTE = auto()
+    """The label has the attribute's name."""
+    ITEM = auto()
+    """The label has the item's index in a sequence, or its key if that is a plain value."""
+    KEY = auto()
+    """A key that is an object. The label has the position of its entry."""
+    VALUE = auto()
+    """The value of a key that is an object. The label has the position of its entry."""
+    MEMBER = auto()
+    """The label has the member's `id`, since a set has no positions."""
+
+
+Label = tuple[Role, Any]
+Parts = dict[Label, Any]
+
+
+class Anatomy:
+    """Takes the values of one App apart."""
+
+    def __init__(
+        self, shapes: Shapes, attributes_of: Callable[[object], dict[str, Any] | None] | None = None
+    ) -> None:
+        """`attributes_of` returns an object's attributes if they are kept outside of the object, as
+        during upcasting, and None otherwise."""
+        self._shapes = shapes
+        self._attributes_of = attributes_of
+        self._have_parts: dict[type, bool] = dict.fromkeys((*SCALARS, object), False)
+        self._slots: dict[type, dict[str, type]] = {}
+
+    def has_parts(self, value: object) -> bool:
+        """Return whether a value has parts. A leaf, a buffer and anything stored by name have
+        none."""
+        cls = type(value)
+        if cls not in self._have_parts:
+            is_whole = issubclass(cls, (*CODE, ModuleType)) or is_buffer_class(cls)
+            self._have_parts[cls] = not (is_whole or leaf_of(cls))
+        return self._have_parts[cls] and id(value) not in self._shapes.names.constants
+
+    def can_change(self, value: object) -> bool:
+        """Return whether a program can tell two references to this value from two copies of it."""
+        cls = type(value)
+        if issubclass(cls, tuple | frozenset | MethodType):
+            return False
+        return cls.__eq__ is object.__eq__ or not kinds.is_changeless(cls)
+
+    def parts_of(self, value: Any) -> Parts:
+        """Return everything that a value holds directly, by label."""
+        parts: Parts = {(Role.ATTRIBUTE, name): part for name, part in self.attributes(value)}
+        if isinstance(value, dict | Table):
+            entries = dict.items(value) if isinstance(value, dict) else value.items()
+            for at, (key, item) in enumerate(entries):
+                if self.has_parts(key):
+                    parts[Role.KEY, at], parts[Role.VALUE, at] = key, item
+                else:
+                    parts[Role.ITEM, key] = item
+        elif isinstance(value, set | frozenset):
+            parts |= {(Role.MEMBER, id(member)): member for member in value}
+        elif isinstance(value, list | deque | tuple):
+            items = tuple.__iter__(value) if isinstance(value, tuple) else value
+            parts |= {(Role.ITEM, at): item for at, item in enumerate(items)}
+        return parts
+
+    def attributes(self, value: Any) -> Iterator[tuple[str, object]]:
+        """Yield the name and the value of each attribute."""
+        cls = type(value)
+        if cls is MethodType:
+            yield "__self__", value.__self__
+            return
+        if self._attributes_of and (kept := self._attributes_of(value)) is not None:
+            yield from kept.items()
+            return
+        if cls not in self._slots:
+            self._slots[cls] = kinds.slot_owners(cls)
+        for name in self._slots[cls]:
+            with suppress(AttributeError):
+                yield name, object.__getattribute__(value, name)
+        yield from _native.attributes_of(value).items()
+
+
+class ObjectGraph:
+    """A picture of the values with parts that a root leads to, at one moment. All keys are `id`s,
+    and `places` counts the references to each value."""
+
+    def __init__(
+        self, root: object, anatomy: Anatomy, is_opaque: Callable[[object], bool] | None = None
+    ) -> None:
+        """Walk the graph, without looking inside a value for which `is_opaque` is true."""
+        self.root = root
+        self.values: dict[int, Any] = {id(root): root}
+        self.parts: dict[int, Parts] = {}
+        """The parts of each value, limited to the parts that have parts themselves."""
+        self.places = Counter([id(root)])
+        waiting = [root]
+        for holder in waiting:  # The list grows during the loop.
+            found = () if is_opaque and is_opaque(holder) else anatomy.parts_of(holder).items()
+            parts = {label: part for label, part in found if anatomy.has_parts(part)}
+            self.parts[id(holder)] = parts
+            for part in parts.values():
+                self.places[id(part)] += 1
+                if id(part) not in self.values:
+                    self.values[id(part)] = part
+                    waiting.append(part)

@@ -1,0 +1,175 @@
+"""Gives the upcaster of an actor its declared fields as plain values, even if the actor is a graph.
+
+An upcaster expects dicts and lists, as a tree decodes to. It gets those from all actors of a
+version, whether or not an actor shares a record, and whatever fields the class gains later. It gets
+objects only for a field with an undeclared location, and for a field that has no plain form because
+it holds a cycle, a very long chain, or an instance of a subclass.
+
+To *lower* a field is to turn it into plain values, and to *raise* it is to turn it back.
+"""
+
+from collections import Counter
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from datetime import datetime
+from functools import cache
+from typing import Any, get_type_hints
+
+from attrs import Factory, define
+
+from ...codec.integers import decode_any, encode
+from ...codec.records import is_record
+from ...declared.shapes import Shapes
+from ...fields.hooks import state_decoder
+from ...versions import Fields
+from ..naming.names import MISSING, SCALARS
+from ..storable import kinds
+from .object_graph import Anatomy, ObjectGraph
+
+DEPTH_MAX = 500
+REPEATS_MAX = 64
+"""The factor by which a field may grow when its shared objects are written out as a tree. This
+limit and DEPTH_MAX are replicated state."""
+PLAIN = frozenset((*SCALARS, datetime, list, dict))
+ENCODING_ERRORS = (TypeError, ValueError, OverflowError, AttributeError)
+IsStored = Callable[[object], bool]
+"""Whether the actor had an object before its upcasters ran."""
+
+
+def plain_bodies(actor: object, shapes: Shapes, *, is_tree: bool) -> Iterator[tuple[str, bytes]]:
+    """Yield the name and the bytes of each field that has a plain form."""
+    cls = type(actor)
+    for name in kinds.stored_fields(cls):
+        value = getattr(actor, name, MISSING)
+        if value is MISSING or shapes.is_open(cls, name):
+            continue
+        if is_tree or _can_be_tree(value, shapes, cls):
+            with suppress(*ENCODING_ERRORS):  # Without its own build, it may not fit its class.
+                yield name, encode(value)
+
+
+def _has_subclass(graph: ObjectGraph, shapes: Shapes, actor: type) -> bool:
+    bases = (base for cls in {*map(type, graph.values.values())} for base in cls.__mro__[1:])
+    return shapes.may_hold_undeclared(actor) and any(base in shapes.classes for base in bases)
+
+
+def _stored_places(graph: ObjectGraph, shapes: Shapes) -> int:
+    """Count the references as a restored replica has them, where each reference to a value without
+    identity has its own copy."""
+    count, seen, waiting = 1, set[int](), [graph.root]
+    while waiting:
+        for part in graph.parts[id(waiting.pop())].values():
+            count += 1
+            if id(part) not in seen or _is_value(part.__class__, shapes):
+                seen.add(id(part))
+                waiting.append(part)
+    return count
+
+
+def _is_value(cls: type, shapes: Shapes) -> bool:
+    if cls in shapes.classes:
+        return not shapes.has_identity(cls)
+    return issubclass(cls, tuple | frozenset)
+
+
+def _can_be_tree(value: object, shapes: Shapes, actor: type) -> bool:
+    graph = ObjectGraph([value], Anatomy(shapes))
+    if _has_subclass(graph, shapes, actor):
+        return False
+    level, room = [graph.root], REPEATS_MAX * _stored_places(graph, shapes)
+    for _ in range(DEPTH_MAX):
+        room -= sum(len(graph.parts[id(holder)]) for holder in level)
+        if room < 0 or not level:
+            break
+        level = [part for holder in level for part in graph.parts[id(holder)].values()]
+    return not level
+
+
+@define(eq=False)
+class PlainFields:
+    """The declared fields of one actor, on their way through its upcasters."""
+
+    shapes: Shapes
+    actor: type
+    decoder_of: Callable[[str], Callable[[bytes], object]]
+    bodies: dict[str, bytes]
+    """The encoded fields, by the name under which each was stored."""
+    is_tree: bool
+    replaced: Fields = Factory(dict[str, Any])
+    """The stored values of the fields whose objects are not kept."""
+    decoded: Fields = Factory(dict[str, Any])
+    """What the upcasters have returned for the fields that were decoded."""
+    _objects: Fields = Factory(dict[str, Any])
+
+    @property
+    def stored_names(self) -> list[str]:
+        """The stored names of all fields, once `lowered` has run."""
+        return [*self._objects]
+
+    def lowered(self, fields: Fields) -> Fields:
+        """Return the stored fields in the form in which the first upcaster gets them."""
+        self._objects = fields
+        self.replaced = {name: decode_any(body) for name, body in self.bodies.items()}
+        return fields | {name: decode_any(body) for name, body in self.bodies.items()}
+
+    def raised(
+        self, result: Fields, new_names: list[str], anatomy: Anatomy, is_stored: IsStored
+    ) -> Fields:
+        """Turn the last upcaster's result back into objects, and give its fields the
+        `new_names`."""
+        places = cache(lambda: ObjectGraph(result, anatomy).places)
+        raised: Fields = {}
+        for (name, value), field in zip(result.items(), new_names, strict=True):
+            raised[field] = value
+            if name in self.replaced and self._keeps_objects(name, field, value):
+                del self.replaced[name]
+                raised[field] = self._objects[name]
+            elif self._needs_decoder(field, value, anatomy, is_stored, places):
+                self.decoded[name] = value
+                raised[field] = self.decoder_of(field)(encode(value))
+        return raised
+
+    def _keeps_objects(self, name: str, field: str, value: object) -> bool:
+        """Tell whether a field keeps its loaded objects. A field that the upcasters have left alone
+        is treated as if there were no upcasters."""
+        is_declared = self._is_field(field) and not self.shapes.is_open(self.actor, field)
+        with suppress(*ENCODING_ERRORS):
+            is_untouched = encode(value) == encode(self.replaced[name])
+            return is_untouched and not (self.is_tree and is_declared)
+        return False
+
+    def _is_field(self, name: str) -> bool:
+        return name in kinds.stored_fields(self.actor)
+
+    def _needs_decoder(
+        self,
+        field: str,
+        value: object,
+        anatomy: Anatomy,
+        is_stored: IsStored,
+        places: Callable[[], Counter[int]],
+    ) -> bool:
+        """Tell whether a returned field should be decoded, which turns its dicts into records.
+        Decoding would also copy objects and forget their classes, so it is skipped where that
+        matters."""
+        if not self._is_field(field):
+            return False
+        graph = ObjectGraph([value], anatomy, is_stored)
+        _, *inner = graph.values.values()
+        if any(map(is_stored, inner)):
+            return False
+        if self.shapes.is_open(self.actor, field):
+            parts = (
+                part for each in graph.values.values() for part in anatomy.parts_of(each).values()
+            )
+            is_plain = PLAIN.issuperset(map(type, parts))
+            return is_plain and not any(places()[id(each)] > 1 for each in inner)
+        records = (each for each in inner if is_record(each.__class__) and anatomy.can_change(each))
+        shares_records = any(places()[id(each)] > 1 for each in records)
+        is_copy_wrong = shares_records and not self.is_tree
+        return not (is_copy_wrong or _has_subclass(graph, self.shapes, self.actor))
+
+
+def field_decoder(actor: type, field: str) -> Callable[[bytes], object]:
+    """Return the decoder for the plain value of one field."""
+    return state_decoder(get_type_hints(actor, include_extras=True)[field])

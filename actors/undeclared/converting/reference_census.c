@@ -1,0 +1,122 @@
+/* Counts the places of each entry of a heap, by writing it and dropping the bytes. It keeps alive all that it has met.
+ *
+ * It runs only between commands, so no undo log is active.
+ */
+#include "serialized_graph.h"
+
+enum { CAPACITY_FIRST = 64 };
+
+struct census {
+    PyObject_HEAD
+    struct writer writer;
+    struct object_map values; /* see `struct writer` */
+    size_t *places;           /* by number */
+    size_t count, capacity;
+};
+
+/* The writer's `on_reference`. */
+static int count_place(void *context, size_t number)
+{
+    struct census *self = context;
+    if (number == self->capacity) {
+        size_t capacity = self->capacity ? 2 * self->capacity : CAPACITY_FIRST;
+        size_t *places = realloc(self->places, capacity * sizeof *places);
+        if (!places)
+            return PyErr_NoMemory() != NULL;
+        self->places = places;
+        self->capacity = capacity;
+    }
+    if (number == self->count) {
+        self->places[number] = 0;
+        self->count++;
+    }
+    self->places[number]++;
+    return 1;
+}
+
+static int count_places(struct census *self, PyObject *root, PyObject *forms, PyObject *barrier)
+{
+    struct writer *writer = &self->writer;
+    writer->on_reference = count_place;
+    writer->context = self;
+    writer->values = &self->values;
+    int done = start_writer(writer, forms, root) && count_place(self, 0);
+    for (Py_ssize_t at = 0; done && at < Py_SIZE(writer->entries); at++) {
+        PyObject *entry = PyList_GET_ITEM(writer->entries, at);
+        done = entry == barrier || write_entry(writer, entry);
+        writer->at = writer->start;
+    }
+    return done;
+}
+
+static size_t places_of(const struct census *self, PyObject *object)
+{
+    const struct mapped *entry = find_object(&self->writer.numbers, object, 0, NULL);
+    return entry ? self->places[entry->number] : 0;
+}
+
+/* For Python */
+
+static PyTypeObject *census_type;
+
+static PyObject *has_met(PyObject *object, PyObject *value)
+{
+    const struct census *self = (struct census *)object;
+    return PyBool_FromLong(places_of(self, value) || find_object(&self->values, value, 0, NULL));
+}
+
+static PyObject *list_entries(PyObject *self, PyObject *Py_UNUSED(unused)) { return PySequence_List(((struct census *)self)->writer.entries); }
+
+static PyObject *is_sharing_kept_in(PyObject *object, PyObject *arguments)
+{
+    const struct census *self = (struct census *)object;
+    PyObject *later;
+    if (!PyArg_ParseTuple(arguments, "O!", census_type, &later))
+        return NULL;
+    for (size_t number = 0; number < self->count; number++) {
+        PyObject *entry = PyList_GET_ITEM(self->writer.entries, (Py_ssize_t)number);
+        if (self->places[number] > 1 && places_of((struct census *)later, entry) < self->places[number])
+            Py_RETURN_FALSE;
+    }
+    Py_RETURN_TRUE;
+}
+
+static PyObject *new_census(PyTypeObject *class, PyObject *arguments, PyObject *Py_UNUSED(names))
+{
+    PyObject *root, *forms, *barrier = NULL;
+    if (!PyArg_ParseTuple(arguments, "OO!|O", &root, &PyDict_Type, &forms, &barrier))
+        return NULL;
+    PyObject *new_object = PyType_GenericAlloc(class, 0);
+    if (new_object && !count_places((struct census *)new_object, root, forms, barrier))
+        Py_CLEAR(new_object);
+    return new_object;
+}
+
+static void end_census(PyObject *object)
+{
+    struct census *self = (struct census *)object;
+    end_writer(&self->writer);
+    free_objects(&self->values);
+    free(self->places);
+    end_instance(object);
+}
+
+int add_heap_census(PyObject *module)
+{
+    static PyMethodDef methods[] = {
+        {"has", has_met, METH_O, "(value that is no leaf): whether the root leads to it."},
+        {"entries", list_entries, METH_NOARGS, "In the order of a heap."},
+        {"is_sharing_kept_in", is_sharing_kept_in, METH_VARARGS, "(later census): whether no entry with several places has lost one."},
+        {NULL, NULL, 0, NULL},
+    };
+    static PyType_Slot slots[] = {
+        {Py_tp_doc, "(root, forms by class, barrier=None): of all that the root leads to, without entering the barrier. It raises what `write_heap` would."},
+        {Py_tp_new, new_census},
+        {Py_tp_dealloc, end_census},
+        {Py_tp_methods, methods},
+        {0, NULL},
+    };
+    static PyType_Spec spec = {.name = "leftfold.actors._native.Census", .basicsize = sizeof(struct census), .slots = slots};
+    census_type = (PyTypeObject *)PyType_FromSpec(&spec);
+    return census_type && PyModule_AddType(module, census_type) == 0;
+}

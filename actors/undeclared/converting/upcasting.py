@@ -1,0 +1,179 @@
+"""Runs the upcasters of a release on one serialized graph, after loading.py has linked its objects.
+
+An upcaster with `of=` runs once for each object of its class. The actor's own upcasters get its
+declared fields as plain values (plain_fields.py). Either way, shared objects stay shared
+(sharing.py).
+
+Following each shared object takes ten times as long as all else, and few upcasters replace one. So
+a first attempt only counts references, in C. If a shared object has lost a reference, the caller
+reads the graph again for a second attempt, which follows each object.
+"""
+
+import decimal
+from functools import cached_property
+from typing import Any
+
+from attrs import Factory, define
+
+from ... import _native
+from ...errors import UpcastFailed
+from ...versions import Fields, Versions
+from ..serializing.graph_format import Forms
+from ..serializing.loading import Loading, renamed
+from ..storable import kinds
+from .adaptation import Adaptation
+from .object_graph import Anatomy, ObjectGraph
+from .plain_fields import IsStored, PlainFields
+from .sharing import Sharing
+
+
+class SharingAtRisk(Exception):
+    """A shared object may have lost a reference, so the quick attempt cannot be trusted."""
+
+
+@define(eq=False)
+class Upcasting:
+    """The upcasting of one actor, from the version in which it was stored."""
+
+    instance: object
+    loading: Loading
+    versions: Versions
+    steps: range
+    plain: PlainFields | None
+    """The actor's fields as plain values; None if all steps have `of=`."""
+    forms: Forms
+    _stored: dict[int, Fields] = Factory(dict[int, Fields])
+    """The attributes of each object before its first upcaster, by the object's `id`."""
+
+    @cached_property
+    def _adaptations(self) -> dict[int, Adaptation]:
+        """The adaptation of each object, by the object's `id`."""
+        return {identity: each for each in self.loading.adaptations for identity in each.objects}
+
+    @cached_property
+    def _anatomy(self) -> Anatomy:
+        return Anatomy(self.loading.shapes, self._attributes_of)
+
+    def _attributes_of(self, value: object) -> Fields | None:
+        adaptation = self._adaptations.get(id(value))
+        return adaptation and adaptation.objects[id(value)][1]
+
+    def run_counting_places(self) -> None:
+        """Run the upcasters and finish the loading. Raises SharingAtRisk if a shared object may
+        have lost a reference."""
+        homeless = (value for each in self.loading.adaptations for value in each.homeless_values())
+        before = self._census_of([self.instance, *homeless])
+        self._upcast(before.has)
+        if not before.is_sharing_kept_in(self._census_of([self.instance])):
+            raise SharingAtRisk
+        self._finish()
+
+    def run_following_sharing(self) -> None:
+        """Run the upcasters, reunite shared objects, and finish the loading. Raises UpcastFailed or
+        Unreadable."""
+        sharing = Sharing(self.instance, self._anatomy)
+        self._upcast(sharing.had)
+        sharing.restore(self._reinterpreted(), self._set_attribute)
+        self._finish()
+
+    def _reinterpreted(self) -> set[str]:
+        upcasters: list[Any] = [self.versions.steps[step][1] for step in self.steps]
+        return {name for each in upcasters for name in each.__reinterprets__}
+
+    def _finish(self) -> None:
+        if self.plain and self.plain.replaced:
+            self._forget_replaced_records()
+        self.loading.finish(self._stored)
+
+    def _census_of(self, root: object) -> _native.Census:
+        try:
+            return _native.Census(root, self.forms)
+        except MemoryError:
+            raise
+        except Exception as error:  # An object may be incomplete, or wait to be replaced.
+            raise SharingAtRisk from error
+
+    def _upcast(self, is_stored: IsStored) -> None:
+        self._check_order()
+        fields = self._lowered(self.plain) if self.plain else {}
+        with decimal.localcontext():  # Replicas convert in different orders and slices.
+            for step in self.steps:
+                if cls := self.versions.class_upcast_from(step):
+                    self._upcast_objects(step, cls)
+                else:
+                    fields = self._upcast_actor(step, fields)
+        if self.plain:
+            self._raise(self.plain, fields, is_stored)
+
+    def _check_order(self) -> None:
+        """Refuse a release that combines an upcaster of the actor with one for a declared class.
+        The actor's upcaster would get the records without the other's work, or would undo that
+        work."""
+        classes = [*map(self.versions.class_upcast_from, self.steps)]
+        declared = self.loading.shapes.classes
+        for step, cls in zip(self.steps, classes, strict=True):
+            if cls and None in classes and any(issubclass(each, cls) for each in declared):
+                first = step if step > self.steps.start else self.steps[classes.index(None)]
+                raise UpcastFailed(
+                    f"{self.versions.steps[step][0]} converts a declared class, which one release "
+                    f"cannot combine with an upcaster of the actor: release version {first} first"
+                )
+
+    # Objects
+
+    def _upcast_objects(self, step: int, cls: type) -> None:
+        for adaptation in (each for each in self.loading.adaptations if issubclass(each.cls, cls)):
+            for identity, (instance, attributes) in [*adaptation.objects.items()]:
+                self._stored.setdefault(identity, attributes)
+                adaptation.give(instance, self.versions.lift_objects(step, dict(attributes)))
+
+    def _set_attribute(self, holder: object, name: str, value: object) -> None:
+        if adaptation := self._adaptations.get(id(holder)):
+            adaptation.give(holder, adaptation.objects[id(holder)][1] | {name: value})
+        elif name in kinds.slot_owners(type(holder)):
+            object.__setattr__(holder, name, value)
+        else:
+            _native.attributes_of(holder)[name] = value
+
+    # The actor
+
+    def _lowered(self, plain: PlainFields) -> Fields:
+        """Lower the actor's fields. As in a tree, they still have the names under which they were
+        stored."""
+        adaptation = self._adaptations[id(self.instance)]
+        attributes = self._stored[id(self.instance)] = adaptation.objects[id(self.instance)][1]
+        return plain.lowered(dict(zip(adaptation.stored_names, attributes.values(), strict=True)))
+
+    def _upcast_actor(self, step: int, fields: Fields) -> Fields:
+        assert self.plain is not None
+        bodies = self.plain.bodies
+        objects = [name for name in self.plain.stored_names if name not in bodies]
+        try:
+            return self.versions.lift_objects(step, fields, plain=fields.keys() - objects)
+        except UpcastFailed as error:
+            if not (objects and isinstance(error.__cause__, TypeError | AttributeError)):
+                raise
+            raise UpcastFailed(
+                f"{error}. It gets objects and not dicts in {', '.join(objects)}, for an undeclared "
+                "value, a subclass or a cycle: convert a class with @upcast(..., of=ThatClass)"
+            ) from error
+
+    def _raise(
+        self, plain: PlainFields, result: Fields, is_stored: IsStored, former: type | None = None
+    ) -> None:
+        names = renamed(result, type(self.instance), former)
+        raised = plain.raised(result, names, self._anatomy, is_stored)
+        self._adaptations[id(self.instance)].give(self.instance, raised)
+        self.loading.replaced, self.loading.decoded = plain.replaced, plain.decoded
+
+    def _forget_replaced_records(self) -> None:
+        """Stop adapting the records that the actor no longer holds. They were checked as plain
+        values, and need not fit their classes. The actor itself is never replaced, so the long walk
+        is skipped if no other record is adapted."""
+        actor = type(self.instance)
+        records = [
+            each for each in self.loading.adaptations if each.is_declared and each.cls is not actor
+        ]
+        kept = ObjectGraph(self.instance, self._anatomy).values if records else ()
+        for each in records:
+            each.objects = {key: found for key, found in each.objects.items() if key in kept}

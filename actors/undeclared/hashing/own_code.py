@@ -1,0 +1,90 @@
+"""Prepares the app's own modules and classes for actors that are graphs (graph.h).
+
+An object's address differs between replicas, so a handler must not learn it from `repr`, `id` or
+`hash`. And keys that could become equal must be found. Both need changes to the app's classes,
+which are the same in each process. Python's own classes are left alone. Each step may be repeated,
+for another App or for classes that a module has defined since.
+"""
+
+# pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
+# pyright: reportUnknownVariableType=false, reportUnknownLambdaType=false
+
+from collections.abc import Callable, Hashable
+from functools import wraps
+from types import FunctionType
+from typing import Any
+
+from ... import _native
+from ..naming.names import Names
+from ..storable.kinds import is_compiled
+
+MARK = "__refuses_id__"
+"""The global that marks a module as the app's own. addresses.c looks for it in the running code."""
+
+
+def admit_probes(names: Names) -> None:
+    """Prepare the classes with an `__eq__` in Python for colliding_keys.c, which finds colliding
+    keys."""
+    for cls in _own_classes(names):
+        if issubclass(cls, Hashable) and type(cls.__eq__) is FunctionType:
+            _native.admit_probes(cls)
+
+
+def _own_classes(names: Names) -> list[type]:
+    members = (value for module in names.modules.values() for value in vars(module).values())
+    classes = (*names.classes.values(), *(each for each in members if issubclass(type(each), type)))
+    return [
+        cls
+        for cls in {id(cls): cls for cls in classes}.values()
+        if names.is_own(cls) and not is_compiled(cls) and "__actor__" not in vars(cls)
+    ]
+
+
+def hide_addresses(names: Names) -> None:
+    """Leave the address out of the default `repr`, and let addresses.c check `id()` and `hash()`."""
+    for module in names.modules.values():
+        vars(module)[MARK] = True
+        vars(module).setdefault("hash", _native.hash)
+    classes = _own_classes(names)
+    for cls in classes:
+        _hide_in_repr(cls)
+        _check_generated_hash(cls)
+    for cls in classes:  # An assignment to a base's `__hash__` would end the watch.
+        method: object = getattr(cls, "__hash__", None)
+        if type(method) is FunctionType and MARK in method.__globals__:
+            _native.watch_hash(cls)
+
+
+def _hide_in_repr(cls: Any) -> None:
+    own = vars(cls).get("__repr__")
+    if hasattr(own, "__hides_address__"):
+        return
+    if cls.__repr__ is object.__repr__:
+        # In a subclass, a base with its own `__repr__` may follow this class in the MRO.
+        cls.__repr__ = _without_address(lambda self: super(cls, self).__repr__())
+    elif type(own) is FunctionType and "__repr__" in own.__code__.co_names:
+        cls.__repr__ = wraps(own)(_without_address(own))
+
+
+def _without_address(method: Callable[[Any], str]) -> Callable[[Any], str]:
+    def __repr__(self: object) -> str:
+        return method(self).replace(object.__repr__(self), f"<{type(self).__qualname__} object>")
+
+    vars(__repr__)["__hides_address__"] = True
+    return __repr__
+
+
+def _check_generated_hash(cls: Any) -> None:
+    """Make a `__hash__` from attrs or pydantic use the checked `hash`. These generated methods have
+    other globals than their class's module."""
+    method = vars(cls).get("__hash__")
+    is_generated = "__attrs_attrs__" in vars(cls) or "__pydantic_fields__" in vars(cls)
+    if is_generated and type(method) is FunctionType and MARK not in method.__globals__:
+        names = method.__globals__ | {MARK: True, "hash": _native.hash}
+        cls.__hash__ = FunctionType(
+            method.__code__,
+            names,
+            argdefs=method.__defaults__,
+            closure=method.__closure__,
+            kwdefaults=method.__kwdefaults__,
+        )

@@ -1,0 +1,323 @@
+"""Names each instance that an app's modules hold by the path that leads to it.
+
+    shop:FLOW.paid    game:KINDS['herb']    game:MONSTERS[3].loot
+
+An instance gets its shortest path, and one with a position in it only if it has no other. The search
+runs once, before any handler, and enters no cache. So all replicas give the same names. A table may have
+a million rows, so each step handles all its items at once, and a name is written out only when it is used.
+"""
+
+# pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
+# pyright: reportUnknownVariableType=false
+
+import gc
+import re
+from collections import deque
+from collections.abc import Callable, Iterator, Sequence
+from enum import Enum
+from functools import cached_property
+from itertools import repeat
+from types import FunctionType, ModuleType, NoneType, SimpleNamespace
+from typing import Any
+
+from ... import _native
+from ..storable import kinds
+from ..storable.leaves import leaf_of
+from .registries import MAPPINGS, key_text
+
+PLAIN_KEYS = frozenset({str, bytes, int, bool, NoneType})
+SEQUENCES = (list, tuple, deque)
+ATTRIBUTE = re.compile(r"\.(\w+(?:\(\w*\))?)")
+POSITION = re.compile(r"\[(\d+)\]")
+LOOKAHEAD_MAX = 6
+"""How many levels `_may_lead_on` inspects at once. Deeper data is entered object by object."""
+FEW_ROWS_MAX = 1000
+"""So many objects are entered even if all that they add is further paths to known constants."""
+
+
+class Holder:
+    """An object on the way to constants, with its parts as the import left them."""
+
+    def __init__(
+        self, path: str, keys: Sequence[Any], values: Sequence[Any], form: str, has_position: bool
+    ) -> None:
+        """`form` turns a key into a step of the path. `has_position` is true if a release could shift
+        what a path through this holder means, by inserting an item in a list."""
+        self.path = path
+        self.keys = keys
+        self.values = values
+        self.form = form
+        self.has_position = has_position
+
+    def path_at(self, index: int) -> str:
+        """Return the path of one part."""
+        key = self.keys[index]
+        return self.path + self.form.format(key_text(key) if self.form == "[{}]" else key)
+
+    def path_of(self, value: object) -> str | None:
+        """Return the path of a part; None if the value is not a part."""
+        index = self._indexes.get(id(value))
+        return None if index is None else self.path_at(index)
+
+    @cached_property
+    def _indexes(self) -> dict[int, int]:
+        last = len(self.values) - 1
+        return dict(zip(map(id, reversed(self.values)), range(last, -1, -1), strict=True))
+
+
+class Paths:
+    """The paths of one App's constants."""
+
+    def __init__(
+        self,
+        modules: dict[str, ModuleType],
+        classes: dict[str, type],
+        is_own: Callable[[type], bool],
+    ) -> None:
+        """`is_own` tells whether the instances of a class may be constants."""
+        self._modules = modules
+        self._is_own = is_own
+        self.constants: dict[int, tuple[Holder, object]] = {}
+        """Maps the `id` of each constant to the holder that names it, and to the constant."""
+        self._holders: list[Holder] = []
+        self._entered = set[int]()
+        self._are_named: dict[type, bool] = {}
+        self._indexes: dict[int, dict[str, object]] = {}
+        # A module comes after those that import it, and its own name for a table is the better one.
+        scopes = [(f"{name}:", vars(module)) for name, module in reversed(modules.items())]
+        for name, cls in classes.items():
+            if name.partition(":")[0] in modules:
+                scopes += _scopes_of_class(name, cls)
+        self._roots = [_scope(prefix, members) for prefix, members in scopes]
+        self._search(self._roots)
+
+    def _search(self, roots: list[Holder]) -> None:
+        lasting, positional = roots, list[Holder]()
+        while lasting or positional:
+            level, lasting = lasting, []
+            if not level:
+                level, positional = positional, []
+            self._holders += level
+            passages = [(holder, self._name_parts(holder)) for holder in level]
+            for holder, passable in passages:
+                for inner in self._inner_holders(holder, passable):
+                    (positional if inner.has_position else lasting).append(inner)
+
+    def _name_parts(self, holder: Holder) -> list[Any]:
+        """Name the constants among a holder's parts, and return the parts that may hold further ones."""
+        named, containers = self._sorted_out(holder.values)
+        new = [each for each in named if id(each) not in self.constants]
+        self.constants.update(zip(map(id, new), zip(repeat(holder), new), strict=True))
+        return containers + new if containers and new else containers or new
+
+    def _sorted_out(self, values: Sequence[Any]) -> tuple[list[Any], list[Any]]:
+        """Return the instances that may be constants, and the containers."""
+        try:
+            classes = {*map(type, values)}
+        except Exception:  # noqa: BLE001 (a metaclass may refuse to hash its class)
+            values = [each for each in values if type(type(each)).__hash__ is type.__hash__]
+            classes = {*map(type, values)}
+        named = {cls for cls in classes if self._is_named(cls)}
+        containers = {cls for cls in classes - named if _is_container(cls)}
+        return _of_classes(values, named, classes), _of_classes(values, containers, classes)
+
+    def _is_named(self, cls: type) -> bool:
+        """Tell whether the instances of a class may be constants. A tuple or a leaf is stored by
+        value, and an enum's member has a name of its own."""
+        if cls not in self._are_named:
+            is_own = not (kinds.is_compiled(cls) or issubclass(cls, type)) and self._is_own(cls)
+            is_object = (
+                is_own and is_plain(cls) and not (issubclass(cls, tuple) or is_actor_class(cls))
+            )
+            self._are_named[cls] = is_object or cls in (object, sentinel)
+        return self._are_named[cls]
+
+    def _inner_holders(self, holder: Holder, passable: list[Any]) -> Iterator[Holder]:
+        if not self._may_lead_on(passable):
+            return
+        for value in passable:
+            if id(value) not in self._entered:
+                self._entered.add(id(value))
+                yield from _holders_of(value, holder.path_of(value) or "", holder.has_position)
+
+    def _may_lead_on(self, level: list[Any]) -> bool:
+        """Tell whether these objects may hold a constant. Few rows of a table do. Among many rows, only
+        a constant that has no name yet counts."""
+        are_few = len(level) <= FEW_ROWS_MAX
+        for _ in range(LOOKAHEAD_MAX):
+            if not level:
+                return False
+            named, level = self._sorted_out(gc.get_referents(*level))
+            if named and (are_few or not all(map(self.constants.__contains__, map(id, named)))):
+                return True
+        return True
+
+    # Following paths
+
+    def paths_of(self, constant: object, *, with_positions: bool = True) -> list[str]:
+        """List the paths that the search has found to a constant, as for `WOLF` and `SPECIES['wolf']`."""
+        holders = self._holders_by_part.get(id(constant), ())
+        paths = (
+            each.path_of(constant) for each in holders if with_positions or not each.has_position
+        )
+        return [*filter(None, paths)]
+
+    @cached_property
+    def _holders_by_part(self) -> dict[int, list[Holder]]:
+        found: dict[int, list[Holder]] = {}
+        for holder in self._holders:
+            for address in self.constants.keys() & map(id, holder.values):
+                found.setdefault(address, []).append(holder)
+        return found
+
+    def find(self, name: str) -> object | None:
+        """Follow any path, whether or not it is the name of its object. No code of the app runs."""
+        module, _, path = name.partition(":")
+        found = self._follow(self._modules.get(module), f".{path}")
+        return self._find_from_member(name) if found is None else found
+
+    def _find_from_member(self, name: str) -> object | None:
+        """Follow a path whose beginning is no chain of attributes. An enum's member may be called
+        `v1.0`, and a function may have defined a class."""
+        for end in re.finditer(r"[.\[]|$", name):
+            member = self._members.get(name[: end.start()])
+            if (found := self._follow(member, name[end.start() :])) is not None:
+                return found
+        return None
+
+    @cached_property
+    def _members(self) -> dict[str, object]:
+        return {
+            root.path_at(at): value for root in self._roots for at, value in enumerate(root.values)
+        }
+
+    def _follow(self, value: object, path: str) -> object | None:
+        while path and value is not None:
+            value, path = self._step(value, path)
+        return value
+
+    def _step(self, value: Any, path: str) -> tuple[Any, str]:
+        """Take the first step of a path, and return the object and the rest."""
+        if attribute := ATTRIBUTE.match(path):
+            return _attribute_of(value, attribute[1]), path[attribute.end() :]
+        if issubclass(type(value), SEQUENCES):
+            position = POSITION.match(path)
+            if position and int(position[1]) < len(value):
+                return value[int(position[1])], path[position.end() :]
+        if issubclass(type(value), MAPPINGS):
+            if id(value) not in self._indexes:
+                self._indexes[id(value)] = {f"[{key_text(k)}]": v for k, v in _entries_of(value)}
+            for bracket in re.finditer(r"\]", path):
+                if (item := self._indexes[id(value)].get(path[: bracket.end()])) is not None:
+                    return item, path[bracket.end() :]
+        return None, ""
+
+
+def attributes_in(value: object) -> dict[str, object]:
+    """Return an object's slots and attributes, without those that a `cached_property` may add."""
+    cls = type(value)
+    found: dict[str, object] = {}
+    for name in kinds.slot_owners(cls):
+        slot = kinds.class_default(cls, name)
+        try:
+            found[name] = slot.__get__(value, cls)  # pyright: ignore[reportAttributeAccessIssue]
+        except AttributeError:
+            continue
+    for name, part in _native.attributes_of(value).items():
+        if type(name) is str and type(kinds.class_default(cls, name)) is not cached_property:
+            found[name] = part
+    return found
+
+
+def is_plain(cls: type) -> bool:
+    """Tell whether the instances of a class can be stored as objects with attributes."""
+    try:
+        return not (leaf_of(cls) or kinds.why_not_plain(cls))
+    except Exception:  # noqa: BLE001 (a metaclass may raise for each attribute that is missing)
+        return False
+
+
+def is_actor_class(cls: type) -> bool:
+    """Tell whether this is an actor class. `hasattr` is avoided, since a metaclass may answer
+    it."""
+    return any("__actor__" in vars(base) for base in cls.__mro__)
+
+
+def is_from_attrs(member: object) -> bool:
+    """Tell whether it is a method that attrs has generated."""
+    return type(member) is FunctionType and member.__code__.co_filename.startswith("<attrs")
+
+
+def _attribute_of(value: Any, name: str) -> object:
+    if name in ("keys()", "values()"):
+        entries = _entries_of(value) if issubclass(type(value), MAPPINGS) else []
+        return [entry[name == "values()"] for entry in entries]
+    if issubclass(type(value), type):
+        members = value._member_map_ if issubclass(value, Enum) else {}
+        return members.get(name) or (vars(value) | _defaults_in(vars(value))).get(name)
+    if issubclass(type(value), ModuleType):
+        return vars(value).get(name) if "(" not in name else _defaults_in(vars(value)).get(name)
+    return attributes_in(value).get(name)
+
+
+def _entries_of(mapping: Any) -> list[tuple[Any, Any]]:
+    return [*(dict.items(mapping) if isinstance(mapping, dict) else mapping.items())]
+
+
+def _is_container(cls: type) -> bool:
+    return issubclass(cls, (*MAPPINGS, *SEQUENCES, SimpleNamespace))
+
+
+def _of_classes(values: Sequence[Any], wanted: set[type], present: set[type]) -> list[Any]:
+    if wanted == present:
+        return [*values]
+    return [each for each in values if type(each) in wanted] if wanted else []
+
+
+def _scope(prefix: str, members: Any) -> Holder:
+    public = {name: value for name, value in members.items() if not str(name).startswith("__")}
+    public |= _defaults_in(members)
+    return Holder(prefix, [*public], [*public.values()], "{}", False)
+
+
+def _scopes_of_class(name: str, cls: type) -> Iterator[tuple[str, Any]]:
+    members = vars(cls)
+    if is_actor_class(cls):  # Each actor gets a copy of a default that has no other name.
+        members = {key: each for key, each in members.items() if not is_from_attrs(each)}
+    yield f"{name}.", members
+    for key, member in cls._member_map_.items() if issubclass(cls, Enum) else ():
+        yield f"{name}.{key}.", vars(member)
+
+
+def _defaults_in(members: Any) -> dict[str, object]:
+    """Return the default arguments that a copy would not equal, under names such as `__init__(policy)`."""
+    found: dict[str, object] = {}
+    for name, function in members.items():
+        if type(function) is FunctionType and (function.__defaults__ or function.__kwdefaults__):
+            code, defaults = function.__code__, function.__defaults__ or ()
+            parameters = code.co_varnames[: code.co_argcount][::-1]
+            given = dict(zip(parameters, reversed(defaults), strict=False))
+            for parameter, default in (given | (function.__kwdefaults__ or {})).items():
+                if type(default).__eq__ is object.__eq__:
+                    found[f"{name}({parameter})"] = default
+    return found
+
+
+def _holders_of(value: Any, path: str, has_position: bool) -> Iterator[Holder]:
+    cls = type(value)
+    if issubclass(cls, SEQUENCES):
+        items = [*value]
+        yield Holder(path, range(len(items)), items, "[{}]", True)
+        return
+    if issubclass(cls, MAPPINGS):
+        is_dict = issubclass(cls, dict)
+        keys = [*(dict.keys(value) if is_dict else value.keys())]
+        values = [*(dict.values(value) if is_dict else value.values())]
+        if PLAIN_KEYS.issuperset(map(type, keys)) or all(map(key_text, keys)):
+            yield Holder(path, keys, values, "[{}]", has_position)
+        else:  # Another build might not recognize such keys.
+            yield Holder(path, range(len(keys)), keys, ".keys()[{}]", True)
+            yield Holder(path, range(len(keys)), values, ".values()[{}]", True)
+    if cls is SimpleNamespace or not kinds.is_compiled(cls):
+        attributes = {key: part for key, part in attributes_in(value).items() if key.isidentifier()}
+        yield Holder(path, [*attributes], [*attributes.values()], ".{}", has_position)

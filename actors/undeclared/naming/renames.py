@@ -1,0 +1,144 @@
+"""The renames that an App declares for classes which do not import leftfold.
+
+    App(..., renamed={"Order": "Ticket", "Player.gold": "coins"})
+
+A rename is applied when a build reads objects that another build has stored. It is undone when the
+build that declares it hands its objects to an older build.
+"""
+
+from collections.abc import Collection, Iterable, Mapping
+from typing import Any, cast
+
+from attrs import Factory, frozen
+
+from ...codec.former_names import Renamer
+from ...errors import DefinitionError
+from ..storable import kinds
+
+EXAMPLE = 'as in renamed={"Order": "Ticket", "Player.gold": "coins"}'
+
+
+@frozen
+class Renames:
+    """The renames of one App. Each former name leads to the current one, past any in between."""
+
+    classes: dict[str, str] = Factory(dict[str, str])
+    attributes: dict[str, dict[str, str]] = Factory(dict[str, dict[str, str]])
+    """The renamed attributes of each class, under the current name of that class."""
+
+    @classmethod
+    def parse(cls, declared: Mapping[str, str]) -> Renames:
+        """Read the value of `App(renamed=...)`. Raises DefinitionError."""
+        if not isinstance(cast(object, declared), Mapping):
+            raise DefinitionError(f"App(renamed=...) takes a dict, {EXAMPLE}")
+        for old, new in declared.items():
+            _check_spelling(old, new)
+        classes = _resolved({old: new for old, new in declared.items() if "." not in old})
+        attributes: dict[str, dict[str, str]] = {}
+        for old, new in declared.items():
+            owner, _, name = old.rpartition(".")
+            if not owner:
+                continue
+            owner = classes.get(owner, owner)
+            new_owner, _, new_name = new.rpartition(".")
+            if new_owner and classes.get(new_owner, new_owner) != owner:
+                raise DefinitionError(
+                    f"App(renamed=...) cannot move {old} to another class: use an upcaster"
+                )
+            attributes.setdefault(owner, {})[name] = new_name
+        return cls(classes, {owner: _resolved(names) for owner, names in attributes.items()})
+
+    def check(self, classes: Iterable[type]) -> None:
+        """Refuse a former name that one of the app's classes still uses."""
+        for cls in classes:
+            name = cls.__name__
+            if "__actor__" in vars(cls) and name in self.classes.values():
+                raise DefinitionError(f'{name} is an actor: rename it with was="..." on the class')
+            in_use = [name] if name in self.classes else []
+            if renamed := self._of_class(cls):
+                in_use += (f"{name}.{old}" for old in renamed if old in _attributes_of(cls))
+            for each in in_use:
+                raise DefinitionError(
+                    f"{each} is a former name in `renamed`, but the app still has it: give it "
+                    "another name, or take it off the list"
+                )
+
+    def mark_records(self, classes: Iterable[type]) -> None:
+        """Record the renamed fields of records as `Was` does, since a schema may describe them."""
+        for cls in classes:
+            fields = _fields_of(cls) if self.attributes else ()
+            former: dict[str, tuple[str, ...]] = vars(cls).get("__former_names__", {})
+            for old, new in self._of_class(cls).items() if fields else ():
+                if new in fields and old not in former.get(new, ()):
+                    former = former | {new: (old, *former.get(new, ()))}
+                    cast(Any, cls).__former_names__ = former
+                    Renamer.is_needed = True
+
+    def class_name(self, stored: str, leaving: Renames, present: Collection[str]) -> str:
+        """Return this build's name for a class that the `leaving` build has stored. `present` has
+        the names of this build's classes."""
+        if stored in present:
+            return stored
+        earlier = (old for old, new in leaving.classes.items() if new == stored and old in present)
+        return self.classes.get(stored) or next(earlier, stored)
+
+    def attribute_names(self, cls: type, former: type | None, leaving: Renames) -> dict[str, str]:
+        """Map the attributes that the `leaving` build has stored for its class `former` to their
+        names in this build's class `cls`. Attributes that keep their names are left out."""
+        own = self._of_class(cls)
+        applied = leaving._of_class(former) if former else {}
+        names = {old: new for old, new in own.items() if old not in applied}
+        # A later build may also lack a declaration, because its author has tidied up.
+        for old, new in applied.items():
+            assert former is not None
+            known = _attributes_of(cls)
+            if old in own or new in own or new in known:
+                continue
+            if old in known:
+                names[new] = old
+            elif new not in _attributes_of(former):
+                names.setdefault(new, old)
+        return names
+
+    def _of_class(self, cls: type) -> dict[str, str]:
+        names: dict[str, str] = {}
+        for base in reversed(cls.__mro__):
+            names |= self.attributes.get(base.__name__, {})
+        return names
+
+
+def _fields_of(cls: type) -> list[str]:
+    return [
+        *kinds.stored_fields(cls),
+        *(getattr(cls, "_fields", ()) if tuple in cls.__mro__ else ()),
+    ]
+
+
+def _attributes_of(cls: type) -> frozenset[str]:
+    return kinds.attributes_named_by(cls).union(_fields_of(cls))
+
+
+def _check_spelling(old: object, new: object) -> None:
+    if type(old) is str and type(new) is str:
+        parts = *old.split("."), *new.split(".")
+        if new.count(".") <= old.count(".") <= 1 and all(map(str.isidentifier, parts)):
+            return
+    raise DefinitionError(
+        f"App(renamed={{{old!r}: {new!r}}}): give the former and the new name as strings, {EXAMPLE}"
+    )
+
+
+def _resolved(renames: dict[str, str]) -> dict[str, str]:
+    """Follow each chain of renames to its end. The oldest name of a chain comes first."""
+    chains: list[list[str]] = []
+    for old in renames:
+        chain = [old]
+        while chain[-1] in renames:
+            if renames[chain[-1]] in chain:
+                raise DefinitionError(
+                    f"App(renamed=...) leads from {old} back to a former name: to return to a "
+                    "name, keep only the last rename"
+                )
+            chain.append(renames[chain[-1]])
+        chains.append(chain)
+    return {chain[0]: chain[-1] for chain in sorted(chains, key=len, reverse=True)}

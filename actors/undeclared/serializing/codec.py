@@ -1,0 +1,461 @@
+"""Writes each actor as a tree or as a serialized graph (graph_format.py), and reads both forms.
+
+An actor is written as a graph if its class has an undeclared location. Any other actor is a graph
+only while it has an object with two references, an object of a subclass that its declared type does
+not name, or very deep nesting. The choice depends on the actor alone, so all replicas make the same
+one.
+"""
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from copy import deepcopy
+from functools import cache, cached_property, partial
+from typing import Any
+
+import msgspec
+
+from ... import _native
+from ...codec.integers import array_head, encode
+from ...codec.records import holds_undeclared
+from ...declared.conversion import creation
+from ...declared.shapes import Shapes
+from ...errors import UnreadableVersion
+from ...fields.hooks import DataOrigin, Decoding
+from ...protocol.plain_text import shown
+from ...table import Table
+from ...versions import Fields, Versions
+from ..converting.adaptation import Unreadable
+from ..converting.early_copy import EarlyCopy
+from ..converting.inverting import Downcasting, Inverted, invert
+from ..converting.object_graph import Anatomy, ObjectGraph
+from ..converting.plain_fields import PlainFields, field_decoder, plain_bodies
+from ..converting.upcasting import SharingAtRisk, Upcasting
+from ..naming.names import Names
+from .graph_format import (
+    BYTES_BEFORE_DATA,
+    EXTENSION_HEAD,
+    FORMAT,
+    HEAD,
+    HEAP,
+    Forms,
+    Layout,
+    layouts_of,
+)
+from .loading import Loading, Reading
+
+Bytes = bytes | memoryview
+Repair = Callable[[object, Shapes], None]
+LAYOUTS_KEPT_MAX = 1_024
+PATH_STEPS_MAX = 8
+ARRAY_HEAD_BYTES = {0xDC: 3, 0xDD: 5}
+_decode_layouts = msgspec.msgpack.Decoder(list[Layout]).decode
+
+
+def is_heap(body: Bytes) -> bool:
+    """Return whether an actor's bytes are a serialized graph."""
+    return len(body) > HEAD.size and body[0] == EXTENSION_HEAD and body[5] == HEAP
+
+
+def heaps_in(payload: Bytes) -> Iterator[memoryview]:
+    """Yield the serialized graphs in an array of actors. An array never mixes graphs and trees."""
+    rest = memoryview(payload)[ARRAY_HEAD_BYTES.get(payload[0], 1) :]
+    while is_heap(rest):
+        end = BYTES_BEFORE_DATA + HEAD.unpack_from(rest)[1]
+        yield rest[:end]
+        rest = rest[end:]
+
+
+def holds_heaps(payload: Bytes) -> bool:
+    """Return whether an array of actors holds serialized graphs."""
+    return next(heaps_in(payload), None) is not None
+
+
+def array_of(bodies: Sequence[bytes]) -> bytes:
+    """Join serialized graphs into an array, which `heaps_in` takes apart."""
+    return b"".join((array_head(len(bodies)), *bodies))
+
+
+class Heaps:
+    """The codec of one actor class in one App."""
+
+    def __init__(self, cls: type, versions: Versions, shapes: Callable[[], Shapes]) -> None:
+        self._cls = cls
+        self._versions = versions
+        self._get_shapes = shapes
+        self._decoder_of = cache(partial(field_decoder, cls))
+        self._written_layouts: dict[tuple[Any, ...], bytes] = {}
+        self._readings: dict[bytes, tuple[Reading, ...]] = {}
+        self.is_always = holds_undeclared(cls)
+        """Whether every actor of the class is written as a graph."""
+        self.early_copies: list[EarlyCopy] = []
+        """The early copies that `take_over` may finish during a switch to this App."""
+
+    def __deepcopy__(self, _memo: object) -> Heaps:
+        return self  # Old logs hold the error that a handler got from copying its context.
+
+    @cached_property
+    def shapes(self) -> Shapes:
+        """The shapes of the App."""
+        return self._get_shapes()
+
+    @cached_property
+    def _forms(self) -> Forms:
+        return Forms(self.shapes)
+
+    @cached_property
+    def _shape(self) -> _native.Shape:
+        return self.shapes.classes[self._cls]
+
+    @property
+    def may_hold_undeclared(self) -> bool:
+        """Whether an actor may hold an object of a class that its schema does not describe."""
+        return self.shapes.may_hold_undeclared(self._cls)
+
+    def is_needed(self, instance: object) -> bool:
+        """Return whether this actor has to be written as a graph."""
+        return self.is_always or (_native.has_owner(instance) and self._shape.needs_heap(instance))
+
+    def takes_all_of(self, version: int) -> bool:
+        """Return whether a release converts every actor of this version as a graph."""
+        steps = range(max(version, self._versions.oldest), self._versions.current)
+        return self.is_always or any(map(self._versions.class_upcast_from, steps))
+
+    def is_needed_in(self, instances: Table[bytes, Any]) -> bool:
+        """Return whether any of these actors has to be written as a graph."""
+        return self.may_be_needed(instances) and any(map(self.is_needed, instances.values()))
+
+    def may_be_needed(self, instances: Table[bytes, Any]) -> bool:
+        """Return False if a quick test shows that none of these actors has to be written as a
+        graph."""
+        return self.is_always or _native.any_has_owner(instances)
+
+    def has_more_values(self, instance: object, count: int) -> bool:
+        """Return whether an actor has more than `count` attributes and items. The counting stops
+        there."""
+        return _native.count_values(self._shape, instance, count + 1) > count
+
+    # Writing
+
+    def encode(self, instance: object) -> bytes:
+        """Write an actor as a tree or as a graph, whichever it needs."""
+        return self.write(instance) if self.is_needed(instance) else encode(instance)
+
+    def write(self, instance: object) -> bytes:
+        """Write an actor as a serialized graph, even if a tree could hold it."""
+        found, count, entries = _native.write_heap(instance, self._forms)
+        layouts = self._encoded_layouts(tuple(found))
+        length = HEAD.size - BYTES_BEFORE_DATA + len(layouts) + len(entries)
+        return b"".join(
+            (HEAD.pack(EXTENSION_HEAD, length, HEAP, FORMAT, len(layouts), count), layouts, entries)
+        )
+
+    def _encoded_layouts(self, found: tuple[Any, ...]) -> bytes:
+        if found not in self._written_layouts:
+            if len(self._written_layouts) == LAYOUTS_KEPT_MAX:
+                self._written_layouts.clear()
+            self._written_layouts[found] = msgspec.msgpack.encode(layouts_of(found))
+        return self._written_layouts[found]
+
+    def entries_of(self, instance: object) -> list[Any]:
+        """The objects with an identity that an actor leads to."""
+        return _native.Census(instance, self._forms).entries()
+
+    def census_without(self, instance: object, barrier: object) -> _native.Census:
+        """Find what an actor leads to without passing through one of its objects."""
+        return _native.Census(instance, self._forms, barrier)
+
+    def check_round_trip(self, body: bytes) -> None:
+        """Raise unless reading a serialized graph and writing it again gives the same bytes."""
+        if self.write(self.read_untracked(body)[0]) != body:
+            raise ValueError("it would come back with other values")
+
+    # Reading
+
+    def read(self, body: Bytes, version: int | None = None, names: Names | None = None) -> Any:
+        """Read an actor, and prepare it for transactions. If another build has written it, `names`
+        are that build's names."""
+        if (
+            version in (None, self._versions.current)
+            and Decoding.source is not DataOrigin.OTHER_BUILD
+        ):
+            instance, loading = self.read_untracked(body)
+            if loading is None:
+                self._shape.adopt_loaded(instance)
+                return instance
+        stored_version = self._versions.current if version is None else version
+        return self._adopted(*self._load(body, stored_version, names=names))
+
+    def read_untracked(self, body: Bytes) -> tuple[Any, Loading | None]:
+        """Read an actor that this build has written, without adopting it. Also return its `Loading`
+        if that had to adapt anything."""
+        layouts, count, entries = _split(body)
+        if readings := self._readings.get(layouts):
+            return _native.read_heap(entries, count, readings), None
+        loading = Loading(self.shapes, self._cls)
+        readings = tuple(map(loading.reading_of, _decode_layouts(layouts)))
+        instance = _native.read_heap(entries, count, readings)
+        if not loading.is_reusable:
+            return instance, loading
+        if len(self._readings) == LAYOUTS_KEPT_MAX:
+            self._readings.clear()
+        self._readings[layouts] = readings
+        return instance, None
+
+    def begin_copy(self, actor: object, former: Heaps) -> EarlyCopy:
+        """Begin what `take_over` would do, for an actor that needs no upcaster."""
+        shapes = former.shapes
+        loading = Loading(self.shapes, self._cls, shapes, former._cls, former_names=shapes.names)
+        return EarlyCopy(actor, former._forms, loading)
+
+    def take_over(
+        self, actor: object, former: Heaps, repair: Repair | None = None
+    ) -> tuple[Any, Loading]:
+        """Convert an actor of another build, and leave the original unchanged. `repair` gets the
+        result if a value does not fit its declared type. Raises Unreadable or UpcastFailed."""
+        for copy in (each for each in self.early_copies if each.actor is actor):
+            instance = copy.finish()
+            if instance is not None and self._has_sound_border(instance):
+                self._adopt(instance, copy.loading)
+                copy.loading.was_early = True
+                return instance, copy.loading
+        body = former.write(actor)
+        instance, loading = self._load(body, former._versions.current, former, actor)
+        loading.find_dropped_values(partial(former.entries_of, actor))
+        if repair is not None and not self._fits(instance, loading):
+            repair(instance, self.shapes)
+        return self._adopted(instance, loading), loading
+
+    def invert(self, actor: object, older: Heaps) -> tuple[bytes, Inverted]:
+        """Run the inverses that lead to an older build's version, for that build's `take_back`. The
+        actor stays as it is. Raises UpcastFailed."""
+        copy, loading = self.read_untracked(self.write(actor))
+        if loading is not None:
+            loading.finish({})
+        version = older._versions.current
+        steps = range(version, self._versions.current)
+        has_own_step = not all(map(self._versions.class_upcast_from, steps))
+        bodies = self._plain_fields(actor, self, actor).bodies if has_own_step else {}
+
+        def is_undeclared(name: str) -> bool:
+            return name in older._versions.fields and older.shapes.is_open(older._cls, name)
+
+        inverted = invert(
+            copy, bodies, self._versions, version, self.shapes, self._forms, is_undeclared
+        )
+        return self.write(inverted.root), inverted._replace(root=[])
+
+    def take_back(
+        self,
+        actor: object,
+        newer: Heaps,
+        inversion: tuple[bytes, Inverted],
+        restored: Mapping[str, bytes],
+    ) -> tuple[Any, Loading]:
+        """Convert an actor of a newer build in a rollback, given the result of that build's
+        `invert`. `restored` has encoded values for some of the actor's fields."""
+        body, inverted = inversion
+        names = newer.shapes.names
+        heirs = (self.shapes.names.heir_of(name, names) for name in inverted.classes)
+        classes = (self._cls, *(heir for heir in heirs if isinstance(heir, type)))
+
+        def attempt(run: Callable[[Upcasting], None]) -> tuple[Any, Loading]:
+            loading = Loading(self.shapes, self._cls, newer.shapes, newer._cls, classes, names)
+
+            def downcast(root: list[Any]) -> object:
+                instance, results, linked = root
+                has_fields = inverted.plain_fields is not None
+                plain = self._plain_fields(instance, newer, actor) if has_fields else None
+                values: Fields = {name: self._decoder_of(name)(restored[name]) for name in restored}
+                steps = Downcasting(
+                    *(instance, loading, self._versions, range(0), plain, self._forms),
+                    results=results,
+                    fields=deepcopy(inverted.plain_fields or {}) | linked,
+                    restored=values,
+                    reinterpreted=inverted.reinterpreted,
+                )
+                run(steps)
+                return instance
+
+            return _read_and_convert(body, loading, downcast), loading
+
+        instance, loading = _keeping_sharing(attempt)
+        return self._adopted(instance, loading), loading
+
+    def _has_sound_border(self, instance: object) -> bool:
+        creator, creation.actor = creation.actor, self._cls
+        try:
+            return _native.has_sound_border(self._shape, instance)
+        finally:
+            creation.actor = creator
+
+    def _load(
+        self,
+        body: Bytes,
+        version: int,
+        former: Heaps | None = None,
+        actor: object = None,
+        names: Names | None = None,
+    ) -> tuple[Any, Loading]:
+        """Read an actor that another build may have written, and run the upcasters on it."""
+        return _keeping_sharing(partial(self._attempt_loading, body, version, former, actor, names))
+
+    def _attempt_loading(
+        self,
+        body: Bytes,
+        version: int,
+        former: Heaps | None,
+        actor: object,
+        names: Names | None,
+        run: Callable[[Upcasting], None],
+    ) -> tuple[Any, Loading]:
+        versions = self._versions
+        if version < versions.oldest or (version > versions.current and former is None):
+            raise UnreadableVersion(versions.refusal(version))
+        steps = range(version, versions.current)
+        upcast = tuple(versions.class_upcast_from(step) or self._cls for step in steps)
+        names = former.shapes.names if former else names
+        loading = Loading(
+            self.shapes, self._cls, former and former.shapes, former and former._cls, upcast, names
+        )
+
+        def upcast_all(instance: object) -> object:
+            if not upcast:
+                loading.finish({})
+                return instance
+            loading.before_upcasters = self._written_if_possible(instance)
+            has_own_step = not all(map(versions.class_upcast_from, steps))
+            plain = self._plain_fields(instance, former, actor) if has_own_step else None
+            run(Upcasting(instance, loading, versions, steps, plain, self._forms))
+            return instance
+
+        return _read_and_convert(body, loading, upcast_all), loading
+
+    def _adopted(self, instance: object, loading: Loading) -> Any:
+        if loading.upcast_classes:
+            loading.check_copies(lambda: ObjectGraph(instance, Anatomy(self.shapes)).values)
+            instance = self._read_again(instance, loading)
+        self._check(instance, loading)
+        self.check_places(instance)
+        self._adopt(instance, loading)
+        return instance
+
+    def _adopt(self, instance: object, loading: Loading) -> None:
+        # An object may share a new default with its class, unless upcasting has read it again.
+        may_share_defaults = loading.adaptations and not loading.upcast_classes
+        if may_share_defaults:
+            self._shape.adopt_anew(instance)
+        else:
+            self._shape.adopt_loaded(instance)
+
+    def _read_again(self, instance: object, loading: Loading) -> Any:
+        """Write an upcast actor and read it back. Upcasters may have changed the hashes of keys, or
+        stored objects that belong to a module."""
+        try:
+            body = self.write(instance)
+        except (TypeError, ValueError) as error:
+            raise (_lack_of([*loading.gone]) if loading.gone else Unreadable(str(error))) from error
+        loading.was_upcast_changing = body != loading.before_upcasters or bool(loading.losses)
+        instance, again = self.read_untracked(body)
+        if again is not None:
+            again.finish({})
+        return instance
+
+    def _fits(self, instance: object, loading: Loading) -> bool:
+        try:
+            self._check(instance, loading)
+        except Unreadable:
+            return False
+        return True
+
+    def _plain_fields(self, loaded: object, former: Heaps | None, actor: object) -> PlainFields:
+        """Encode an actor's declared fields for its upcasters. The former build does that if it is
+        at hand, since only it knows the declared types."""
+        is_tree = former is not None and not former.is_needed(actor)
+        source, shapes = (actor, former.shapes) if former else (loaded, self.shapes)
+        bodies = dict(plain_bodies(source, shapes, is_tree=is_tree))
+        return PlainFields(self.shapes, self._cls, self._decoder_of, bodies, is_tree)
+
+    def _written_if_possible(self, instance: object) -> bytes:
+        try:
+            return self.write(instance)
+        except TypeError, ValueError:  # It holds something that an upcaster has yet to replace.
+            return b""
+
+    def _check(self, instance: object, loading: Loading) -> None:
+        """Raise Unreadable unless each value fits its declared type, as a value from a command
+        must."""
+        path: list[Any] = []
+        creator, creation.actor = creation.actor, self._cls
+        try:
+            self._shape.check_graph(instance, path)
+        except (TypeError, ValueError, OverflowError) as error:
+            if loading.gone:
+                raise _lack_of([*loading.gone]) from error
+            steps = [
+                f".{step}" if type(step) is str else f"[{shown(step[0])}]" for step in path[::-1]
+            ]
+            where = "".join(steps[:PATH_STEPS_MAX]) + ("..." if len(steps) > PATH_STEPS_MAX else "")
+            raise Unreadable(f"{self._cls.__name__}{where}: {error}") from error
+        finally:
+            creation.actor = creator
+
+    def check_places(self, instance: object) -> None:
+        """Raise Unreadable for a conflict in an actor (undeclared/ownership/conflicts.py)."""
+        try:
+            self._shape.check_places(instance)
+        except TypeError as error:
+            raise Unreadable(str(error)) from error
+
+
+def _keeping_sharing(
+    attempt: Callable[[Callable[[Upcasting], None]], tuple[Any, Loading]],
+) -> tuple[Any, Loading]:
+    """Make the quick attempt at a conversion, and the thorough one if that is needed."""
+    with suppress(SharingAtRisk):
+        return attempt(Upcasting.run_counting_places)
+    return attempt(Upcasting.run_following_sharing)
+
+
+def _read_and_convert(body: Bytes, loading: Loading, convert: Callable[[Any], object]) -> Any:
+    """Read a graph that another build may have written, and pass its root to `convert`."""
+    layouts, count, entries = _split(body)
+    readings = tuple(map(loading.reading_of, _decode_layouts(layouts)))
+    read = partial(_native.read_heap, entries, count, readings)
+
+    def finish(root: object) -> object:
+        loading.compute_defaults()
+        return convert(root)
+
+    try:
+        root = read()
+    except AttributeError, LookupError, TypeError, ValueError:
+        if not loading.upcast_classes:
+            raise
+    else:
+        return finish(root)
+    # A key's hash may need what an upcaster has yet to give it. `_adopted` hashes it again.
+    for adaptation in loading.adaptations:
+        adaptation.objects.clear()
+    adapted = (each.cls for each in loading.adaptations)
+    classes = tuple(dict.fromkeys((*adapted, *loading.extended_classes)))
+    return _native.with_default_hashes(lambda: finish(read()), classes)
+
+
+def _lack_of(names: list[str]) -> Unreadable:
+    keeping = "keep each under its old name, as with `Old = New`"
+    if all("<lambda>" in name for name in names):
+        keeping = "a stored lambda is found by its text, so keep that in its module"
+    text = f"it lacks {', '.join(names)}: {keeping}, or replace the stored ones in an upcaster"
+    renaming = (
+        f'"{names[0]}": "ItsNewName"' if names[0].isidentifier() and names[0][0].isupper() else ""
+    )
+    return Unreadable(text, has_remedy=True, renaming=renaming)
+
+
+def _split(body: Bytes) -> tuple[bytes, int, memoryview]:
+    """Split a serialized graph into its layouts, the number of its entries, and their bytes."""
+    *_, format, layouts_bytes, count = HEAD.unpack_from(body)
+    if format != FORMAT:
+        raise Unreadable(f"a heap has the format {format}, which only a later leftfold reads")
+    view, end = memoryview(body), HEAD.size + layouts_bytes
+    return bytes(view[HEAD.size : end]), count, view[end:]

@@ -1,0 +1,385 @@
+/* Writes the entries of a heap; see graph_format.py. It goes breadth first, so a long chain needs no stack.
+ *
+ * A *form* is Python's tuple (kind, detail, ...) for a class. The detail of a leaf or a function takes it apart, that of an
+ * object is its shape, and that of a container the names of its attributes.
+ */
+#include "serialized_graph.h"
+
+#include "msgpack_writer.h"
+
+enum { SCALAR_BYTES_MAX = 9, BUFFER_FIRST = 256 };
+
+/* The attributes of one object, which keeps them alive. */
+struct attributes {
+    struct attribute {
+        PyObject *name, *value;
+    } *all, few[24];
+    size_t count;
+};
+
+/* Bytes */
+
+static int reserve(struct writer *self, size_t bytes)
+{
+    if ((size_t)(self->end - self->at) >= bytes)
+        return 1;
+    size_t length = (size_t)(self->at - self->start), capacity = 2 * length + bytes + BUFFER_FIRST;
+    uint8_t *start = realloc(self->start, capacity);
+    if (!start) {
+        PyErr_NoMemory();
+        return 0;
+    }
+    self->start = start;
+    self->at = start + length;
+    self->end = start + capacity;
+    return 1;
+}
+
+/* The head of an array, and its first item. */
+static int begin(struct writer *self, size_t layout, size_t count)
+{
+    if (!reserve(self, 2 * SCALAR_BYTES_MAX))
+        return 0;
+    return write_array_head(&self->at, self->end, count + 1) && write_positive(&self->at, self->end, layout);
+}
+
+/* 0 without an exception: it is an integer beyond 64 bits. */
+static int write_scalar(struct writer *self, PyObject *value, unsigned int kind)
+{
+    Py_ssize_t length = kind == HOLDS_BYTES ? Py_SIZE(value) : 0;
+    if (kind == HOLDS_STR && !PyUnicode_AsUTF8AndSize(value, &length))
+        return 0;
+    return reserve(self, (size_t)length + SCALAR_BYTES_MAX) && write_of_kind(&self->at, self->end, value, kind);
+}
+
+/* Classes and layouts */
+
+static int know_class(struct writer *self, PyObject *value, struct known_class **known)
+{
+    PyObject *key = is_kept_by_module(value) ? Py_None : (PyObject *)Py_TYPE(value);
+    *known = &self->classes[(uintptr_t)key % CLASSES_CACHED];
+    if ((*known)->key == key)
+        return 1;
+    PyObject *form = PyObject_GetItem(self->forms, key);
+    if (!form)
+        return 0;
+    Py_DECREF(form);
+    **known = (struct known_class){.key = key, .form = form, .detail = PyTuple_GET_ITEM(form, 1)};
+    (*known)->kind = (enum stored_kind)PyLong_AsLong(PyTuple_GET_ITEM(form, 0));
+    return 1;
+}
+
+static int has_names(const struct known_class *known, const struct attributes *attributes)
+{
+    if (!known->names || (size_t)Py_SIZE(known->names) != attributes->count)
+        return 0;
+    for (size_t at = 0; at < attributes->count; at++)
+        if (PyTuple_GET_ITEM(known->names, (Py_ssize_t)at) != attributes->all[at].name)
+            return 0;
+    return 1;
+}
+
+/* Sets `known->layout`. The value of a layout is (its number, its names). */
+static int find_layout(struct writer *self, struct known_class *known, const struct attributes *attributes)
+{
+    if (has_names(known, attributes))
+        return 1;
+    PyObject *new_names = PyTuple_New((Py_ssize_t)attributes->count);
+    for (size_t at = 0; new_names && at < attributes->count; at++)
+        PyTuple_SET_ITEM(new_names, (Py_ssize_t)at, Py_NewRef(attributes->all[at].name));
+    PyObject *new_key = new_names ? PyTuple_Pack(2, PyTuple_GET_ITEM(known->form, 2), new_names) : NULL;
+    PyObject *new_layout = new_key ? Py_BuildValue("nO", PyDict_GET_SIZE(self->layouts), new_names) : NULL;
+    PyObject *layout = new_layout ? PyDict_SetDefault(self->layouts, new_key, new_layout) : NULL;
+    if (layout) {
+        known->layout = PyLong_AsSize_t(PyTuple_GET_ITEM(layout, 0));
+        known->names = PyTuple_GET_ITEM(layout, 1);
+    }
+    Py_XDECREF(new_names);
+    Py_XDECREF(new_key);
+    Py_XDECREF(new_layout);
+    return layout != NULL;
+}
+
+/* Values */
+
+static int write_part(struct writer *self, PyObject *value);
+
+static int list_attributes(const struct shape *shape, PyObject *object, struct attributes *attributes)
+{
+    PyObject *dict = shape->traits & HAS_ATTRIBUTES ? attributes_of(object) : NULL, *name, *value;
+    size_t most = (size_t)(shape->count + (dict ? PyDict_GET_SIZE(dict) : 0));
+    attributes->all = most <= Py_ARRAY_LENGTH(attributes->few) ? attributes->few : calloc(most, sizeof *attributes->all);
+    if (!attributes->all) {
+        PyErr_NoMemory();
+        return 0;
+    }
+    for (const struct part *field = shape->parts; field < shape->parts + shape->count; field++) {
+        value = get_field(object, field);
+        if (value)
+            attributes->all[attributes->count++] = (struct attribute){field->name, value};
+    }
+    for (Py_ssize_t at = 0; dict && PyDict_Next(dict, &at, &name, &value);)
+        attributes->all[attributes->count++] = (struct attribute){name, value};
+    return 1;
+}
+
+static int write_all(struct writer *self, PyObject *items)
+{
+    for (Py_ssize_t at = 0; at < Py_SIZE(items); at++)
+        if (!write_part(self, PySequence_Fast_GET_ITEM(items, at)))
+            return 0;
+    return 1;
+}
+
+/* The keys and values of a dict, a Table or an OrderedDict. */
+static int write_entries(struct writer *self, PyObject *mapping)
+{
+    if (PyDict_Check(mapping) && !PyODict_Check(mapping)) {
+        PyObject *key, *value;
+        for (Py_ssize_t at = 0; PyDict_Next(mapping, &at, &key, &value);)
+            if (!write_part(self, key) || !write_part(self, value))
+                return 0;
+        return 1;
+    }
+    PyObject *new_items = PyMapping_Items(mapping);
+    int done = new_items != NULL;
+    for (Py_ssize_t at = 0; done && at < Py_SIZE(new_items); at++)
+        done = write_all(self, PyList_GET_ITEM(new_items, at));
+    Py_XDECREF(new_items);
+    return done;
+}
+
+static int write_object(struct writer *self, struct known_class *known, PyObject *object)
+{
+    const struct shape *shape = (struct shape *)known->detail;
+    struct attributes attributes;
+    attributes.count = 0;
+    size_t entries = shape->traits & HAS_ENTRIES ? (size_t)PyDict_GET_SIZE(object) : 0;
+    int done = list_attributes(shape, object, &attributes) && find_layout(self, known, &attributes) &&
+               begin(self, known->layout, attributes.count + 2 * entries);
+    for (size_t at = 0; done && at < attributes.count; at++)
+        done = write_part(self, attributes.all[at].value);
+    if (attributes.all != attributes.few)
+        free(attributes.all);
+    return done && (!entries || write_entries(self, object));
+}
+
+/* Its head, and its one attribute if it has one. */
+static int begin_container(struct writer *self, struct known_class *known, PyObject *container, size_t count)
+{
+    struct attribute attribute = {.name = known->detail};
+    struct attributes attributes = {.all = &attribute, .count = known->detail != Py_None};
+    if (!find_layout(self, known, &attributes) || !begin(self, known->layout, attributes.count + count))
+        return 0;
+    if (!attributes.count)
+        return 1;
+    PyObject *new_value = PyObject_GetAttr(container, attribute.name);
+    int done = new_value && write_part(self, new_value);
+    Py_XDECREF(new_value);
+    return done;
+}
+
+static int write_items(struct writer *self, struct known_class *known, PyObject *container)
+{
+    PyObject *new_items;
+    if (known->kind == A_LIST || known->kind == A_TUPLE)
+        new_items = Py_NewRef(container);
+    else
+        new_items = known->kind == A_DEQUE ? PySequence_List(container) : ordered_members(container);
+    int done = new_items && begin_container(self, known, container, (size_t)Py_SIZE(new_items)) && write_all(self, new_items);
+    Py_XDECREF(new_items);
+    return done;
+}
+
+static int write_leaf(struct writer *self, struct known_class *known, PyObject *leaf)
+{
+    static const struct attributes none;
+    PyObject *take_apart = known->detail;
+    if (!find_layout(self, known, &none) || !begin(self, known->layout, 1))
+        return 0;
+    PyObject *new_parts = PyObject_CallOneArg(take_apart, leaf);
+    struct object_map *values = self->values;
+    self->values = NULL; /* the actor does not hold these parts */
+    int done = new_parts && write_part(self, new_parts);
+    self->values = values;
+    Py_XDECREF(new_parts);
+    return done;
+}
+
+/* `known` is valid only until the first part is written. */
+static int write_whole(struct writer *self, struct known_class *known, PyObject *value)
+{
+    switch (known->kind) {
+    case A_LEAF:
+    case A_FUNCTION:
+        return write_leaf(self, known, value);
+    case A_VALUE:
+    case AN_OBJECT:
+        return write_object(self, known, value);
+    case A_DICT:
+    case A_TABLE:
+        return begin_container(self, known, value, 2 * (size_t)PyObject_Size(value)) && write_entries(self, value);
+    default:
+        return write_items(self, known, value);
+    }
+}
+
+/* What has a single reference, from the place that is being written, cannot be met again. But a tuple may have several
+ * places, and is written in each. */
+static int write_reference(struct writer *self, PyObject *object)
+{
+    size_t number = (size_t)Py_SIZE(self->entries);
+    int is_new = 1;
+    if (Py_REFCNT(object) > 1 || self->inline_depth || self->on_reference) {
+        size_t count = self->numbers.count;
+        struct mapped *entry = map_object(&self->numbers, object, 0, NULL);
+        if (!entry)
+            return 0;
+        is_new = self->numbers.count > count;
+        if (is_new)
+            entry->number = number;
+        number = entry->number;
+    }
+    if ((is_new && PyList_Append(self->entries, object) < 0) || !reserve(self, SCALAR_BYTES_MAX))
+        return 0;
+    if (self->on_reference && !self->on_reference(self->context, number))
+        return 0;
+    *self->at++ = REFERENCE_HEAD;
+    return write_number(&self->at, self->end, REFERENCE_TYPE, number, 4);
+}
+
+static int write_part(struct writer *self, PyObject *value)
+{
+    unsigned int kind = kind_of(value);
+    if (kind && write_scalar(self, value, kind))
+        return 1;
+    struct known_class *known;
+    if ((kind && PyErr_Occurred()) || !know_class(self, value, &known))
+        return 0;
+    if (known->kind >= AN_OBJECT)
+        return write_reference(self, value);
+    if (self->values && known->kind != A_LEAF) {
+        if (find_object(self->values, value, 0, NULL))
+            return 1;
+        if (!map_object(self->values, value, 0, NULL))
+            return 0;
+    }
+    if (Py_EnterRecursiveCall(" while writing a heap"))
+        return 0;
+    self->inline_depth++;
+    int done = write_whole(self, known, value);
+    self->inline_depth--;
+    Py_LeaveRecursiveCall();
+    return done;
+}
+
+/* Only what an upcaster has just made can still need a stand-in. */
+int write_entry(struct writer *self, PyObject *entry)
+{
+    struct known_class *known;
+    if (!know_class(self, entry, &known))
+        return 0;
+    int is_of_other_class = known->kind == AN_OBJECT && ((struct shape *)known->detail)->type != Py_TYPE(entry);
+    if (!is_of_other_class || !has_stand_in(entry)) {
+        /* The values in a __dict__ that has a place of its own are written twice, from a single reference. */
+        int has_attributes = known->kind == AN_OBJECT && ((struct shape *)known->detail)->traits & HAS_ATTRIBUTES;
+        int has_shared_dict = has_attributes && Py_REFCNT(attributes_of(entry)) > 1;
+        int may_repeat = has_shared_dict || (PyDict_CheckExact(entry) && Py_REFCNT(entry) > 2);
+        self->has_shared_dicts |= has_shared_dict;
+        self->inline_depth += (size_t)may_repeat;
+        int done = write_whole(self, known, entry);
+        self->inline_depth -= (size_t)may_repeat;
+        return done;
+    }
+    PyObject *new_object = new_stand_in(entry);
+    int done = new_object && write_whole(self, known, new_object);
+    Py_XDECREF(new_object);
+    return done;
+}
+
+int start_writer(struct writer *self, PyObject *forms, PyObject *actor)
+{
+    self->forms = Py_NewRef(forms);
+    self->layouts = PyDict_New();
+    self->entries = PyList_New(0);
+    return self->layouts && self->entries && PyList_Append(self->entries, actor) == 0 && map_object(&self->numbers, actor, 0, NULL);
+}
+
+void end_writer(struct writer *self)
+{
+    free(self->start);
+    free_objects(&self->numbers);
+    Py_XDECREF(self->forms);
+    Py_XDECREF(self->layouts);
+    Py_XDECREF(self->entries);
+    *self = (struct writer){0};
+}
+
+static int has_serials(const struct writer *self)
+{
+    for (Py_ssize_t at = 0; at < Py_SIZE(self->entries); at++)
+        if (serial_of(PyList_GET_ITEM(self->entries, at)))
+            return 1;
+    return 0;
+}
+
+static int write_serials(struct writer *self)
+{
+    for (Py_ssize_t at = 0; at < Py_SIZE(self->entries); at++)
+        if (!reserve(self, SCALAR_BYTES_MAX) || !write_positive(&self->at, self->end, serial_of(PyList_GET_ITEM(self->entries, at))))
+            return 0;
+    return 1;
+}
+
+/* The entry that is the __dict__ of this one, or NULL. */
+static const struct mapped *linked_dict(const struct writer *self, PyObject *entry)
+{
+    int has_dict = self->has_shared_dicts && Py_TYPE(entry)->tp_dictoffset && !PyFunction_Check(entry) && !is_tracked(entry);
+    return has_dict ? find_object(&self->numbers, attributes_of(entry), 0, NULL) : NULL;
+}
+
+static int write_ending(struct writer *self)
+{
+    int has_begun = has_serials(self);
+    if (has_begun && !write_serials(self))
+        return 0;
+    for (Py_ssize_t at = 0; self->has_shared_dicts && at < Py_SIZE(self->entries); at++) {
+        const struct mapped *dict = linked_dict(self, PyList_GET_ITEM(self->entries, at));
+        if (!dict)
+            continue;
+        if ((!has_begun && !write_serials(self)) || !reserve(self, 2 * SCALAR_BYTES_MAX))
+            return 0;
+        has_begun = 1;
+        write_positive(&self->at, self->end, (uint64_t)at);
+        write_positive(&self->at, self->end, dict->number);
+    }
+    return 1;
+}
+
+static PyObject *write_heap_from_python(PyObject *Py_UNUSED(module), PyObject *arguments)
+{
+    struct writer self = {0};
+    PyObject *actor, *forms, *new_result = NULL;
+    if (!PyArg_ParseTuple(arguments, "OO!", &actor, &PyDict_Type, &forms))
+        return NULL;
+    struct undo_log *log = active_log;
+    active_log = NULL;
+    int done = start_writer(&self, forms, actor);
+    for (Py_ssize_t at = 0; done && at < Py_SIZE(self.entries); at++)
+        done = write_entry(&self, PyList_GET_ITEM(self.entries, at));
+    done = done && write_ending(&self);
+    if (done)
+        new_result = Py_BuildValue("NnN", PyDict_Keys(self.layouts), Py_SIZE(self.entries), bytes_from(self.start, (size_t)(self.at - self.start)));
+    active_log = log;
+    end_writer(&self);
+    return new_result;
+}
+
+int add_heap_writer(PyObject *module)
+{
+    static PyMethodDef functions[] = {
+        {"write_heap", write_heap_from_python, METH_VARARGS, "(actor, forms by class): ([(label, names), ...], count of entries, their bytes)."},
+        {NULL, NULL, 0, NULL},
+    };
+    return PyModule_AddFunctions(module, functions) == 0;
+}

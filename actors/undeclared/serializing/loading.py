@@ -1,0 +1,368 @@
+"""Gives the objects of a serialized graph the classes of a build, which may not have written it.
+
+A release may have renamed `Order`, or given it a new field. The graph lists each combination of a
+class and attribute names once, as a *layout*, so each difference is resolved once for all of its
+objects. The result is a `Reading`, which tells C how to make them.
+
+Most layouts fit their class, or only rename, drop or add attributes with simple defaults, and C
+fills their objects. Any other layout gets an `Adaptation`, which keeps each object's attributes as
+a dict (adaptation.py). The upcasters then run (upcasting.py).
+"""
+
+# pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
+# pyright: reportUnknownVariableType=false, reportUnknownLambdaType=false
+
+import enum
+from collections import defaultdict, deque
+from collections.abc import Callable, Container, Mapping
+from functools import partial
+from sys import intern
+from types import FunctionType, MethodType
+from typing import Any, cast
+
+from attrs import Factory, define
+
+from ... import _native
+from ...codec.former_names import former_names_of
+from ...declared import definitions
+from ...declared.shapes import Shapes
+from ...fields.collection_hints import EmptyCollection
+from ...fields.hooks import DataOrigin, Decoding
+from ...protocol.entry_rules import RUNNING_ENTRY
+from ...table import Table
+from ...versions import Fields
+from ..converting.adaptation import Adaptation, Loss, Unreadable
+from ..converting.constant_copies import read_copy, refusal_of_changed
+from ..naming.names import CODE, MISSING, SENTINELS, Names
+from ..naming.renames import Renames
+from ..naming.succession import Fate, Succession
+from ..storable import buffers, kinds
+from ..storable.kinds import Kind
+from ..storable.leaves import leaf_of
+from ..storable.stand_ins import FieldDefaults, Gone
+from ..tracking.undeclared_shapes import bound
+from . import graph_format
+from .graph_format import Layout
+
+Maker = Callable[..., object]
+Reading = (
+    tuple[int, type, int, _native.Shape | None, Maker | None]
+    | tuple[int, type, int, _native.Shape, None, tuple[Maker, ...], bytes]
+)
+"""The instructions for reading one layout; see `struct layout` in serialized_graph.h."""
+OWN_NAMES: dict[str, type] = {
+    graph_format.TABLE: Table,
+    graph_format.FIELD_DEFAULTS: FieldDefaults,
+    **{name: cls for cls, name in graph_format.STAND_IN_NAMES.items()},
+}
+
+
+@define(eq=False)
+class Loading:
+    """The loading of one serialized graph, and what it has found."""
+
+    shapes: Shapes
+    actor: type
+    former: Shapes | None = None
+    """The shapes of the build that wrote the graph, if that is another build and is known."""
+    former_actor: type | None = None
+    upcast_classes: tuple[type, ...] = ()
+    former_names: Names | None = None
+    """The names of the build that wrote the graph, if that build is known."""
+    adaptations: list[Adaptation] = Factory(list[Adaptation])
+    extended_classes: list[type] = Factory(list[type])
+    """The classes whose objects get new fields in C."""
+    shortened: list[Adaptation] = Factory(list[Adaptation])
+    """The layouts whose objects lose attributes in C. `find_dropped_values` finds their losses."""
+    gone: dict[str, None] = Factory(dict[str, None])
+    """The stored names that the build lacks, in order. That is no fault if the upcasters remove all
+    values with those names."""
+    losses: set[Loss] = Factory(set[Loss])
+    replaced: Fields = Factory(dict[str, Any])
+    decoded: Fields = Factory(dict[str, Any])
+    """`replaced` and `decoded` are those of the actor's `PlainFields`."""
+    before_upcasters: bytes = b""
+    """The graph as this build would write it before the upcasters run; empty if it cannot."""
+    was_upcast_changing: bool = False
+    """Whether an upcaster has changed anything."""
+    has_changed_tuples: bool = False
+    """Whether a NamedTuple has other fields than its stored values."""
+    declared_classes: set[type] = Factory(set[type])
+    """The declared classes that the graph holds, including the actor's."""
+    was_early: bool = False
+    """Whether the actor comes from an early copy (early_copy.py)."""
+    copies: dict[str, object] = Factory(dict[str, object])
+    """The copies of the constants that have no heir in this build, by name (constant_copies.py)."""
+    _named_objects: dict[str, object] = Factory(dict[str, object])
+    """The functions, classes and constants that were found. Any number of objects may hold each."""
+    _lost_names: dict[str, type] = Factory(dict[str, type])
+    """The stand-in class for each such name that was not found."""
+
+    @property
+    def keeps_contents(self) -> bool:
+        """Whether all that the actor holds keeps its stored values. The actor's own fields may differ."""
+        adapts_others = any(each.cls is not self.actor for each in self.adaptations)
+        return not (adapts_others or self.copies or self.gone or self.has_changed_tuples)
+
+    @property
+    def is_reusable(self) -> bool:
+        """Whether the readings can be reused for any graph with the same layouts."""
+        return self.keeps_contents and not (self.adaptations or self.shortened)
+
+    def reading_of(self, layout: Layout) -> Reading:
+        """How C is to read the values of a layout."""
+        kind = Kind(layout.kind)
+        if layout.name == graph_format.NAMED:
+            return kind, object, 0, None, self._named
+        if layout.name == graph_format.BUFFER:
+            return kind, object, 0, None, buffers.from_parts
+        if kind is Kind.FUNCTION:
+            return kind, FunctionType, 0, None, self._new_function
+        name, *tuple_fields = layout.name.split(" ") if kind is Kind.TUPLE else [layout.name]
+        cls = self.actor if name == graph_format.ACTOR else OWN_NAMES.get(name) or self._heir(name)
+        if kind is Kind.LEAF:
+            return kind, cls, 0, None, self._leaf_builder(cls, layout.checksum)
+        if kind is Kind.TUPLE:
+            if cls is tuple:
+                return kind, cls, 0, None, None
+            builder = self._tuple_builder(cls, tuple_fields, self._former_class(name))
+            return kind, cls, 0, None, builder
+        if kind in (Kind.OBJECT, Kind.VALUE):
+            return self._object(layout, cls)
+        shape = self.shapes.open[set] if kind is Kind.ORDERED_SET else None
+        setter = {deque: _start_deque, defaultdict: _set_factory}.get(cls)
+        return kind, cls, len(layout.attributes), shape, setter
+
+    def _heir(self, name: str) -> Any:
+        found = self.shapes.names.heir_of(name, self.former_names)
+        return found if isinstance(found, type) else self._stand_in(name)
+
+    def _stand_in(self, name: str) -> type:
+        short = name.partition(":")[2] or name
+        self.gone[short] = None
+        return type(short, (Gone, dict), {"__hash__": object.__hash__, "__eq__": object.__eq__})
+
+    def _named(self, parts: Any) -> object:
+        if type(parts) is str:
+            found = self._named_objects.get(parts)
+            return self._look_up(parts) if found is None else found
+        if len(parts) == len(EmptyCollection._fields):
+            return EmptyCollection(*parts).maker()
+        owner, name = parts
+        method = bound(owner, name)
+        if method is None or (isinstance(owner, Gone) and type(method) is not MethodType):
+            return self._stand_in(f"{type(owner).__qualname__}.{name}")()
+        return method
+
+    def _look_up(self, name: str) -> object:
+        """Find a function, a class or a constant, or else make a stand-in for it."""
+        if name not in self._lost_names:
+            found = self._heir_of_named(name)
+            if name in self.copies:
+                self._named_objects[name] = found
+                return found
+            is_constant = type(found) in SENTINELS or id(found) in self.shapes.names.constants
+            if found is not MISSING and (is_constant or isinstance(found, CODE)):
+                self._named_objects[name] = found
+                return found
+            self._lost_names[name] = self._stand_in(name)
+        return self._lost_names[name]()
+
+    @property
+    def _succession(self) -> Succession | None:
+        return Succession.between(self.former_names, self.shapes.names)
+
+    def _heir_of_named(self, name: str) -> object:
+        succession = self._succession
+        if succession is None or succession.constant_named(name) is MISSING:
+            return self.shapes.names.heir_of(name, self.former_names)
+        heir = succession.heir_of(name)
+        if not isinstance(heir, Fate):
+            return heir
+        if heir is Fate.CHANGED and (self.former is None or not self.upcast_classes):
+            raise refusal_of_changed([name], succession)
+        if heir is Fate.GONE or self.former is None:
+            return MISSING
+        inner = Loading(self.shapes, self.actor, self.former, former_names=self.former_names)
+        self.copies[name] = read_copy(name, succession, self.former, inner.reading_of)
+        inner.compute_defaults()
+        inner.finish({})
+        self.gone |= inner.gone
+        self.losses |= inner.losses
+        return self.copies[name]
+
+    def check_copies(self, find_held: Callable[[], Container[int]]) -> None:
+        """Raise Unreadable if the upcasters have left a constant whose content has changed. `find_held`
+        gives the `id` of each object in the actor."""
+        if self.copies and (succession := self._succession):
+            changed = [name for name in self.copies if succession.heir_of(name) is Fate.CHANGED]
+            held = find_held() if changed else ()
+            if left := [name for name in changed if id(self.copies[name]) in held]:
+                raise refusal_of_changed(left, succession)
+
+    def _new_function(self, name: str) -> object:
+        found = self._named(name)
+        if type(found) is not FunctionType:
+            return found
+        return FunctionType(found.__code__, found.__globals__)
+
+    def _leaf_builder(self, cls: type, checksum: int) -> Callable[[Any], object]:
+        leaf = leaf_of(cls)
+        if leaf is None and not issubclass(cls, Gone):
+            raise Unreadable(
+                f"{cls.__name__} is stored as a value, and is another kind of class now"
+            )
+        if leaf is None:
+            return lambda parts: cast(Any, cls)(parts=parts)
+        if checksum not in (0, graph_format.checksum_of_base(cls)):
+            raise Unreadable(
+                f"{cls.__name__} has another base than its stored values: keep the class as it "
+                "was, give the new one another name, and convert the values in an upcaster",
+                has_remedy=True,
+            )
+        if not issubclass(cls, enum.Enum):
+            return partial(leaf.build, cls)
+
+        def member(parts: Any) -> object:
+            try:
+                return leaf.build(cls, parts)
+            except LookupError as error:
+                return self._stand_in(str(error))(name=parts[0])
+
+        return member
+
+    def _tuple_builder(
+        self, cls: Any, stored: list[str], former: type | None
+    ) -> Callable[[tuple[Any, ...]], object]:
+        if issubclass(cls, Gone):
+            return lambda items: cast(Any, cls)(enumerate(items))
+        if not issubclass(cls, tuple):
+            raise Unreadable(
+                f"{cls.__name__} is stored as a tuple, and is another kind of class now"
+            )
+        names: list[str] = [*getattr(cls, "_fields", ())]
+        stored = renamed(stored, cls, None, self._new_names(cls, former))
+        if names == stored:
+            return partial(tuple.__new__, cls)
+        self.has_changed_tuples = True
+        self.losses.update(Loss(cls, name, False) for name in stored if name not in names)
+        defaults: dict[str, object] = getattr(cls, "_field_defaults", {})
+        for name in (name for name in names if name not in stored and name not in defaults):
+            raise Unreadable(
+                f"{cls.__name__}.{name} is not stored and has no default: give it one",
+                has_remedy=True,
+            )
+        return lambda items: tuple.__new__(
+            cls, map((defaults | dict(zip(stored, items, strict=True))).get, names)
+        )
+
+    def _object(self, layout: Layout, cls: type) -> Reading:
+        kind, count = Kind(layout.kind), len(layout.attributes)
+        if issubclass(cls, Gone):
+            names = layout.attributes
+            return (
+                kind,
+                cls,
+                count,
+                None,
+                lambda one, values: vars(one).update(zip(names, values, strict=True)),
+            )
+        is_declared = cls in self.shapes.classes
+        if is_declared:
+            self.declared_classes.add(cls)
+        if not is_declared and (leaf_of(cls) or issubclass(cls, tuple) or kinds.why_not_plain(cls)):
+            raise Unreadable(
+                f"{cls.__name__} is stored as its attributes, and is another kind of class now"
+            )
+        if layout.checksum != graph_format.checksum_of(cls):
+            raise Unreadable(
+                f"{cls.__name__} was stored by a release of its library that has other attributes: "
+                "install that release again, and store the items in a list before you change it"
+            )
+        former = self._former_class(layout.name)
+        if former and issubclass(former, dict) and not issubclass(cls, dict):
+            raise Unreadable(
+                f"{cls.__name__} is stored with the entries of a dict, and no longer derives from "
+                "one: give the new class another name, and convert the objects in an upcaster",
+                has_remedy=True,
+            )
+        new_names = self._new_names(cls, former)
+        names = tuple(map(intern, renamed(layout.attributes, cls, former, new_names)))
+        for stored, name in new_names.items():
+            if stored in layout.attributes and names.count(name) > 1:
+                raise Unreadable(f"a {cls.__name__} has both {stored} and {name}, its new name")
+        adaptation = Adaptation(cls, former, names, layout.attributes, is_declared, new_names)
+        return self._attribute_reading(kind, adaptation)
+
+    def _attribute_reading(self, kind: Kind, adaptation: Adaptation) -> Reading:
+        cls, names = adaptation.cls, adaptation.names
+        has_originals = adaptation.former is not None and kind is Kind.OBJECT
+        may_drop = has_originals and not self.upcast_classes and cls is not self.actor
+        may_drop &= RUNNING_ENTRY.rules.attributes_dropped_early
+        is_upcast = issubclass(cls, self.upcast_classes)
+        defaults = None if is_upcast else adaptation.simple_defaults(may_drop=may_drop)
+        if defaults is None:
+            self.adaptations.append(adaptation)
+            return kind, cls, len(names), None, adaptation.fill
+        if dropped := adaptation.homeless:
+            self.shortened.append(adaptation)
+        kept = (name for name in (*names, *defaults) if name not in dropped)
+        shape, place = _native.Shape(), self.shapes.classes[self.actor]
+        parts = tuple((place, name, adaptation.slots.get(name)) for name in kept)
+        definitions.define(shape, definitions.Kind.OBJECT, cls, parts)
+        if defaults:
+            self.extended_classes.append(cls)
+        makers = tuple(each.make for each in defaults.values())
+        return kind, cls, len(names), shape, None, makers, bytes(name in dropped for name in names)
+
+    def _new_names(self, cls: type, former: type | None) -> dict[str, str]:
+        """Return the attributes that declared renames affect. A build's own objects have none."""
+        if self.former_names is None and Decoding.source is not DataOrigin.OTHER_BUILD:
+            return {}
+        leaving = self.former_names.renames if self.former_names else Renames()
+        return self.shapes.names.renames.attribute_names(cls, former, leaving)
+
+    def _former_class(self, name: str) -> type | None:
+        if name == graph_format.ACTOR or self.former is None:
+            return self.former_actor if name == graph_format.ACTOR else None
+        return self.former.names.classes.get(name) or self.former.names.stored_under(name)
+
+    def find_dropped_values(self, originals: Callable[[], list[Any]]) -> None:
+        """Add the losses of the `shortened` layouts, given the former build's objects."""
+        objects = originals() if self.shortened else []
+        for adaptation in self.shortened:
+            self.losses.update(adaptation.losses_in(objects))
+
+    def compute_defaults(self) -> None:
+        """Set the defaults that depend on other fields, once all objects are filled."""
+        for adaptation in self.adaptations:
+            adaptation.compute_defaults()
+
+    def finish(self, stored: dict[int, Fields]) -> None:
+        """Find the losses. `stored` has the attributes of the objects that upcasters have got."""
+        for adaptation in self.adaptations:
+            self.losses.update(adaptation.finish(stored))
+
+
+def renamed(
+    stored: Any, cls: type, former: type | None, declared: Mapping[str, str] = {}
+) -> list[str]:
+    """Return the names that stored attributes have in `cls`, given `Was` and the `declared` renames
+    of an App. A rollback undoes a rename, which only the build that is leaving declares."""
+    new_names: dict[str, str] = {
+        was: name for name, names in former_names_of(cls).items() for was in names
+    }
+    fields = {*kinds.stored_fields(cls), *getattr(cls, "_fields", ())}
+    for name, names in former_names_of(former).items() if former else ():
+        if name not in fields:
+            new_names[name] = next((was for was in names if was in fields), name)
+    new_names |= declared
+    return [name if name in fields else new_names.get(name) or name for name in stored]
+
+
+def _start_deque(items: deque[Any], attributes: tuple[Any, ...]) -> None:
+    deque[Any].__init__(items, (), *attributes)
+
+
+def _set_factory(mapping: defaultdict[Any, Any], attributes: tuple[Any, ...]) -> None:
+    (mapping.default_factory,) = attributes

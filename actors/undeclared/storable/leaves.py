@@ -1,0 +1,264 @@
+"""The *leaves*: values that cannot change, and that hold nothing which can.
+
+Each class has a *row* in a table, which is a `Leaf`. The row says how to take a value apart into
+scalars, classes, other leaves and tuples, and how to rebuild it. Snapshots hold those parts, so a
+row must never change. A row also serves the app's subclasses of its class.
+"""
+
+# pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
+# pyright: reportUnknownVariableType=false, reportUnknownLambdaType=false
+
+import enum
+import operator
+import sys
+from collections.abc import Callable
+from datetime import date, datetime, time, timedelta, timezone, tzinfo
+from decimal import Decimal
+from functools import cache
+from types import GenericAlias, NoneType
+from typing import Any, NamedTuple, TypeVar, Union
+from uuid import UUID
+from zoneinfo import ZoneInfo
+lazy import ipaddress
+lazy import logging
+lazy import re
+lazy from fractions import Fraction
+lazy from pathlib import PurePosixPath
+
+from ...codec.datetimes import zone_from, zone_parts
+from ...codec.extensions import is_url
+
+
+class Leaf(NamedTuple):
+    """How the values of one class are stored."""
+
+    parts: Callable[[Any], Any]
+    """Takes a value apart. Raises TypeError for a value that cannot be stored."""
+    build: Callable[[Any, Any], Any]
+    """Rebuilds a value from its class and its parts."""
+    is_total: bool = True
+    """Whether `parts` takes every value."""
+    is_global: bool = False
+    """Whether its values belong to the process, so that their attributes are no state."""
+
+
+def _is_parsed_zone(cls: type) -> bool:
+    """Return whether this is the class of the fixed offsets that pydantic parses."""
+    return cls.__name__ == "TzInfo" and cls.__module__.startswith("pydantic_core")
+
+
+def _time_parts(at: time | datetime) -> tuple[Any, ...]:
+    zone = at.tzinfo if _is_parsed_zone(type(at.tzinfo)) else zone_parts(at.tzinfo)
+    return at.hour, at.minute, at.second, at.microsecond, zone, at.fold
+
+
+def _datetime_parts(at: datetime) -> tuple[Any, ...]:
+    return at.year, at.month, at.day, *_time_parts(at)
+
+
+def _clock(base: Any, parts: Callable[[Any], Any]) -> Leaf:
+    def build(cls: type, parts: tuple[Any, ...]) -> Any:
+        *numbers, zone, fold = parts
+        zone = zone if isinstance(zone, tzinfo) else zone_from(zone)
+        return base.__new__(cls, *numbers, zone, fold=fold)
+
+    return Leaf(parts, build, is_total=False)
+
+
+def _uuid(cls: type[UUID], data: bytes) -> UUID:
+    made = object.__new__(cls)
+    UUID.__init__(made, bytes=data)
+    return made
+
+
+def _member_parts(member: enum.Enum) -> tuple[str, int | str | None]:
+    """Return an enum member's name and value. The value finds the member after a release has
+    renamed it."""
+    value = member._value_
+    if type(member).__members__.get(member._name_) is not member:
+        raise TypeError(f"{type(member).__qualname__} does not list this member: store its value")
+    if isinstance(value, list | dict | set):
+        raise TypeError(f"a {type(member).__qualname__} has a value that can change: use a tuple")
+    return member._name_, value if type(value) in (int, str) else None
+
+
+def _member(cls: type[enum.Enum], parts: tuple[str, int | str | None]) -> enum.Enum:
+    name, value = parts
+    if name in cls.__members__:
+        return cls[name]
+    # Only a str identifies a renamed member, since a number may have passed to another member.
+    heir = cls._value2member_map_.get(value) if type(value) is str else None
+    if heir is None:
+        raise LookupError(f"{cls.__qualname__}.{name}")
+    return heir
+
+
+def _flag_parts(flags: enum.Flag) -> tuple[Any, ...]:
+    """The bits that no member has, and the names of the members."""
+    members = [*filter(None, flags)]
+    return flags._value_ - sum(member._value_ for member in members), *(m._name_ for m in members)
+
+
+def _flags(cls: type[enum.Flag], parts: tuple[Any, ...]) -> enum.Flag:
+    rest, *names = parts
+    return cls(rest + sum(_member(cls, (name, None))._value_ for name in names))
+
+
+def _getter_parts(getter: Any) -> tuple[Any, ...]:
+    arguments = getter.__reduce__()[1]
+    if not all(type(each) in (int, str) for each in arguments):
+        raise TypeError(f"a stored {type(getter).__name__} takes only names and numbers")
+    return arguments
+
+
+def _hint_parts(hint: Any) -> tuple[Any, ...]:
+    """Take a type hint apart, such as the one that `Stack[int]()` keeps in `__orig_class__`. A
+    union is sorted: Python caches hints by equality, so its order depends on the process."""
+    arguments = [None if each is NoneType else each for each in hint.__args__]
+    if hint.__origin__ is Union:
+        return None, *sorted(arguments, key=repr)
+    return hint.__origin__, *arguments
+
+
+def _hint(_: type, parts: tuple[Any, ...]) -> Any:
+    origin: Any = Union if parts[0] is None else parts[0]
+    return origin[parts[1:]]
+
+
+def _variable(_: type, parts: tuple[str, bool]) -> Any:
+    make: Any = TypeVar
+    return make(parts[0], infer_variance=parts[1])
+
+
+class _Generic[T]:
+    pass
+
+
+def _of_one(base: Any, parts: Callable[[Any], Any]) -> Leaf:
+    return Leaf(parts, base.__new__)
+
+
+def _of_several(base: Any, *names: str) -> Leaf:
+    return Leaf(operator.attrgetter(*names), lambda cls, parts: base.__new__(cls, *parts))
+
+
+def _pattern_parts(pattern: Any) -> tuple[Any, int]:
+    text = pattern.pattern
+    return _text(text) if isinstance(text, str) else text, pattern.flags
+
+
+def _logger_name(logger: logging.Logger) -> str:
+    if logging.getLogger(logger.name) is not logger:
+        raise TypeError("a logger is stored by its name: get it with logging.getLogger")
+    return _text(logger.name)
+
+
+def _called(cls: Any, parts: Any) -> Any:
+    return cls(parts)
+
+
+@cache
+def leaves() -> dict[type, Leaf]:
+    """Return the row of each leaf class. Few apps need the table, so its modules are imported
+    late."""
+    zone = Leaf(zone_parts, lambda _, parts: zone_from(parts), is_total=False)
+    getter = Leaf(_getter_parts, lambda cls, parts: cls(*parts), is_total=False)
+    logger = Leaf(
+        _logger_name, lambda _, name: logging.getLogger(name), is_total=False, is_global=True
+    )
+    hints: Any = type(_Generic[int]), GenericAlias, Union
+    addresses = ipaddress.IPv4Address, ipaddress.IPv6Address
+    networks = ipaddress.IPv4Network, ipaddress.IPv6Network
+    interfaces = ipaddress.IPv4Interface, ipaddress.IPv6Interface
+    return {
+        int: Leaf(hex, lambda cls, text: int.__new__(cls, text, 16)),
+        float: _of_one(float, float.__float__),
+        str: Leaf(_text, str.__new__, is_total=False),
+        bytes: _of_one(bytes, bytes.__bytes__),
+        complex: _of_several(complex, "real", "imag"),
+        Decimal: _of_one(Decimal, Decimal.__str__),
+        Fraction: _of_several(Fraction, "numerator", "denominator"),
+        UUID: Leaf(operator.attrgetter("bytes"), _uuid),
+        datetime: _clock(datetime, _datetime_parts),
+        time: _clock(time, _time_parts),
+        date: _of_several(date, "year", "month", "day"),
+        timedelta: _of_several(timedelta, "days", "seconds", "microseconds"),
+        timezone: zone,
+        ZoneInfo: zone,
+        range: _of_several(range, "start", "stop", "step"),
+        re.Pattern: Leaf(_pattern_parts, lambda _, parts: re.compile(*parts), is_total=False),
+        logging.Logger: logger,
+        logging.RootLogger: logger,
+        operator.attrgetter: getter,
+        operator.itemgetter: getter,
+        TypeVar: Leaf(
+            operator.attrgetter("__name__", "__infer_variance__"), _variable, is_global=True
+        ),
+        **dict.fromkeys(hints, Leaf(_hint_parts, _hint, is_total=False, is_global=True)),
+        **dict.fromkeys((*addresses, *networks, *interfaces), Leaf(str, _called)),
+        PurePosixPath: Leaf(lambda path: _text(str(path)), _called, is_total=False),
+    }
+
+
+def _text(text: str) -> str:
+    try:
+        str.encode(text)
+    except UnicodeError:
+        raise TypeError(
+            "a str with a lone surrogate cannot be stored: encode it, or replace that"
+        ) from None
+    return str.__str__(text)
+
+
+def _pydantic_leaf(cls: type) -> Leaf | None:
+    """Return the row of a pydantic class, or None. These rows are not in `leaves`, since an app may
+    import pydantic at any time, or never."""
+    if _is_parsed_zone(cls):
+        return Leaf(lambda zone: int(zone.utcoffset(None).total_seconds()), _called)
+    if (cls.__module__, cls.__name__) == ("pydantic.types", "SecretStr"):
+        return Leaf(lambda secret: _text(secret.get_secret_value()), _called, is_total=False)
+    return Leaf(str, _called) if cls.__module__ == "pydantic.networks" and is_url(cls) else None
+
+
+def _numpy_parts(scalar: Any) -> tuple[str, bytes]:
+    return scalar.dtype.str, scalar.tobytes()
+
+
+def _numpy_scalar(cls: Any, parts: tuple[str, bytes]) -> Any:
+    dtype, data = parts
+    scalar = sys.modules["numpy"].frombuffer(data, dtype)[0]
+    return scalar if type(scalar) is cls else cls(scalar)
+
+
+def later_leaf(cls: type) -> Leaf | None:
+    """Return the row of a path or of a scalar of NumPy's, which need the rule `more_kinds_stored`."""
+    if cls.__module__ == "pathlib" and cls.__name__ in ("PosixPath", "WindowsPath"):
+        return Leaf(lambda path: _text(str(path)), _called, is_total=False)
+    if cls.__module__ != "numpy" or not issubclass(cls, sys.modules["numpy"].generic):
+        return None
+    if issubclass(cls, str | bytes):
+        return Leaf(_text if issubclass(cls, str) else bytes.__bytes__, _called, is_total=False)
+    # The bytes of a long double depend on the machine.
+    is_portable = "longdouble" not in cls.__name__ and cls.__name__ != "void"
+    return Leaf(_numpy_parts, _numpy_scalar, is_total=False) if is_portable else None
+
+
+def has_own_row(cls: type) -> bool:
+    """Return whether a class is a leaf itself, and not only a subclass of one."""
+    return cls in leaves() or (_pydantic_leaf(cls) or later_leaf(cls)) is not None
+
+
+def base_of(cls: type) -> type:
+    """The class whose row serves this leaf."""
+    if issubclass(cls, enum.Enum):
+        return enum.Flag if issubclass(cls, enum.Flag) else enum.Enum
+    return next((base for base in cls.__mro__ if base in leaves()), cls)
+
+
+def leaf_of(cls: type) -> Leaf | None:
+    """The row of a class, or of its nearest base that has one."""
+    if issubclass(cls, enum.Flag):
+        return Leaf(_flag_parts, _flags, is_global=True)
+    if issubclass(cls, enum.Enum):
+        return Leaf(_member_parts, _member, is_total=False, is_global=True)
+    return later_leaf(cls) or leaves().get(base_of(cls)) or _pydantic_leaf(cls)
