@@ -6,11 +6,12 @@ tuple_key_decoding.c  turns the usual tuple keys from JSON into tuples
 loose_arguments.py  `*args` and `Iterable` in such a message
 annotated_constants.py  tells `MAX: int = 5` from a field
 inheritance.py   mixins and abstract bases
-pickling.py      lets `pickle` find those classes
+pickling.py      lets `pickle` find the message classes of methods
+contents.py      collects an App's actors, functions and messages
 mentions.py      finds the events and effects that an actor's code names
 defining_packages.py  tells an app's own base classes from a library's
-shared_events.py   which of the app's other events it may emit
-constants.py     the records that an app's modules hold, and so no actor does
+shared_events.py   which events an actor may emit without naming them
+constants.py     the records that an app's modules hold as constants
 app_shapes.py    the shapes and the names of an app's classes
 unsent.py        refuses code that builds a message and drops it
 missing_actor.py what `at` returns for an actor that has to be created explicitly

@@ -50,8 +50,8 @@ from .methods import function_of, make_method
 
 K = TypeVar("K")
 RESERVED = ("key", "context", "at")
-"""The names that a class must not define. It may take the names of the other lookups, and then does
-without them."""
+"""The names that an actor class must not define. It may define the names of the lookups, such as
+`find` and `all`, and then loses those lookups."""
 
 
 @dataclass_transform(eq_default=False, field_specifiers=(attrs.field, dataclasses.field))
@@ -78,7 +78,8 @@ class ActorClass(ABCMeta):
         indexes: Iterable[Index] = (),
         removed: str | Iterable[str] = (),
     ) -> ActorClass:
-        # attrs makes the class a second time, to give it slots.
+        # Two classes need none of the work below: `Actor` itself, and the copy with slots that
+        # attrs makes of each actor class.
         if "__attrs_attrs__" in namespace or _native.ActorBase in bases:
             return super().__new__(cls, name, bases, namespace)
         inheritance.check_bases(name, bases)
@@ -99,6 +100,7 @@ class ActorClass(ABCMeta):
         for reserved in sorted(set(RESERVED) & {*namespace, *attrs.fields_dict(defined)}):
             refuse(f"{name}.{reserved}: every Actor has this name already; choose another")
         if "__classcell__" in namespace:
+            # Make `super()` in the methods refer to the class with slots, which replaces `written`.
             namespace["__classcell__"].cell_contents = defined
         names = (name, *former_names(was))
         methods = tuple(_methods(defined, names, key))
@@ -111,10 +113,12 @@ class ActorClass(ABCMeta):
         set_audience_option(defined, audience)
         guards = class_guard(defined), *(method.guard for method in methods)
         for guard in filter(None, guards) if text_key else ():
-            guard_of(guard.allow, name, tuple)  # A tuple key travels as text, but is nobody's name.
+            # Check each guard again as for a tuple key. Such a key travels as text, but is no
+            # caller's name, so `allow="owner"` must be refused.
+            guard_of(guard.allow, name, tuple)
         defined.at = vars(_native.ActorBase)["at"].__get__(
             None, defined
-        )  # Bound once, not at each call.
+        )  # Bind it once, and not at each call.
         versions = versions_of(defined, version, oldest)
         defined.__actor__ = Declaration(id, key or object, tuple(emits), methods, versions, names)
         return defined
@@ -167,7 +171,8 @@ def _fields(cls: type, found: list[Any]) -> list[Any]:
 
 
 def _declare_timers(mixin: type) -> None:
-    """Let `Mixin.expire()` build a message for `set_timer`, as it does on an actor class."""
+    """Give a mixin's @timer methods message classes, so that `Mixin.expire()` builds a message for
+    `set_timer`, as it does on an actor class."""
     for name, function in list(vars(mixin).items()):
         mark = getattr(function, "__leftfold__", None)
         if (
@@ -193,7 +198,8 @@ def _key_type(cls: type) -> type | None:
 
 
 def _key_hint(written: Any) -> Any:
-    """What a class, or a base such as `Base[int]`, passes on to `Actor[...]`."""
+    """Return the type argument that a class, or a base such as `Base[int]`, passes on to
+    `Actor[...]`."""
     cls: type[Any] = get_origin(written) or written
     bases: tuple[Any, ...] = vars(cls).get("__orig_bases__", cls.__bases__)
     key: Any = K
@@ -224,7 +230,9 @@ def _methods(cls: type, names: tuple[str, ...], key: type | None) -> Iterable[Me
         _check_no_restriction_is_hidden(cls, name, marks_by_base[name])
         function = functions[name]
         posted = cast(object, mark.message)
-        if isinstance(posted, FunctionType):  # `@returned(credit)`, in the class of `credit`.
+        # For `@returned(credit)` in the class that defines `credit`, the mark holds the bare
+        # function. Its message class exists only now.
+        if isinstance(posted, FunctionType):
             mark = attrs.evolve(mark, message=message_class(getattr(cls, posted.__name__, posted)))
         with going_on(at=function):
             if mark.is_plain or (mark.is_plain is None and not _takes_message(function)):
@@ -238,8 +246,12 @@ def _methods(cls: type, names: tuple[str, ...], key: type | None) -> Iterable[Me
 def _check_no_restriction_is_hidden(cls: type, name: str, marks: dict[type, Mark]) -> None:
     """Refuse a class in which one base's inherited method hides a later base's stricter override.
 
-    Each class has a copy of the methods that it inherits. Choosing the override instead would
-    change how old logs replay. `marks` has the nearest base last.
+    Take `class C(A, B)`, where both derive from `Base`, and only `B` overrides `pay` with a
+    stricter guard. Each actor class has its own copy of the methods that it inherits, so `C` would
+    find `A`'s copy of `Base.pay` first. Choosing `B.pay` instead would change how old logs replay,
+    so the class is refused.
+
+    `marks` has the method's decorator in each base, with the nearest base last.
     """
     origins: dict[int, type] = {}
     for base, mark in marks.items():
@@ -255,6 +267,7 @@ def _check_no_restriction_is_hidden(cls: type, name: str, marks: dict[type, Mark
 
 
 def _may_admit_more(mark: Mark, other: Mark) -> bool:
+    """Return whether the options in `mark` may admit a caller that those in `other` refuse."""
     if mark.internal:
         return False
     if other.internal or (mark.web and not other.web):
@@ -263,7 +276,8 @@ def _may_admit_more(mark: Mark, other: Mark) -> bool:
 
 
 def _takes_message(function: FunctionType) -> bool:
-    """Whether a query is written in the other style, `(self, query: SomeCommand)`."""
+    """Return whether a query takes a message class, as in `(self, query: SomeCommand)`, and not
+    ordinary arguments."""
     second = function.__code__.co_varnames[1 : function.__code__.co_argcount][:1]
     parameter = signature_of(function).parameters.get("".join(second))
     hint = parameter and parameter.annotation

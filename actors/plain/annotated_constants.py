@@ -1,10 +1,13 @@
 """Tells an actor's annotated constants, such as `MAX: int = 5` and `fee: Final = 5`, from its fields.
 
-As a field, `Account.MAX` would not be its value, and a new value would never reach existing actors.
-An attribute that the app assigns is a field, whatever it looks like.
+If `MAX` were a field, `Account.MAX` would give a slot's descriptor and not 5, and a new value in
+the source would never reach existing actors. So an attribute that looks like a constant is one,
+unless the app assigns it somewhere.
 
-Only new code is searched for such assignments. The *findings* are stored with its build, and a build
-from a log gets them back, so no schema depends on how a later Python or leftfold would read the source.
+The source is searched for those assignments only when a build is new. The *findings* say which
+attributes are constants, and the log stores them with the build. A build that is loaded from a log
+uses its stored findings, so its fields never depend on how a later Python or leftfold would read
+the source.
 """
 
 import ast
@@ -50,19 +53,26 @@ def constant_findings(actors: Iterable[type]) -> dict[str, bool]:
 
 
 def _candidates(cls: type) -> Iterator[tuple[Any, str]]:
+    """Yield each attribute that looks like a constant, with the class or mixin that declares it. An
+    attribute that is a field of an actor base stays a field."""
     actors = [base for base in cls.__mro__[1:] if _native.ActorBase in base.__mro__]
     fields = {field.name for base in actors for field in getattr(base, "__attrs_attrs__", ())}
     for owner in (cls, *filter(is_mixin, cls.__mro__[1:])):
         for name, hint in own_annotations(owner).items():
-            is_open = name in vars(owner) and name not in fields and "ClassVar" not in str(hint)
-            if is_open and _looks_constant(name, hint, vars(owner)[name]):
+            is_undecided = (
+                name in vars(owner) and name not in fields and "ClassVar" not in str(hint)
+            )
+            if is_undecided and _looks_constant(name, hint, vars(owner)[name]):
                 yield owner, name
 
 
 def _looks_constant(name: str, hint: object, value: object) -> bool:
+    """Return whether an annotated attribute with this value is written like a constant. An empty
+    container is not, since it is meant to be filled."""
     if isinstance(value, dataclasses.Field) or type(value).__module__.startswith("attr"):
         return False
-    is_in_capitals = name.isupper() and sum(map(str.isalpha, name)) > 1  # Unlike `X`.
+    # A single letter, such as the coordinate `X`, does not count.
+    is_in_capitals = name.isupper() and sum(map(str.isalpha, name)) > 1
     if not can_change(value):
         return is_in_capitals or _is_final(hint)
     is_to_be_filled = isinstance(value, Sized) and not value
@@ -70,13 +80,14 @@ def _looks_constant(name: str, hint: object, value: object) -> bool:
 
 
 def _is_final(hint: object) -> bool:
-    """Whether an annotation, which may be a string, is `Final`."""
+    """Return whether an annotation, which may be a string, is `Final`."""
     if isinstance(hint, str):
         return hint.partition("[")[0].rpartition(".")[2] == "Final"
     return hint is Final or get_origin(hint) is Final
 
 
 def _is_assigned(cls: type, name: str) -> bool:
+    """Return whether the app's code assigns this attribute of the class."""
     if any(name in vars(base).get("__static_attributes__", ()) for base in cls.__mro__):
         return True
     family = {base.__name__ for base in cls.__mro__ if not is_library(base, packages_of([cls]))}
@@ -102,9 +113,12 @@ def _modules_around(cls: type) -> list[ModuleType]:
 
 
 def _assigns(module: ast.Module, name: str, family: set[str]) -> bool:
-    """Return whether a module assigns the attribute through `self` in one of these classes or their
-    subclasses, or through another local variable. A name such as `fee` is too common to count in
-    that last case."""
+    """Return whether a module assigns the attribute.
+
+    An assignment through `self` counts in the classes named in `family`, and in their subclasses.
+    An assignment through another local variable counts only for a name in capitals: a name such as
+    `fee` probably belongs to some other class.
+    """
     for statement in module.body:
         if isinstance(statement, ast.ClassDef) and not family.isdisjoint(_base_names(statement)):
             family = family | {statement.name}

@@ -1,7 +1,8 @@
-"""What an App consists of, before it has ids: the actors that it lists, and what their code implies.
+"""Collects the classes of an App, before they have ids: the actors that it lists, and the messages
+and functions that their code implies.
 
-A plain actor lists neither its events nor its effects, and functions need not be listed at all. They are
-found here, from the code alone.
+A *plain* actor (a subclass of `Actor`) lists neither its events nor its effects, and functions need
+not be listed at all. They are found here, from the code alone.
 """
 
 import sys
@@ -28,7 +29,8 @@ from .shared_events import Emitter, defined_events
 from .unsent import check_messages_are_sent
 
 KEYLESS = "App"
-"""The name of the actor type that hosts functions, which have no actor."""
+"""The name of the made-up actor type that hosts the app's standalone functions, which have no actor
+and no key."""
 
 
 class Contents:
@@ -47,6 +49,7 @@ class Contents:
         import_own_modules([namespace, *map(vars, filter(None, modules))])
         self.actors = [(cls, complete_declaration(cls)) for cls in classes]
         self.keyless: type | None = None
+        """The class of that made-up actor type, if the app has any functions."""
         nearby = [
             value
             for module in filter(None, modules)
@@ -58,11 +61,13 @@ class Contents:
             self._add_functions(_with_inverses(functions))
         self.names = names_of([cls for cls, _ in self.actors])
         self.shared_events: dict[type, SharedEvents] = {}
-        """The shared events of each plain actor class."""
+        """For each plain actor class, the events that it may or may not emit without naming them
+        (shared_events.py)."""
         if Definitions.rules.events_relayed:
             self._share_events(listed_for_web)
         self.messages = dict(pair for _, declared in self.actors for pair in _messages(declared))
-        """The message classes, each with the class or the method that its author has written."""
+        """The message classes, each with what its author has written: the class itself, or the
+        method for which leftfold has generated it."""
         _check_names_differ({cls: declared.names for cls, declared in self.actors})
         _check_names_differ({cls: message_names(cls) for cls in self.messages})
         self.claims = [
@@ -139,7 +144,8 @@ def is_migration(thing: Any) -> bool:
 
 
 def complete_declaration(cls: type) -> Declaration:
-    """An actor class's declaration, plus the events and effects that a plain actor's code names."""
+    """Return an actor class's declaration. For a plain actor, add the events and effects that its
+    code names."""
     declared = declaration(cls)
     if not declared.names:
         return declared
@@ -163,6 +169,8 @@ def possible_events(cls: type, declared: Declaration) -> tuple[type, ...]:
 
 
 def _with_mentions(declared: Declaration, roots: list[Any]) -> Declaration:
+    """Add to a declaration the events and effects that the code of `roots` names. An effect without
+    an @on_result method gets one that ignores its result."""
     for method in declared.methods if Definitions.are_checked else ():
         check_messages_are_sent(method.function, method.name)
     named = sorted(messages_named_by(roots), key=lambda cls: cls.__qualname__)
@@ -181,10 +189,12 @@ def _with_mentions(declared: Declaration, roots: list[Any]) -> Declaration:
 
 
 def ignore_result(actor: object, effect: object, result: object) -> None:
-    """Stands in for the @on_result method of an actor that has none."""
+    """Do nothing. This stands in for the @on_result method of an actor that has none."""
 
 
 def _messages(declared: Declaration) -> Iterable[tuple[type, object]]:
+    """Yield each message class of an actor, with the class or the method that its author has
+    written."""
     yield from ((event, event) for event in declared.emits)
     for method in declared.methods:
         classes = [method.message]

@@ -46,7 +46,7 @@ def _has_handlers(base: type) -> bool:
 
 
 def _is_marked(member: object) -> bool:
-    """Return whether a member is a function with one of leftfold's marks. Other members are not
-    asked, since that may run a library's code."""
+    """Return whether a member is a function with one of leftfold's marks. The attributes of other
+    kinds of member are not read, since that may run a library's code."""
     function = function_of(member.__func__ if type(member) is staticmethod else member)
     return type(function) is FunctionType and any(mark in vars(function) for mark in METHOD_MARKS)

@@ -19,7 +19,8 @@ from ..fields.field_rules import check_body
 
 
 def is_mixin(base: type) -> bool:
-    """Whether this base of an actor class is an ordinary class, without `__slots__`."""
+    """Return whether this base of an actor class is a mixin: an ordinary class, without
+    `__slots__`."""
     is_actor = _native.ActorBase in base.__mro__
     return not is_actor and base.__dictoffset__ != 0 and "__slots__" not in vars(base)
 
@@ -44,6 +45,7 @@ def check_bases(name: str, bases: tuple[type, ...]) -> None:
                 f"{name}: its base {base.__qualname__} lets it have attributes that are not kept; "
                 "remove `__dict__` from that class's `__slots__`"
             )
+    # Python cannot combine two unrelated bases that both have slots.
     holders = [holder for holder in map(_last_with_slots, bases) if holder]
     for first, second in ((a, b) for a in holders for b in holders):
         if first not in second.__mro__ and second not in first.__mro__:
@@ -54,6 +56,7 @@ def check_bases(name: str, bases: tuple[type, ...]) -> None:
 
 
 def _last_with_slots(cls: type) -> type | None:
+    """Return the nearest actor class among `cls` and its bases that has slots of its own."""
     actors = (base for base in cls.__mro__ if _native.ActorBase in base.__mro__)
     return next((base for base in actors if vars(base).get("__slots__")), None)
 
@@ -65,10 +68,11 @@ def with_mixin_fields(cls: type, fields: list[Any], reserved: tuple[str, ...]) -
     added: dict[str, Any] = {}
     for mixin in filter(is_mixin, reversed(cls.__mro__)):
         if any(mixin in base.__mro__ and attrs.has(base) for base in cls.__bases__):
-            continue  # An actor base has its fields already.
+            continue  # An actor base already has this mixin's fields.
         for field in _fields_of(mixin):
             name = field.name
             owner = next((base for base in cls.__mro__ if name in vars(base)), None)
+            # A mixin may annotate `key`, or a field of the actor, only for type checkers.
             is_hint = field.default is attrs.NOTHING and (name in reserved or name in known)
             is_overridden = owner is not None and owner is not mixin
             if not (is_hint or is_overridden or name in own_annotations(cls)):
@@ -118,7 +122,7 @@ def keep_state_in_slots(cls: Any) -> None:
 
 
 def enforces_abstract_methods(cls: type) -> bool:
-    """Return whether `@abstractmethod` counts in this class. As in plain Python, it does only below
-    an ABC."""
+    """Return whether `@abstractmethod` takes effect in this class. As in plain Python, it does only
+    if the class derives from an ABC."""
     others = (base for base in cls.__mro__ if _native.ActorBase not in base.__mro__)
     return any(isinstance(base, ABCMeta) for base in others)

@@ -16,14 +16,15 @@ ITERABLE_TEXT = re.compile(r"([\w.]+\.)?Iterable\[.*\]( \| None)?")
 
 
 def field_hint(parameter: Parameter) -> Any:
-    """The type of the field for a parameter."""
+    """Return the type of the message's field for a parameter."""
     if parameter.kind is Parameter.VAR_POSITIONAL:
         return GenericAlias(tuple, (parameter.annotation, ...))
     return parameter.annotation
 
 
 def constructor_for(parameters: list[Parameter]) -> Callable[..., None] | None:
-    """The `__init__` of a message; None if its fields take the arguments as they are."""
+    """Make an `__init__` for a method's message, which packs `*args` into one field and turns
+    iterables into lists. Return None if the fields take the arguments as they are."""
     rest = _rest_of(parameters)
     iterables = {each.name for each in parameters if _is_iterable(each.annotation)} - {rest}
     if not rest and not iterables:
@@ -41,7 +42,8 @@ def constructor_for(parameters: list[Parameter]) -> Callable[..., None] | None:
 
 
 def taking_fields(function: Callable[..., Any], signature: Signature) -> Callable[..., Any]:
-    """The function with one parameter for each field of its message."""
+    """Wrap a function that has `*args`, so that it takes them as one tuple, as its message holds
+    them. Any other function is returned as it is."""
     if not _rest_of(signature.parameters.values()):
         return function
 
@@ -56,7 +58,7 @@ def taking_fields(function: Callable[..., Any], signature: Signature) -> Callabl
 def collected(reply: Any) -> object:
     """Convert an iterator or a view, which no encoder takes, to a list or a dict."""
     cls = reply.__class__
-    if cls in (list, dict):  # The abstract classes below are slow to ask.
+    if cls in (list, dict):  # Skip the tests for abstract classes below, which are slow.
         return reply
     if cls is MappingProxyType:
         return dict(reply)
@@ -64,7 +66,7 @@ def collected(reply: Any) -> object:
 
 
 def _rest_of(parameters: Iterable[Parameter]) -> str:
-    """The name of `*args`; empty if there is none."""
+    """Return the name of the `*args` parameter, or "" if there is none."""
     return next((each.name for each in parameters if each.kind is Parameter.VAR_POSITIONAL), "")
 
 

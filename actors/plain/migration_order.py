@@ -12,17 +12,19 @@ from ..schema.routes import Route
 
 
 def migrations_among(routes: Iterable[Route]) -> dict[str, Route]:
-    """The migrations by name, in their order. Raises DefinitionError if that has a cycle."""
+    """Return the migrations among these routes by name, in the order in which they run. Raise
+    DefinitionError if `after=` forms a cycle."""
     found = {each.method.name: each for each in routes if "__migration__" in vars(each.message)}
     return {name: found[name] for name in predecessors(found)}
 
 
 def predecessors(migrations: Mapping[str, Route]) -> dict[str, set[str]]:
-    """Return all the migrations that each one follows by `after=`, directly or not, in the order in
-    which they run."""
+    """Map each migration to all those that it follows by `after=`, directly or not. The dict's keys
+    are in the order in which the migrations run."""
     current = _current_names(migrations)
     placed: dict[str, set[str]] = {}
     for first in migrations:
+        # This is a depth-first search: a migration is placed once all its predecessors are.
         path = [first]
         while path:
             named = [current[each] for each in _after(migrations[path[-1]]) if each in current]

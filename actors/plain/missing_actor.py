@@ -2,6 +2,9 @@
 
 Calling such a command creates the actor, and from then on this object forwards to it. Any other use
 raises `Rejected`. It is not part of the state, so `at` alone changes nothing.
+
+`fails_lost_calls()` is true in a handler from cluster version 16 on. Comparing, hashing and testing
+this object then count as uses. Under older rules they did not raise, and a replay keeps that.
 """
 
 from typing import Any
@@ -11,7 +14,7 @@ from ..errors import Rejected
 
 
 class MissingActor:
-    """Stands for the actor with this key."""
+    """A stand-in for the actor with this key."""
 
     __slots__ = ("__target",)
     __target: tuple[Any, object]

@@ -12,13 +12,14 @@ from .. import _native
 
 
 def make_picklable(method: Any, cls: type | None, name: str) -> None:
-    """Let a method's messages be pickled. `cls` has the method under this name, or is None for a
-    function."""
+    """Let a method's messages be pickled. `cls` is the class that has the method under `name`, or
+    None for a standalone function."""
 
     def reduce(message: object, _protocol: int) -> tuple[Any, ...]:
         return _blank_message, (method,), *object.__reduce_ex__(message, 2)[2:]
 
-    # A string stands for a global of the method's module.
+    # A function is pickled as the name of a global in its module, and a method as an attribute of
+    # its class.
     method.reduced = name if cls is None else (getattr, (cls, name))
     method.message.__reduce_ex__ = reduce
 

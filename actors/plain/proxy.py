@@ -11,7 +11,7 @@ A = TypeVar("A")
 A_co = TypeVar("A_co", covariant=True)
 K_contra = TypeVar("K_contra", contravariant=True)
 Send = Callable[[Any, Any], Any]
-"""Takes a key and a message, and returns the reply."""
+"""A function that takes a key and a message, sends them, and returns the reply."""
 
 
 class ActorType(Protocol[K_contra, A_co]):
@@ -23,7 +23,7 @@ class ActorType(Protocol[K_contra, A_co]):
 
 
 class Proxy:
-    """Stands for one actor. It has the actor's commands and queries, and none of its fields."""
+    """A stand-in for one actor. It has the actor's commands and queries, and none of its fields."""
 
     __slots__ = ("__dict__", "__target")
 
@@ -57,6 +57,7 @@ class Proxy:
 
 
 def _no_method(cls: type, name: str) -> str:
+    """Word the error for a name that is no command or query of the class."""
     if isinstance(getattr(cls, name, None), FunctionType):
         return (
             f"{cls.__qualname__}.{name} is an ordinary method: for clients to call it, mark it with "

@@ -32,7 +32,8 @@ def unsent_error(message: Any, at: Any) -> ContextMisuse:
 
 
 def truth_of_message(message: Any) -> bool:
-    """The `__bool__` of a method's messages."""
+    """Serve as the `__bool__` of a method's messages. In a handler it raises, since
+    `if Account.is_open():` was surely meant as a call."""
     if _native.fails_lost_calls():
         raise ContextMisuse(
             f"{type(message).__qualname__}(...) builds a message, which is neither true nor false: "
@@ -42,7 +43,7 @@ def truth_of_message(message: Any) -> bool:
 
 
 def _call_of(message: Any) -> str:
-    """How a handler runs this message's method."""
+    """Return the code with which a handler would really run this message's method."""
     owner, name = message.__method__
     if owner is not None:
         return f"{owner.__name__}.at(key).{name}(...)"
@@ -60,10 +61,11 @@ def _check_code(code: CodeType, names: Mapping[str, Any], where: str) -> None:
     for constant in code.co_consts:
         if isinstance(constant, CodeType):
             _check_code(constant, names, where)
-    # Disassembling takes much longer than checking the names.
+    # Skip code that names no actor class and no command, since disassembling is slow.
     if not any(_may_build_messages(names.get(name)) for name in code.co_names):
         return
-    # A call begins in the source where the expression for its function does.
+    # Track what each expression has loaded, by the line and column at which it begins. A call
+    # begins where the expression for its function does, so it finds its callee here.
     named: dict[tuple[int | None, int | None], Any] = {}
     for step, following in pairwise(dis.get_instructions(code)):
         if step.positions is None or step.positions.col_offset is None:

@@ -1,8 +1,13 @@
-"""How the state is adapted to the cluster version of a build that takes over.
+"""Adapts the state to the cluster version of a build that takes over.
 
 A build record names a cluster version, so an activation may raise that version. In logs from before
-version 16, a rollback may also lower it. `ADAPTATIONS` lists all that this does to the state. Its rows run in order, and that order
-is replicated: add new rows at the end of their stage.
+version 16, a rollback may also lower it. Each version has a set of rules (protocol/rules.py), and
+some rules keep data in the state. For example, the rule `jobs` keeps a table of jobs, which a
+snapshot of an older version has no place for. So when that rule ends, the table has to be emptied.
+
+`ADAPTATIONS` lists every such change. Each row names a rule, says whether the rule must begin,
+continue or end, and gives the function to run. The rows run in order, and that order is replicated:
+add new rows at the end of their stage.
 """
 
 from collections.abc import Callable
@@ -53,11 +58,12 @@ class Stage(Enum):
 
     BEFORE_MIGRATIONS = auto()
     AFTER_MIGRATIONS = auto()
-    """The build can no longer be refused, so the parts that both states share may change."""
+    """The stage at which the build can no longer be refused. The parts that the old and the new
+    state share may now change."""
 
 
 class When(Flag):
-    """What a switch does to one rule."""
+    """What a switch of builds does to one rule."""
 
     BEGINS = auto()
     CONTINUES = auto()
@@ -85,8 +91,11 @@ def adapt(switch: Switch, stage: Stage) -> None:
 
 
 def _exempt_running_code(switch: Switch) -> None:
-    # Code that has run may get another name from a new release of leftfold alone: if the app
-    # includes the cache, or if the log has named no build so far.
+    """Exempt code that is already in service from the check of handlers' calls, which begins
+    now."""
+    # A new release of leftfold alone can give the same code another name: if the app includes the
+    # cache, or if the log has named no build so far. So any code that has actors counts as in
+    # service.
     has_run = switch.is_same_build or switch.state.actors_count > 0
     if has_run:
         switch.state.unchecked_build = switch.record.name
@@ -117,8 +126,9 @@ def _follow_new_zones(switch: Switch) -> None:
 
 
 def _remember_migrations(switch: Switch) -> None:
-    # This runs for the same App too, because another replica may have imported it anew.
-    # Only the frozen rules ask what a migration's code reads.
+    """Record which migrations the old build has applied, and what their code reads."""
+    # This also runs if the App stays the same, since another replica may have imported it anew and
+    # would then run it. Only the frozen judge needs the record.
     if switch.old_build and not switch.app.is_strict_under(switch.rules):
         switch.state.migrations = applied_by(switch.old_app, switch.old_state)
 
@@ -132,7 +142,8 @@ def _forget_jobs(switch: Switch) -> None:
 
 
 def _orphan_jobs_of_missing_actors(switch: Switch) -> None:
-    # Older rules have deleted them, or a build has dropped their class.
+    # The actor that has started a job may be gone: older rules deleted it without telling the job,
+    # or a build has dropped its class.
     state = switch.state
     for actor_type, key in list(state.jobs.by_owner):
         if key not in state.actors.get(actor_type, ()):
@@ -175,6 +186,8 @@ def _repair_types(switch: Switch) -> None:
 
 
 def _give_up_outdated_timers(switch: Switch) -> None:
+    """Mark the dropped timers that the old build can no longer decode, so that nobody retries
+    them."""
     # Older rules noticed only at a retry that a build had removed an argument of a dropped timer.
     dropped = switch.state.timers.dropped_timers
     for id, item in [*dropped.items()]:
@@ -194,7 +207,9 @@ def _forget_notes_on_builds(switch: Switch) -> None:
 
 
 def _forget_unused_key_types(switch: Switch) -> None:
-    # A judge has done this already, but the same code gets one only where it was imported anew.
+    """Forget the former key types of actor classes that no retained event needs any more."""
+    # A judge does this too. But the same code gets a judge only on a replica that has imported it
+    # anew, and all replicas must agree.
     state = switch.state
     floor_index, _, _ = state.events.floor
     in_use = (former for former in state.former_keys if former.until_index > floor_index)
@@ -214,6 +229,8 @@ def _forget_admissions(switch: Switch) -> None:
 
 
 def _end_admissions_to_missing_actors(switch: Switch) -> None:
+    """Make the wills for deleted actors pass their guard again. A will that was admitted for one
+    actor must not run unchecked on the next actor with that key."""
     state = switch.state
     for id, route in switch.app.commands.items():
         if not route.method.leaves or route.actor.is_keyless:
@@ -269,6 +286,7 @@ def _lift_limits_of_posts(switch: Switch) -> None:
 
 
 def _number_objects(switch: Switch) -> None:
+    """Give serial numbers to the objects of each actor that has undeclared fields."""
     for id, actor in switch.app.actor_types.items():
         instances = switch.state.actors.get(id)
         for instance in instances.values() if instances and actor.heaps.is_always else ():
@@ -276,6 +294,8 @@ def _number_objects(switch: Switch) -> None:
 
 
 def _raise_version_of_previous_build(switch: Switch) -> None:
+    """Give the previous build's record the new cluster version, so that a rollback keeps that
+    version."""
     state = switch.state
     state.previous_build = _with_raised_version(state.previous_build, switch)
     state.previous_code = _with_raised_version(state.previous_code, switch)
@@ -332,4 +352,5 @@ ADAPTATIONS: dict[Stage, list[tuple[str, When, Callable[[Switch], None]]]] = {
         ("objects_numbered", When.IS_ON, _number_objects),
     ],
 }
-"""Each row has a rule of protocol/rules.py, what must happen to that rule, and what is done then."""
+"""The adaptations of each stage. A row has a rule of protocol/rules.py, what the switch must do to
+that rule, and the function that then runs."""

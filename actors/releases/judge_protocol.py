@@ -1,7 +1,10 @@
-"""What an activation, a preparation and a migration need of the judge of a release.
+"""Defines the interface of a *judge*, which decides whether a new build of the app may take over
+the state without losing or misreading a stored value.
 
-A judge changes nothing. It refuses the build or returns a verdict with a plan, which transfer.py carries
-out. judging/strict_judge.py and releases/frozen/version_9.py implement it, and share no rule.
+A judge changes nothing. It refuses the build or returns a verdict with a plan, which transfer.py
+carries out. judging/strict_judge.py and releases/frozen/version_9.py implement this interface
+independently of each other. In the docstrings here, an *inverse* is the app's function that undoes
+an upcaster for a rollback.
 
 A *thing* is one item of the state that holds messages, such as a timer or a job. To *give it up* is
 to make sure that nothing decodes or runs it again.
@@ -25,11 +28,13 @@ from .converting.stored_messages import Message
 from .report import ReleaseReport
 
 GiveUp = tuple[Callable[[State, Any], None], Any]
-"""A function that gives a thing up, and the thing, which the new build must not decode."""
+"""A function that gives a thing up, and the thing to pass to it, which the new build must not
+decode."""
 
 
 class Rewrite(NamedTuple):
-    """Gives a thing in the state the messages that inverses have returned."""
+    """A change that replaces the `stored` messages of a thing with the `results` of their inverses.
+    `apply` sets either list, so it can also undo the change."""
 
     apply: Callable[[State, Any, list[Message | None]], None]
     thing: Any
@@ -39,12 +44,13 @@ class Rewrite(NamedTuple):
 
 @frozen
 class Inversions:
-    """The stored messages that go back to an older version."""
+    """The stored messages that a rollback converts to an older version."""
 
     timers: list[tuple[Timer, Timer]] = Factory(list[tuple[Timer, Timer]])
     """Each pending timer or effect as it is stored, and as the new build gets it."""
     early: list[Rewrite] = Factory(list[Rewrite])
-    """The rewrites of other things that the conversion has to load. A refusal undoes these."""
+    """The rewrites of other things, which must come before the conversion because it loads them. A
+    refusal undoes these."""
     late: list[Callable[[State], None]] = Factory(list[Callable[[State], None]])
     """The changes to make once the build can no longer be refused."""
 
@@ -59,28 +65,31 @@ class Plan:
     dropped_types: Collection[int]
     """The actor types that end with the old build."""
     schemas_to_strip: tuple[Schema, Schema] | None
-    """The arguments for converting/removed_fields.py, under the rules that call for it."""
+    """The two schemas by which converting/removed_fields.py removes fields from stored messages. It
+    is None under rules that do not call for that."""
     inversions: Inversions = Factory(Inversions)
 
 
 @frozen
 class Verdict:
-    """A judge's consent to a build. Its migrations can still have it refused."""
+    """A judge's consent to a build. The build can still be refused if its migrations fail."""
 
     plan: Plan
     converted: dict[int, Actors]
     """The actors that the checks have converted, by type, so that no upcaster runs again."""
     dropped: list[str]
-    """What is lost by the operator's consent."""
+    """A description of each loss that the operator has consented to."""
     given_up: list[str]
-    """What can no longer be retried or read, and needs no consent."""
+    """A description of each thing that can no longer be retried or read, and whose loss needs no
+    consent."""
     give_ups: list[GiveUp]
-    """The things behind `dropped` and `given_up`, apart from timers."""
+    """The things that `dropped` and `given_up` describe, apart from timers."""
 
 
 @frozen
 class Records:
-    """What the new state notes for the judges of later releases. `State` documents these names."""
+    """The facts that the new state keeps for the judges of later releases. `State` documents these
+    names."""
 
     fingerprints: dict[int, int]
     former_events: tuple[FormerEventClass, ...]
@@ -98,11 +107,12 @@ class MigrationRun:
     seen: Mapping[int, Collection[bytes]]
     """The keys of the actors that `former` was called for, by actor type."""
     replaced_schedules: set[int]
-    """The ids of the new timers that were set with one of the times of a taken schedule."""
+    """The ids of the new timers that a migration has set for the time of a schedule that it
+    took."""
 
 
 class Judge(Protocol):
-    """Decides whether the App `new` may take over from `old`. Both have the ids of the log."""
+    """A judge of whether the App `new` may take over from `old`. Both have the ids of the log."""
 
     old: App
     new: App
@@ -127,11 +137,12 @@ class Judge(Protocol):
         ...
 
     def loses_within(self, actor_type: int, field: str) -> bool:
-        """Whether a field of a class that keeps its version is gone, or something within it is."""
+        """Return whether the new build lacks this field, or something nested in it, although the
+        class keeps its version."""
         ...
 
     def converting(self) -> AbstractContextManager[None]:
-        """The setting in which the new build's upcasters and decoders run."""
+        """Return the block within which the new build's upcasters and decoders must run."""
         ...
 
     def judge(self, prepared: Mapping[int, Any]) -> Verdict:
@@ -148,15 +159,17 @@ class Judge(Protocol):
         complete."""
 
     def judge_migrations(self, run: MigrationRun) -> list[str]:
-        """Return what else is lost. Raises BuildRefused if the migrations must be rolled back."""
+        """Return what the migrations have failed to carry over. Raise BuildRefused if they must be
+        rolled back."""
         ...
 
     def plan(self) -> Plan:
-        """The plan without a verdict, for a tool that loads the state whatever is lost."""
+        """Return the plan without a verdict, for a tool that loads the state whatever is lost."""
         ...
 
     def records(self, state: State) -> Records | None:
-        """What the new state has to note, once all else is done; None under rules that note nothing."""
+        """Return the facts that the new state has to keep, once all else is done. Return None under
+        rules that keep none."""
         ...
 
     def report_drops(self, report: ReleaseReport) -> None:

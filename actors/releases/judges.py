@@ -1,12 +1,13 @@
-"""Chooses the judge of a release.
+"""Chooses the judge of a release, which decides whether the new build may take over the state. The
+log does not record the verdict, so a replay must use the judge of that time:
 
 the incoming build has cluster version 16 or later         judging/strict_judge.py
 or it has version 10 or later, and `strict_releases=True`  judging/strict_judge.py
 otherwise, if either build has version 9 or later          releases/frozen/version_9.py
 otherwise                                                  releases/frozen/version_8.py
 
-Most restarts need no judge, but all are imported at the start: by the time that an operator rolls
-back, another leftfold may have been installed over this one.
+Most restarts need no judge, but all judges are imported at the start anyway. By the time that an
+operator rolls back, another leftfold may have been installed over this one.
 """
 
 from collections.abc import Collection
@@ -45,8 +46,8 @@ def transfer_for(
     dropped_classes: Collection[str] = (),
     way_back: WayBack | None = None,
 ) -> Transfer:
-    """A transfer, with the judge of whether `new` may take over under `rules`. Both Apps have the ids
-    of the log."""
+    """Choose the judge of whether `new` may take over under `rules`, and return a transfer that
+    holds it. Both Apps have the ids of the log."""
     timers = FormerTimers(state)
     if new.is_strict_under(rules):
         is_compared = compares_values(state, rules)
@@ -67,7 +68,8 @@ def transfer_for(
 
 
 def goes_back(record: BuildRecord, state: State) -> bool:
-    """Whether this build is the one that was active before, or has the previous code."""
+    """Return whether this build is the one that was active before, or has the code from before the
+    latest releases of data files."""
     code = BuildRecord.read(state.previous_code)
     if code is not None and record.is_called(code.name):
         return True
@@ -79,7 +81,8 @@ def goes_back(record: BuildRecord, state: State) -> bool:
 
 
 def way_back_to(record: BuildRecord, state: State, load: LoadBuild | None) -> WayBack:
-    """Describe the switch to a build, in case that is older than the active one."""
+    """Return what the judge needs if the switch to this build turns out to be a rollback: a way to
+    load the active build's modules for its inverses, and the operator's option for messages."""
     active = BuildRecord.read(state.build)
     switch = partial(switched_to, load, active, record) if load and active else nullcontext
     return WayBack(switch, "--back" if goes_back(record, state) else "--now")
@@ -92,7 +95,8 @@ def compares_values(state: State, rules: Rules) -> bool:
 
 
 def cache_changed_classes(old: App, new: App) -> None:
-    """Find the classes that differ, so that no client waits while the judge of `new` does."""
+    """Compute and cache which classes differ between two builds. Doing that in advance keeps
+    clients from waiting for it at the entry."""
     changed_classes(old, new)
     classes_with_code(new)
 

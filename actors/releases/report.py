@@ -1,6 +1,7 @@
 """What an activation has done to the stored values, for operators, tests and tools.
 
-None of it is state, and no verdict depends on it.
+An activation is the switch to another build of the app (activation.py). None of this report is
+replicated, and no verdict depends on it.
 """
 
 from attrs import Factory, define, frozen
@@ -13,12 +14,12 @@ class Drop:
     name: str
     """The name of what is dropped, such as "Order.note", or "Order" for a class."""
     count: int
-    """How many holders have anything but the default in it."""
+    """How many of the holders have a value other than the default there."""
     holder: str
     """What holds the values, as in "Order actor" or "pending timer"."""
     is_declared: bool
     declaration: str
-    """What the author writes to declare it."""
+    """The code that the author writes to declare the drop."""
 
     def __str__(self) -> str:
         return f"{self.name}, in {counted(self.count, self.holder)}"
@@ -40,5 +41,5 @@ class ReleaseReport:
 
 
 def counted(count: int, noun: str) -> str:
-    """A number with its noun, in the singular or the plural."""
+    """Write a number with its noun, in the singular or the plural."""
     return f"{count:,} {noun}{'s' * (count != 1)}"

@@ -1,7 +1,9 @@
 """Carries out a judge's plan: the changes to the state that a release makes besides converting it.
 
-Until `finish`, the old state only loses timers, and its running jobs may get older messages. `undo`
-reverts both.
+The *judge* (judge_protocol.py) has decided that a new build may take over, and which timers,
+classes and messages must go or change first. The build can still be refused, if a migration fails.
+So `begin` makes only two changes to the old state: it takes out timers, and in a rollback it
+converts the messages of running jobs. `undo` reverts both. All other changes wait for `finish`.
 """
 
 from collections.abc import Collection
@@ -52,7 +54,7 @@ class Transfer:
             evolve(self.timers.with_details(stored), timer=inverted).put_into(state.timers)
 
     def undo(self) -> None:
-        """Leave the old state as it was, since the build is refused."""
+        """Put the old state back as it was, since the build is refused."""
         self.timers.restore()
         for rewrite in self._rewritten:
             rewrite.apply(self.judge.state, rewrite.thing, rewrite.stored)
