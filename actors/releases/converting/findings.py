@@ -1,7 +1,9 @@
-"""What a conversion needs of a judge's check of one actor type, and of its findings.
+"""The interface between the conversion of the state and a judge's check of one actor type.
 
-Each actor is examined on its own, and examining it again replaces the earlier result. So a preparation
-that follows the commits ends with the same findings as one pass over the final state.
+Before a new build takes over, a *judge* examines the stored actors for values that the build would
+lose or misread. A *preparation* (preparation.py) does that in slices, while commands go on changing
+the actors. So each actor is examined on its own, and examining it again replaces the earlier
+result. The preparation then ends with the same *findings* as one pass over the final state would.
 """
 
 from collections.abc import Collection, Generator, Iterable
@@ -25,7 +27,8 @@ Instances = Table[bytes, Any]
 def converting(
     old_schema: Schema, rules: Rules, *, sorts_sets: bool, makes_utc: bool = False
 ) -> Generator[None]:
-    """Set up for some actors what the writer and the reader set up for a whole snapshot."""
+    """Put in force the rules and settings for converting some actors to another build, as the
+    writer and the reader do for a whole snapshot."""
     running = attrs.evolve(RUNNING_ENTRY)
     RUNNING_ENTRY.rules = rules
     RUNNING_ENTRY.sorts_sets = sorts_sets
@@ -38,8 +41,8 @@ def converting(
 
 
 class Holders(dict[T, Instances]):
-    """Maps each trait, such as a problem, to the keys of the actors that have it. No table is
-    empty."""
+    """A map from each trait, such as a problem, to the keys of the actors that have it. A trait
+    without actors is removed."""
 
     def add(self, key: bytes, traits: Iterable[T]) -> None:
         """Record the traits of an actor."""
@@ -61,8 +64,8 @@ class Findings(Protocol):
     """What a check knows about the actors that it has examined. Each judge has its own class."""
 
     rewritten: Holders[str]
-    """The actors for each field that an upcaster has returned with another value; empty unless a
-    migration follows."""
+    """For each field, the actors in which an upcaster has changed its value. It is filled only if a
+    migration follows, which must not ask `former` for such a value."""
 
     def forget(self, keys: Collection[bytes]) -> None:
         """Remove the results for actors that have changed, or were deleted."""

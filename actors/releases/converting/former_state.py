@@ -1,13 +1,19 @@
-"""What a migration sees of the previous build: the fields and the timers that its own build removes.
+"""Lets a migration read what its own build removes: the previous build's fields and timers.
 
-A migration calls `former(account).cents` to read a field that its own build no longer has. The
-state of the previous build is only read, and each value is copied. A field that the upgrade does
-not convert may be shared by both states, and a migration may have changed it in place. So a strict
-build must not ask for such a field, and any other build gets it from the new state: what a
-migration sees never depends on how a replica has converted its state.
+Suppose that a release replaces `User.city` with `User.cities`. The converted actors have no `city`,
+so the migration calls `former(user).city`. That reads the actor in the previous build's state,
+which still exists, and returns a copy made of the new build's classes.
 
-From cluster version 11 on, a strict build gets enums and NamedTuples by name, and is refused where
-that is impossible. Any other gets them by number and position, with a warning if that differs.
+The invariant: what a migration sees never depends on how a replica has converted its state. That
+limits `former` to the fields that the release converts or removes. Any other field may be shared by
+both states on one replica and copied on another, so after a change in place its former value would
+differ between them. A *strict* build (every build from cluster version 16 on) is refused if it asks
+for such a field. Any other build gets the field from the new state.
+
+From cluster version 11 on, a strict build gets enum members and NamedTuple fields by name, and is
+refused where that is impossible. Any other build gets them by number and position.
+
+In this file, a class's *heir* is the class of the same name in the new build.
 """
 
 from collections import Counter, OrderedDict, defaultdict, deque
@@ -62,7 +68,7 @@ def serving_former_state(former: FormerState | None) -> Generator[None]:
 
 
 class FormerFields:
-    """The result of `former`."""
+    """The object that `former(actor)` returns. It reads each field on demand."""
 
     def __init__(self, read: Callable[[str], object]) -> None:
         self.__read = read
@@ -72,8 +78,8 @@ class FormerFields:
 
 
 class FormerKey(SimpleNamespace):
-    """Stands in for a record that may be in a set, or the key of a dict. Each former class has a
-    subclass, so that records of different classes stay apart."""
+    """A hashable stand-in for a record that has no heir, and may be in a set or the key of a dict.
+    Each former class gets a subclass, so that records of different classes are unequal."""
 
     def __eq__(self, other: object) -> bool:
         return type(other) in (type(self), SimpleNamespace) and vars(self) == vars(other)
@@ -82,7 +88,8 @@ class FormerKey(SimpleNamespace):
         return not self == other
 
     def __hash__(self) -> int:  # pyright: ignore[reportIncompatibleVariableOverride]
-        return hash(self._rank())  # The hash of None may be an address.
+        # Hash the sort key and not the values, since the hash of None may be an address.
+        return hash(self._rank())
 
     def __lt__(self, other: FormerKey) -> bool:
         """Order two keys, for an app whose sets are read in sorted order (codec/set_order.py)."""
@@ -94,13 +101,14 @@ class FormerKey(SimpleNamespace):
 
 @define(eq=False, slots=False)
 class FormerState:
-    """Serves `former` and `take_timers` (migration.py) during one upgrade."""
+    """The implementation of `former` and `take_timers` (migration.py) during one upgrade."""
 
     _judge: Judge
     _former_timers: FormerTimers
     _successors: TimerSuccessors
     _is_strict: bool
     _by_name: bool
+    """Whether enum members and NamedTuple fields are matched by name."""
     seen: defaultdict[int, set[bytes]] = Factory(lambda: defaultdict(set))
     """The keys of the actors that `former` was called for, by actor type."""
     lacked_a_field: bool = False
@@ -156,7 +164,8 @@ class FormerState:
         self.check_reads()
 
     def check_reads(self) -> None:
-        """Raises BuildRefused if `former` has refused a read, even if the migration has caught that."""
+        """Raise BuildRefused if `former` has refused a read, even if the migration has caught that
+        error."""
         if self._refusal:
             raise BuildRefused(self._refusal)
 
@@ -216,6 +225,7 @@ class FormerState:
         return {name: self._copy(getattr(record, name)) for name in field_names(type(record))}
 
     def _copier(self, cls: type) -> Callable[[Any], object]:
+        """Make the function that copies values of a former class into the new build's classes."""
         copy = self._copy
         heir = self._classes.get(cls.__name__)
         if Enum in cls.__mro__:
@@ -231,7 +241,8 @@ class FormerState:
             if collection in cls.__mro__:
                 return lambda items: collection(map(copy, items))
         for kind in SETS:
-            if kind in cls.__mro__:  # The order of the copy must not depend on a replica's history.
+            # Sort the members, since a set's own order depends on what a replica has done before.
+            if kind in cls.__mro__:
                 return lambda items: kind(map(copy, in_order([*items])))
         return lambda scalar: scalar
 
@@ -260,6 +271,8 @@ class FormerState:
         return value if holder is None else holder
 
     def _tuple_copier(self, cls: Any, heir: Any) -> Callable[[Any], object]:
+        """Make the copier for a NamedTuple. If the heir's fields do not match, the copy is a
+        namespace."""
         copy = self._copy
         if heir is None:
             for other in self._new_classes:  # The class may have been renamed to this one.
@@ -278,6 +291,8 @@ class FormerState:
         return lambda items: heir(**dict(zip(names, map(copy, items), strict=True)))
 
     def _record_copier(self, cls: type, heir: type | None) -> Callable[[Any], object]:
+        """Make the copier for a record. The copy is an instance of the heir if that can hold all of
+        it, and otherwise a namespace."""
         is_hashable = cast(object, cls.__hash__) is not None
         namespace = type(cls.__name__, (FormerKey,), {}) if is_hashable else SimpleNamespace
 
@@ -296,7 +311,8 @@ class FormerState:
             fields = self._fields(record)
             try:
                 return decode(encode(fields))
-            except TypeError, msgspec.ValidationError:  # A member or an item has no namesake.
+            # An enum member or a NamedTuple field has no counterpart by name.
+            except TypeError, msgspec.ValidationError:
                 return namespace(**fields)
 
         comparison = FieldComparison(old, new, compares_names=self._by_name)
@@ -307,8 +323,8 @@ class FormerState:
         return lambda record: decode(encode_body(record))
 
     def _object_to(self, reason: str) -> None:
-        """Refuse a value that would be matched by number or by position, and so get another name.
-        Older rules allow that."""
+        """Refuse a value that matching by number or by position would turn into something with
+        another name. Older rules allow that."""
         if self._by_name:
             self._refuse(reason)
 
@@ -330,7 +346,8 @@ class FormerState:
 
 
 def _stored_classes(app: App, *, with_tuples: bool = True) -> list[type]:
-    """The records and the enums inside an App's actors and messages, and then the NamedTuples."""
+    """List the records and the enums inside an App's actors and messages, and then the
+    NamedTuples."""
     description = Description()
     roots = [*(actor.cls for actor in app.actor_types.values()), *app.messages.values()]
     for info in msgspec.inspect.multi_type_info(roots):
@@ -339,7 +356,7 @@ def _stored_classes(app: App, *, with_tuples: bool = True) -> list[type]:
 
 
 def _schema_of(cls: type) -> tuple[Schema, Schema]:
-    """The schema of what a class contains, and its own description."""
+    """Return the schema of the classes inside a class, and the description of the class itself."""
     description = Description()
     body = description.body(msgspec.inspect.type_info(cls)) | {"name": cls.__name__}
     return {"classes": description.classes, "enums": description.enums}, body

@@ -1,8 +1,12 @@
 """Finds the classes whose objects another build would decode exactly as they are.
 
-Such an object need not be encoded: build_change.c only gives it the new build's class. That takes
-the same fields with the same types, and a class that runs no code when it is decoded. A new field
-needs an immutable default. Anything that this file does not know counts as changed.
+A release usually leaves most classes as they are. To encode a million `Account` actors and decode
+them again would then be wasted time: build_change.c can copy their fields into instances of the new
+class. This file compares the old and the new types, and makes the *plans* for that copying.
+
+A class qualifies if it has the same fields with the same types, and runs no code when it is
+decoded. It may have new fields with immutable defaults. The invariant: copying gives exactly what
+encoding and decoding would. So any type that this file does not know counts as changed.
 """
 
 import dataclasses
@@ -42,16 +46,19 @@ FIELDS_MAX = 64
 IMMUTABLE = tuple(scalar.cls for scalar in SCALARS.values())
 
 Field = tuple[str, bool] | tuple[str, bool, object]
-"""A field's name, whether it holds none of the app's classes, and its value if the old class lacks it."""
+"""The plan for one field: its name, whether its value can be taken as it is because it holds none
+of the app's classes, and, for a new field, its default."""
 Plan = tuple[type, object, object, tuple[Field, ...]] | dict[int, Enum]
-"""The new class, where C finds the old and the new fields, and those fields. For an enum, the new
-members by the `id` of the old ones."""
+"""The plan for one class. For a record, it has the new class, the old and the new layout (a class
+or a shape), and the plans of the fields. For an enum, it maps the `id` of each old member to the
+new member."""
 
 
 def plans_for(
     old: App, new: App, actor_type: int, *, is_exact: bool, checks_defaults: bool = True
 ) -> dict[type, Plan] | None:
-    """How to convert the actors of one type, by old class; None if they have to be encoded.
+    """Return the plans for copying the actors of one type, by old class. Return None if the actors
+    have to be encoded.
 
     `is_exact` says that both cluster versions guarantee that each value is what a snapshot would
     give back. Otherwise only fields of plain types are kept.
@@ -78,7 +85,8 @@ def plans_for(
 
 
 def doubtful_effects(old: App, new: App) -> set[int]:
-    """The ids of the classes whose pending effects or results the new build might not read."""
+    """Return the ids of the effect classes whose pending effects or results the new build might not
+    be able to read."""
     lost = old.results_lost_in(new)
 
     def is_kept(was: type) -> bool:
@@ -107,7 +115,8 @@ def doubtful_effects(old: App, new: App) -> set[int]:
 def shared_fields(
     old: ActorType, new: ActorType, checks_defaults: bool = True
 ) -> tuple[Field, ...] | None:
-    """The fields of the new class if all the old one's are plain and unchanged, else None."""
+    """Return the plans of the new class's fields, if all the old class's fields are plain and
+    unchanged. Otherwise return None."""
     if not _may_share(old, new):
         return None
     before = get_type_hints(old.cls, include_extras=True)
@@ -131,7 +140,8 @@ def shared_fields(
 
 
 def _is_exact_default(default: object, hint: Any) -> bool:
-    """Whether a default is plain and needs no conversion, unlike the 0 of a Decimal."""
+    """Return whether a default is a plain value of exactly the field's type. The 0 of a Decimal
+    field is not: decoding would convert it."""
     union = _bare(hint) if is_tagged_union(hint) else hint
     choices = get_args(union) if _origin(union) is Union else (hint,)
     return type(default) in PLAIN and type(default) in choices
@@ -143,7 +153,8 @@ def _may_share(old: ActorType, new: ActorType) -> bool:
 
 
 def _is_plain(hint: Any) -> bool:
-    """Whether a field of this type holds any value of it, and no instance of an application's class."""
+    """Return whether this type consists only of built-in scalars and containers, without
+    constraints and without any class of the app."""
     hint = dict_hint(hint) or hint
     if get_origin(hint) in CONTAINERS:
         return all(part is Ellipsis or _is_plain(part) for part in get_args(hint))
@@ -152,14 +163,15 @@ def _is_plain(hint: Any) -> bool:
 
 @define
 class _Comparison:
-    """Compares the types of two builds, and collects the classes in them."""
+    """A comparison of the types of two builds, which collects the classes that it meets."""
 
     classes: dict[type, type] = Factory(dict[type, type])
     """The new class for each old one."""
     fields: dict[type, tuple[Field, ...]] = Factory(dict[type, tuple[Field, ...]])
 
     def keeps(self, old: Any, new: Any) -> bool:
-        """Whether each value of the old type is decoded as the same value of the new one."""
+        """Return whether each value of the old type is decoded as the same value of the new
+        type."""
         if _bounds(old) != _bounds(new):
             return False
         if dict_hint(old) and dict_hint(new):
@@ -211,7 +223,8 @@ class _Comparison:
 
 
 def _bare(hint: Any) -> Any:
-    """The type of the values: without notes or a NewType, and a union of classes as it was written."""
+    """Return a type without its metadata or its NewType. A tagged union becomes the plain union of
+    its classes."""
     if is_tagged_union(hint):
         return cast(Any, Union)[hint.alternatives]
     if isinstance(hint, NewType):

@@ -1,4 +1,5 @@
-"""Frees the actors and indexes that a release has left over, in slices. All at once would be a pause."""
+"""Frees the previous build's actors and indexes after a release, a slice at a time. To free them
+all at once would make clients wait."""
 
 from collections.abc import Iterable
 from typing import Any
@@ -29,9 +30,12 @@ class Leftovers:
         self._waiting.append((instances, their_indexes))
 
     def free(self, count: int) -> bool:
-        """Free up to this many actors, of which a large graph counts as several. The next collection
-        of the youngest generation frees their cycles. Returns True once a huge one is gone, since it
-        may have left cycles that only a search can find (machine/dropped_cycles.py)."""
+        """Free up to `count` actors, where a large actor counts as several.
+
+        Their objects are moved to the youngest generation, so that its next collection frees their
+        cycles. Return True once a huge actor is gone, since it may have left cycles that only a
+        search can find (machine/dropped_cycles.py).
+        """
         if self._dismantled:
             _native.dismantle(self._dismantled, count * VALUES_PER_ACTOR)
             return not self._dismantled
@@ -45,7 +49,8 @@ class Leftovers:
             count -= cost_of(objects)
             if count <= 0 or is_huge:
                 break
-        # Any other actor may have passed its containers to the new build.
+        # Take apart only an actor with undeclared values. Any other may share its containers with
+        # the new build's actor.
         if is_huge and holds_undeclared(instances[keys[-1]].__class__):
             self._dismantled.append(instances[keys[-1]])
         batch = Instances()

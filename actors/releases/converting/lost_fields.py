@@ -1,6 +1,9 @@
 """Finds the fields that a class loses between two builds, at any depth, judged by the two schemas.
 
-`former` needs that to know which values the conversion has left whole.
+A migration may ask `former(actor)` only for a field that the conversion has removed or changed
+(former_state.py). That includes a field such as `lines: list[Line]`, if `Line` has lost a field.
+
+A field's *heir* is the field of the new class that takes over its value.
 """
 
 import dataclasses
@@ -19,8 +22,8 @@ ARRAYS = ("list", "sequence", "set", "frozenset")
 
 
 def losing_fields(old: Schema, new: Schema, was: Schema, now: Schema) -> set[str]:
-    """The fields of a class that are gone, or hold a class that loses one. `was` and `now` describe
-    it in the schemas `old` and `new`."""
+    """Return the fields of a class that are gone, or that hold a class which loses a field. `was`
+    and `now` describe the class in the schemas `old` and `new`."""
     comparison = FieldComparison(old, new)
 
     def loses(field: Schema, heir: Schema | None, seen: set[tuple[str, str]]) -> bool:
@@ -41,7 +44,8 @@ def losing_fields(old: Schema, new: Schema, was: Schema, now: Schema) -> set[str
 
 
 def _class_pairs(comparison: FieldComparison, old: Type, new: Type) -> Iterator[tuple[str, str]]:
-    """Yield each class that the old type spells out, with the new one that reads its objects."""
+    """Yield each class that the old type names, paired with the new class that reads its
+    objects."""
     for written, reader in comparison.pairs(old, new):
         kind, inner, _ = split_type(written)
         other, others, _ = split_type(reader)
@@ -56,7 +60,8 @@ def _class_pairs(comparison: FieldComparison, old: Type, new: Type) -> Iterator[
 
 
 def default_of(cls: Any, name: str) -> object:
-    """The default of a field; NO_DEFAULT if it has none, or if that cannot be computed here."""
+    """Return the default of a field, or NO_DEFAULT if it has none, or if that cannot be computed
+    here."""
     factory: Any = None
     if attrs.has(cls):
         default: Any = attrs.fields_dict(cls)[name].default
@@ -68,7 +73,7 @@ def default_of(cls: Any, name: str) -> object:
     else:
         return NO_DEFAULT
     if callable(factory):
-        with suppress(Exception):  # It needs the object, or a handler's context.
+        with suppress(Exception):  # The factory may need the object, or a handler's context.
             return factory()
         return NO_DEFAULT
     return NO_DEFAULT if default is attrs.NOTHING or default is dataclasses.MISSING else default

@@ -1,6 +1,9 @@
-"""Gives a migration the members of enums and the items of NamedTuples by name.
+"""Matches the members of enums and the fields of NamedTuples between two builds, by name.
 
-Both are stored by number or by position, which may mean something else to the new build.
+Both are stored by number or by position, which may mean something else to the new build. If
+`Color.RED` was 1 and is now 2, a migration that reads a stored `RED` must get the new `RED`, and
+not whichever member now has the value 1. A *namesake* is that counterpart, and `heir` is the new
+build's class.
 """
 
 from collections.abc import Iterator
@@ -11,8 +14,9 @@ from ...codec.former_names import former_names_of
 
 
 def namesake(member: Enum, heir: Any) -> Enum | None:
-    """Return the member of the enum `heir` that means the same, or None. A string value spells out
-    its meaning, so a member with the same string counts even if its name is new."""
+    """Return the member of the enum `heir` that has this member's name or one of its aliases, or
+    None. A string value spells out its meaning, so a member with the same string also counts if its
+    name is new."""
     old: Any = type(member)
     for name in _names_of(member):
         if name in heir.__members__:
@@ -26,7 +30,7 @@ def namesake(member: Enum, heir: Any) -> Enum | None:
 
 
 def holder_of(value: object, enum: Any) -> Enum | None:
-    """The member as which an enum would read this value."""
+    """Return the member that an enum would read this value as, or None."""
     try:
         return enum(value)
     except ValueError:
@@ -34,7 +38,8 @@ def holder_of(value: object, enum: Any) -> Enum | None:
 
 
 def would_misread(member: Enum, enum: Any) -> bool:
-    """Whether an enum has a member's name, and reads its value as another member."""
+    """Return whether an enum has a namesake of this member, but reads its value as another
+    member."""
     right = namesake(member, enum)
     return right is not None and _declared_with(member.value, enum) not in (None, right)
 
@@ -50,7 +55,7 @@ def new_field_names(old: Any, heir: Any) -> list[str | None]:
 
 
 def would_misplace(old: Any, other: Any) -> bool:
-    """Whether another NamedTuple has a field of this one at another position."""
+    """Return whether another NamedTuple has a field of this one at another position."""
     names = enumerate(new_field_names(old, other))
     return any(name is not None and other._fields.index(name) != at for at, name in names)
 

@@ -1,8 +1,10 @@
-"""Takes the fields that a build has lost out of the stored effects and wills.
+"""Removes the fields that a new build has dropped from the stored effects and wills. This applies
+up to cluster version 10, and judging/message_rewrites.py does it afterwards.
 
 A *will* is a command that runs when a user leaves. A worker refuses an effect with an unknown
 field, and the machine refuses such a will, because newer code must have meant something by the
-field. Once the judge has accepted the field's loss, it must not block either.
+field. But once the release has been allowed to drop the field, its leftover values must not cause
+those refusals.
 """
 
 from typing import TypeVar
@@ -60,13 +62,14 @@ def _names(message: Schema) -> set[str]:
 
 
 def _stripped(message: M, removed: Removed) -> M | None:
-    """The message without the removed fields; None if it has none of them."""
+    """Return the message without the removed fields, or None if it has none of them."""
     gone = removed.get((message.message_id, message.version))
     if gone is None:
         return None
     try:
         fields = msgspec.msgpack.decode(message.body, type=dict[str, msgspec.Raw])
-    except msgspec.DecodeError, UnicodeError, RecursionError:  # A will holds what a client sent.
+    # A will holds whatever a client has sent, which may be malformed.
+    except msgspec.DecodeError, UnicodeError, RecursionError:
         return None
     if gone.isdisjoint(fields):
         return None

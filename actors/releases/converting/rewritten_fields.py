@@ -1,6 +1,8 @@
-"""Finds the stored values that an upcaster has changed, for which `former` must not be asked.
+"""Finds the stored fields whose values an upcaster has changed.
 
-That rule holds for every app from cluster version 10 on, so both judges apply it.
+If a release has both an upcaster and a migration, `former(actor).price` would return the price from
+before the upcaster, perhaps in another unit. So the build is refused if a migration asks for such a
+field. That rule holds for every app from cluster version 10 on, so both judges apply it.
 """
 
 from collections.abc import Iterator
@@ -13,7 +15,7 @@ from ...versions import Fields
 
 
 class RewrittenFields:
-    """Follows the upcasters of one actor class."""
+    """The comparison of stored fields with the upcasters' results, for one actor class."""
 
     def __init__(self, new_class: Schema) -> None:
         fields = map(names_of, new_class["fields"])
@@ -29,7 +31,7 @@ class RewrittenFields:
 
 
 def is_same(first: object, second: object) -> bool:
-    """Whether two values would be stored alike."""
+    """Return whether two values would be stored alike."""
     if first.__class__ is second.__class__ and first == second:
         return True
     first, second = as_stored(first), as_stored(second)
@@ -37,8 +39,8 @@ def is_same(first: object, second: object) -> bool:
 
 
 def as_stored(value: object) -> object:
-    """The plain form of what an upcaster has returned; None if it has none."""
+    """Return the plain form in which a value would be stored, or None if it cannot be stored."""
     with suppress(TypeError, ValueError, OverflowError, RecursionError):
-        # In a list, a member of a union gets its tag.
+        # Encode it inside a list, where a member of a union gets its tag.
         return decode_any(_native.with_sorted_sets(encode, [value]))[0]
     return None

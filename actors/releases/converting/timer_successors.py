@@ -1,9 +1,13 @@
 """Finds the timers that migrations set in place of those from `take_timers`, and passes on their causes
 (machine_state/timer_causes.py).
 
-A timer's *cause* decides the idempotency keys of the effects that it starts, so a replaced timer
-should keep it. But a wrong guess would give one payment the key of another, so equal deadlines are
-not enough. A new timer succeeds a taken one in two cases:
+Suppose that a migration takes each `Order.refund` timer, and sets an `Order.repay` timer in its
+place. A timer's *cause* decides the idempotency keys of the effects that it starts. A cluster that
+is restored from a backup may fire the original timer, so the replacement should keep the cause, or
+the customer could be repaid twice.
+
+The migration does not say which timer replaces which. A wrong guess would give one payment the key
+of another, so equal deadlines are not enough. A new timer succeeds a taken one in two cases:
 
 - It was set with the very object that is the taken timer's `due`, `cron` or `every`.
 - It was only moved to another time: it has the same actor and the same message.
@@ -28,7 +32,8 @@ Call = tuple[int, bytes, int, bytes, bool]
 
 @define(eq=False)
 class TimerSuccessors:
-    """Follows the migrations of one upgrade, and changes nothing before they have been committed."""
+    """A record of the timers that one upgrade's migrations take and set. It changes nothing before
+    they have been committed."""
 
     _timers: Timers
     """The timers of the new build."""
@@ -36,13 +41,16 @@ class TimerSuccessors:
     _taken: dict[int, PendingTimer] = Factory(dict[int, PendingTimer])
     """The taken timers, by id."""
     _by_time: dict[int, FormerTimer] = Factory(dict[int, FormerTimer])
-    """What the migrations were given, by the address of each of its times. This keeps them alive."""
+    """The descriptions that the migrations were given, by the address of their `due`, `cron` and
+    `every`. Holding them keeps those addresses from being reused."""
     _predecessors: dict[int, int] = Factory(dict[int, int])
     """The id of the taken timer, for each new timer that was set with one of its times."""
 
     def note_taken(self, taken: PendingTimer, described: FormerTimer) -> FormerTimer:
         """Record that a migration takes this timer, and return the description to give to it."""
-        if described.cron:  # Many schedules may share one string, so each gets a copy.
+        # The string's address must identify this timer. Many schedules may share one string, so
+        # make a copy.
+        if described.cron:
             described = evolve(described, cron=described.cron.encode().decode())
         self._taken[described.id] = taken
         for time in described.due, described.cron, described.every:
@@ -61,13 +69,15 @@ class TimerSuccessors:
             _native.on_rollback(self._predecessors.pop, timer_id)
 
     def replaced_schedules(self) -> set[int]:
-        """The ids of the new timers that were set with one of the times of a taken schedule."""
+        """Return the ids of the new timers that were set with one of the times of a taken
+        schedule."""
         return {new for new, old in self._predecessors.items() if self._taken[old].schedule}
 
     def pass_on_causes(self) -> None:
         """Give each successor the cause of its predecessor."""
         by_id = self._timers.by_id
-        # A call that was rolled back has not cancelled what it took.
+        # Skip the taken timers that are still pending, since the call that took them was rolled
+        # back.
         successors = {old_id: list[Timer]() for old_id in self._taken if old_id not in by_id}
         for new_id, old_id in self._predecessors.items():
             if new_id in by_id and old_id in successors:
@@ -78,8 +88,9 @@ class TimerSuccessors:
             self._pass_on(self._taken[old_id], found)
 
     def _may_have_moved(self, successors: dict[int, list[Timer]]) -> Iterator[PendingTimer]:
-        """Yield the taken timers whose own call was not set at their time again. Among equal calls,
-        those that have no successor at all take precedence."""
+        """Yield the taken timers that may have been moved to another time: those that have no
+        successor with the same call. If one of several equal calls has no successor at all, the
+        others are left out."""
         unmatched = [self._taken[old_id] for old_id, found in successors.items() if not found]
         yield from unmatched
         unmatched_calls = set(map(_taken_call, unmatched))
@@ -108,10 +119,12 @@ class TimerSuccessors:
 
         for call, old_timers in before.items():
             new_timers = sorted(after.get(call, ()), key=lambda new: (new.deadline_ns, new.id))
-            if len(new_timers) == len(old_timers):  # Otherwise, nothing says which is which.
+            # With different counts, nothing says which timer replaces which.
+            if len(new_timers) == len(old_timers):
                 yield from zip(old_timers, new_timers, strict=True)
 
     def _pass_on(self, old: PendingTimer, successors: list[Timer]) -> None:
+        """Give a taken timer's cause to its successors, adjusted for their new due times."""
         original = cause_of(old.timer)._replace(turn_delay_ns=0, utc_offset_s=0)
         original_due_ns = old.due_ns - original.delay_ns
         same_calls = self._same_calls(old, successors)
@@ -131,8 +144,8 @@ class TimerSuccessors:
             return delay_ns
         if schedule.cron:
             return 0
-        # The interval now counts from the migration. Each run stands for the last one that the
-        # original would have had by then.
+        # A fixed interval now counts from the migration. Each new run takes the keys of the last
+        # run that the original schedule would have had by then.
         return delay_ns % schedule.every_ns
 
 

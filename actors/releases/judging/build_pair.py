@@ -1,4 +1,8 @@
-"""The two builds of a release, and how each class differs between them."""
+"""The two builds of a release, and how each class differs between them.
+
+"Old" is the active build and "new" the incoming one. In a rollback, "new" is therefore the earlier
+code.
+"""
 
 from collections.abc import Generator
 from contextlib import AbstractContextManager, contextmanager
@@ -47,7 +51,8 @@ class BuildPair:
         self.rules = rules
         self.is_rollback = is_rollback
         self.is_rollout = is_rollout
-        """Whether the voters offer `new`. A rollback may happen that way too, instead of by `--back`."""
+        """Whether the switch comes from restarting the replicas with `new`. A rollback may happen
+        that way too, instead of by `leftfold upgrade --back`."""
         self.way_back = way_back or WayBack()
         self.compares_values = compares_values
         """Whether the rule `values_compared` applies."""
@@ -55,14 +60,15 @@ class BuildPair:
         self.new_classes = StoredClasses(_decoded(new.schema_json()), new)
         self.changed = changed_classes(old, new)
         self.removed = frozenset[str]() if is_rollback else new.removed
-        """What the new build lets go. An earlier build knows nothing of the values of a later one."""
+        """The names that the new build declares as removed. In a rollback it is empty, since an
+        earlier build cannot have declared anything about a later build's values."""
 
     @cached_property
     def _sorts_sets(self) -> bool:
         return self.old.sorts_sets(self.rules)
 
     def converting(self) -> AbstractContextManager[None]:
-        """The setting in which the new build's upcasters and decoders run."""
+        """Return the block within which the new build's upcasters and decoders must run."""
         prepare_modules(self.new, self.rules, is_rollback=self.is_rollback)
         makes_utc = self.new.makes_utc(self.rules)
         return converting(
@@ -71,8 +77,9 @@ class BuildPair:
 
     @contextmanager
     def converting_back(self) -> Generator[None]:
-        """Set up for the old build's inverses, and for its upcasters in their round trip. They run as
-        in a release of that build, even if it has become active through a rollback."""
+        """Return the block within which the old build's inverses must run, and its upcasters when
+        they check the inverses' results. They run as in a release of that build, even if it has
+        become active through a rollback."""
         rules = self.rules
         sorts_sets = self._sorts_sets or self.new.sorts_sets(rules)
         setting = converting(
@@ -90,7 +97,8 @@ class BuildPair:
 
     @cached_property
     def is_older(self) -> bool:
-        """Whether the new build is evidently earlier code, which no refusal may ask to change."""
+        """Whether the new build is evidently earlier code. A refusal must then not advise changing
+        that code."""
         old, new = self.old, self.new
         actors = old.actor_types.keys() & new.actor_types.keys()
         messages = old.versions.keys() & new.messages.keys()
@@ -120,7 +128,9 @@ class BuildPair:
         }
 
     def may_load_differently(self, kind: str, id: int) -> bool:
-        """Whether an "actor" or a "message" class needs a comparison even if its schema is the same."""
+        """Return whether an "actor" or a "message" class may load other values even if its schema
+        is the same: because it runs hooks or validators, or because its `==` ignores more
+        fields."""
         if kind == "actor":
             old, new = self.old.actor_types[id].cls, self.new.actor_types[id].cls
         else:
@@ -132,11 +142,11 @@ class BuildPair:
         return classes_with_code(self.new)
 
     def actor_change(self, id: int) -> ClassChange:
-        """The change of an actor class that both builds have."""
+        """Compare an actor class that both builds have."""
         return self._change("actors", id, self.new.actor_types[id].versions)
 
     def message_change(self, id: int) -> ClassChange:
-        """The change of a message class that both builds have."""
+        """Compare a message class that both builds have."""
         return self._change("messages", id, message_versions(self.new.messages[id]))
 
     @cached_property

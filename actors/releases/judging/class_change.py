@@ -1,8 +1,12 @@
-"""What a release does to one stored object of an actor or message class.
+"""Finds what a release does to one stored object of an actor or message class.
+
+type_changes.py compares the two schemas, and builds a tree of what could go wrong. If `price` was
+an int and is now a float, a huge price would be rounded. This file walks that tree along with one
+stored object, in its plain form, and returns the *problems* that this object really has.
 
 Which fields are gone, and which values mean something else, follows from the schemas and the stored
-object, whatever an upcaster makes of it. What an upcaster's result loses is found here for the
-top-level fields, and by nested_losses.py for the others.
+object, whatever an upcaster makes of it. An upcaster may also leave a field out of its result. That
+is found here for the top-level fields, and by nested_losses.py for the others.
 """
 
 from collections.abc import Iterator
@@ -20,15 +24,16 @@ from .type_changes import Choice, Field, Record, TypeChanges
 from .whole_numbers import as_integer
 
 DECODER_HARMS = (Harm.UNREADABLE, Harm.RETIRED)
-"""The harms that an upcaster may repair without naming the field, because the decoder notices if it
-does not."""
+"""The harms that an upcaster may repair without declaring the field. If it fails to, the decoder
+raises, so nothing is lost silently."""
 
 
 class ClassChange(TypeChanges):
     """The changes of a class's types, applied to its objects."""
 
     def problems(self, stored: Fields) -> set[Problem]:
-        """The risks that this object really has. It needs only the `risky_fields`."""
+        """Return the problems that this object really has. `stored` needs only the
+        `risky_fields`."""
         problems = {each for each in self.root.required if each.name not in stored}
         for name in self.risky_fields:
             if name in stored:
@@ -36,11 +41,13 @@ class ClassChange(TypeChanges):
         return problems
 
     def with_integers(self, stored: Fields) -> Fields:
-        """A copy of this object, in which the whole numbers that go back to `int` are integers."""
+        """Copy a stored object for a rollback, with whole numbers as integers where the older class
+        declares `int`."""
         return _record_with_integers(self.root, stored)
 
     def names_in_new_build(self, cls: type, names: tuple[str, ...]) -> list[str]:
-        """Return the names under which the new build reads a field. It is a `Naming`."""
+        """Return the names under which the new build reads a field. The method's signature is that
+        of a `Naming`."""
         return sorted(self.renames.get((cls.__name__, names[0]), names[:1]))
 
     def problems_after(self, stored: Fields, results: list[Fields]) -> set[Problem]:
@@ -57,15 +64,20 @@ class ClassChange(TypeChanges):
         return NestedLosses(self)
 
     def _moved_to_gone_fields(self, result: Fields) -> Iterator[Problem]:
+        """Yield a loss for each value that an upcaster has returned under a name that the new class
+        lacks."""
         for name in result.keys() - self._new_names.keys():
             field = self.root.fields.get(name)
             if field and not self.root.old.is_default(field.place.name, as_stored(result[name])):
                 yield field.loss
 
     def _left_out(self, stored: Fields, results: list[Fields]) -> Iterator[Problem]:
+        """Yield a loss for each field that the upcasters' last result lacks."""
         *earlier, last = results
         values = stored
-        for result in earlier:  # A cluster that had taken each release would have stored these.
+        # The fields of the intermediate results count too: a cluster that had taken each release in
+        # turn would have stored them.
+        for result in earlier:
             values = values | result
         for name, value in values.items():
             names = self._new_names.get(name)
@@ -78,7 +90,8 @@ class ClassChange(TypeChanges):
     def _is_left_out(self, name: str, value: object, new_names: list[str], result: Fields) -> bool:
         for returned in new_names:
             if returned in result:
-                # An upcaster that knows only a field's new name overwrites the stored value.
+                # If the value was stored under a former name, and the upcaster returns another
+                # value under the new name, it has overwritten the stored value.
                 if returned == name or is_same(value, result[returned]):
                     return False
                 break
@@ -86,14 +99,15 @@ class ClassChange(TypeChanges):
 
     @cached_property
     def droppable(self) -> set[str]:
-        """The names of the class's own fields that the build lets go. An old upcaster may write them."""
+        """The names of the class's own fields that the build has declared as dropped. An old
+        upcaster may still write them."""
         declared = self.declared
         names = {name.rpartition(".")[2] for name in declared.removed | declared.drops}
         return {name for name in names if self._loss(name, GONE).is_named}
 
     @cached_property
     def _new_names(self) -> dict[str, list[str]]:
-        """All names of each field of the new class, under each of them."""
+        """The list of all names of each field of the new class, keyed by each of those names."""
         fields = map(names_of, self.root.new.body["fields"])
         return {name: names for names in fields for name in names}
 
@@ -136,7 +150,8 @@ def _in_value(choices: list[Choice], value: Any) -> Iterator[Problem]:
 
 
 def _record_with_integers(record: Record, stored: Fields) -> Fields:
-    copy = type(stored)(stored)  # As the key of a dict, it has a class of its own.
+    # Keep the class: a record that is the key of a dict is a hashable subclass of dict.
+    copy = type(stored)(stored)
     for name in stored.keys() & record.fields.keys():
         copy[name] = _with_integers(record.fields[name].choices, stored[name])
     return copy
@@ -161,6 +176,7 @@ def _with_integers(choices: list[Choice], value: Any) -> Any:
 
 
 def _is_of(choice: Choice, value: Any) -> bool:
+    """Return whether a plain value belongs to this alternative of a type."""
     if issubclass(value.__class__, dict):
         return dict in choice.plain_classes and choice.tag in (None, value.get(TAG))
     return value.__class__ in choice.plain_classes

@@ -1,7 +1,8 @@
-"""What can make a class load a value differently, although its schema is the same in both builds.
+"""Detects what can make a class load a value differently, although its schema is the same in both
+builds: hooks, validators, other defaults, or an `==` that ignores more fields.
 
-Every release asks this of each class, so the answers need no stored value, and run none of the app's
-code.
+Every release asks this of each class, so the answers have to be cheap. They need no stored value,
+and run none of the app's code.
 """
 
 import dataclasses
@@ -22,7 +23,7 @@ EMPTY_FACTORIES: tuple[Any, ...] = (list, dict, set, frozenset, tuple)
 
 
 def runs_code(excerpt: Schema) -> bool:
-    """Whether a class in the result of `StoredClass.excerpt` has a hook or a validator."""
+    """Return whether any class in a schema from `StoredClass.excerpt` has a hook or a validator."""
     tables = (table for name, table in excerpt.items() if name != "enums")
     return any(
         "hooks" in body or any("validator" in field for field in body["fields"])
@@ -32,11 +33,12 @@ def runs_code(excerpt: Schema) -> bool:
 
 
 def classes_with_code(app: App) -> dict[str, frozenset[int]]:
-    """The ids of the classes that run code when they are loaded, under "actor" and "message"."""
+    """Return the ids of the classes that run code when they are loaded, under the keys "actor" and
+    "message"."""
     return _classes_with_code(app.schema_json())
 
 
-@lru_cache(2)  # A release and its rollback.
+@lru_cache(2)  # Two schemas serve a release and its rollback.
 def _classes_with_code(schema_json: bytes) -> dict[str, frozenset[int]]:
     classes = StoredClasses(msgspec.json.decode(schema_json))
 
@@ -48,18 +50,21 @@ def _classes_with_code(schema_json: bytes) -> dict[str, frozenset[int]]:
 
 
 def equates_more(old: type, new: type) -> bool:
-    """Whether `==` ignores more fields of a record in the new class, so that a set may shrink."""
+    """Return whether `==` ignores more fields of a record in the new class. Two members of a stored
+    set may then become equal, so that the set shrinks."""
     return bool(_uncompared_in(new) - _uncompared_in(old))
 
 
 def changes_defaults(old: type, new: type) -> bool:
-    """Whether a field of the old class, at any depth, has a default that the new one lacks."""
+    """Return whether a field of the old class, at any depth, has a default that is different or
+    missing in the new class."""
     defaults = _defaults_in(old)
     return bool(defaults and defaults - _defaults_in(new))
 
 
 def fixed_defaults(cls: Any) -> dict[str, object]:
-    """The plain default of each field of a class, unless the app's code computes it."""
+    """Return the plain default of each field of a class, except those that the app's code
+    computes."""
     defaults: dict[str, object] = {}
     for field in _fields(cls):
         default = default_in(cls, field)
@@ -77,7 +82,7 @@ def fixed_defaults(cls: Any) -> dict[str, object]:
 def _defaults_in(root: type) -> set[tuple[str, str, str]]:
     classes = [("", root), *((cls.__name__, cls) for cls in _records_in(root))]
     return {
-        (owner, name, repr(default))  # As values, 1 and True are equal.
+        (owner, name, repr(default))  # Compare the repr, since 1 and True are equal as values.
         for owner, cls in classes
         for name, default in fixed_defaults(cls).items()
     }

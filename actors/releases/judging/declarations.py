@@ -1,4 +1,10 @@
-"""The problems that a release can cause in a field, and whether the build has named that field."""
+"""Defines the *problems* that a release can cause in a field, and decides whether the new build has
+declared them.
+
+For example, if `Order.note` is gone, each stored note would be lost. That problem is *named* if the
+build says `removed=["note"]`, or if an upcaster says `drops=["note"]`. A named problem does not
+refuse the build. The constants below complete the sentence that begins with the field's name.
+"""
 
 from typing import Any
 
@@ -36,13 +42,14 @@ class Problem:
     change: str
     harm: Harm
     is_named: bool = False
-    """Whether the build has declared it."""
+    """Whether the build has declared this problem."""
     declaration: str = ""
-    """What declares it; empty if nothing can."""
+    """The code that would declare this problem, or "" if nothing can."""
     is_upcast: bool = False
     """Whether an upcaster gets the value."""
     alternative: str = ""
-    """What the author may write instead of converting the value, although the field stays unnamed."""
+    """Advice on what the author may write instead of converting the value or declaring the
+    problem."""
 
     @property
     def is_loss(self) -> bool:
@@ -59,7 +66,8 @@ class Problem:
 
 
 def removal_of(full_name: str, schema: Schema) -> str:
-    """The declaration that this is removed, for a build with this schema."""
+    """Return the code that declares this class or member as removed, for a build with this
+    schema."""
     owner, _, part = full_name.partition(".")
     if part and ACTOR + owner in schema.get("ids", ()):
         return f'class {owner}(Actor[...], removed=["{part}"])'
@@ -81,7 +89,7 @@ class Declarations:
 
     @staticmethod
     def of(removed: frozenset[str], versions: Versions, stored_version: int) -> Declarations:
-        """The declarations that apply to objects of this version."""
+        """Collect the declarations that apply to objects of this version."""
         steps = versions.steps.items()
         upcasters: list[Any] = [lift for step, (_, lift) in steps if step >= stored_version]
         return Declarations(
@@ -94,7 +102,8 @@ class Declarations:
 
 @frozen
 class Consent:
-    """What the upcasters allow for a field, and so for everything inside it."""
+    """The losses and changes of meaning that the upcasters have declared for a field, and so for
+    everything inside it."""
 
     may_drop: bool = False
     may_reinterpret: bool = False
@@ -119,11 +128,15 @@ class Place:
     def consent(self) -> Consent:
         """What the upcasters allow for this field."""
         names = self._full_names
+        # A bare name such as "price" covers a nested field only if the root class has no field of
+        # that name.
         if self.old is self.root or not self._has_namesake_in_root:
             names.add(self.name)
         is_dropped = bool(names & self.declared.drops)
         is_reinterpreted = bool(names & self.declared.reinterprets)
-        if self.is_gone:  # Naming it says nothing about values that live on under another name.
+        # `removed` counts only for a field that is gone. It says nothing about values that live on
+        # under another name.
+        if self.is_gone:
             is_dropped |= bool(self._full_names & self.declared.removed)
         else:
             is_reinterpreted |= is_dropped
@@ -132,7 +145,7 @@ class Place:
         )
 
     def problem(self, change: str, harm: Harm) -> Problem:
-        """A problem of this field."""
+        """Make a problem of this field, with whether and how it is declared."""
         is_named = False
         declaration = ""
         if harm in LOSSES:

@@ -20,7 +20,8 @@ def drops_of_actors(class_name: str, holders: Mapping[Problem, Instances]) -> It
 def drops_of_messages(messages: MessageCheck) -> Iterator[Drop]:
     """Yield the lost fields of stored messages, and the timers whose method is gone."""
     for part in parts_at_stake(messages.builds.rules):
-        if part.stake is Stake.SPARE:  # These are reported as given up.
+        # The items of these parts are reported as given up, and not as drops.
+        if part.stake is Stake.SPARE:
             continue
         counts = Counter(problem for _, problems in messages.harmed(part) for problem in problems)
         for problem, count in counts.items():

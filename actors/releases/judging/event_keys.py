@@ -1,9 +1,13 @@
-"""Applies key_check.py to the retained events, which have their actor's key and may outlive it.
+"""Finds the retained events whose actor's key a new build would misread.
 
-The events are searched only if the type of a key has changed in a way that could harm them.
+An event stores its actor's key, and may outlive the actor. So even if no actor has the key
+`Suit.CLUBS` any more, renumbering that enum would attribute old events to another actor.
+key_check.py has the comparison. The events are searched only if the type of a key has changed in a
+way that could harm them.
 
-A build may lack an event's actor class, or an enum's member in its key, as is usual after a rollback.
-As in former_events.py, the state then remembers the former type, so that no later build misreads it.
+A build may lack an event's actor class, or an enum's member in its key, as is usual after a
+rollback. As in former_events.py, the state then remembers the former type, so that no later build
+misreads those keys.
 """
 
 from collections.abc import Callable, Iterator
@@ -31,7 +35,8 @@ KeyTest = Callable[[bytes], set[Problem]]
 def events_with_harmed_keys(
     old: App, new: App, state: State, part: Part, harms: frozenset[Harm]
 ) -> Iterator[Harmed]:
-    """Yield the events in a part whose keys would suffer one of these harms."""
+    """Yield the events in a part of the state (inventory.py) whose keys would suffer one of these
+    harms."""
     tests = {
         id: test
         for id, actor in old.actor_types.items()
@@ -57,7 +62,8 @@ def events_with_harmed_keys(
 
 
 def key_types_to_remember(old: App, new: App, state: State) -> tuple[FormerKeyType, ...]:
-    """The value of `State.former_keys` once the new build is active. This looks at no event."""
+    """Return the value of `State.former_keys` for when the new build is active. This looks at no
+    event."""
     if not state.events:
         return ()
     outgoing = [
@@ -67,7 +73,9 @@ def key_types_to_remember(old: App, new: App, state: State) -> tuple[FormerKeyTy
     ]
     kept: list[FormerKeyType] = []
     for former in reversed([*_remembered(state), *outgoing]):
-        # Without this entry, its events would be taken for those of a later one.
+        # An event belongs to the first remembered type that ended after it. So if a later type of
+        # this actor is kept, this one must stay too, or its events would be taken for the later
+        # type's.
         has_successor = any(later.actor_type == former.actor_type for later in kept)
         if has_successor or not _is_described(former, new):
             kept.append(former)
@@ -75,7 +83,7 @@ def key_types_to_remember(old: App, new: App, state: State) -> tuple[FormerKeyTy
 
 
 def _remembered(state: State) -> list[FormerKeyType]:
-    """The former types that may still have events."""
+    """Return the former types that may still have retained events."""
     floor_index, _, _ = state.events.floor
     return [former for former in state.former_keys if former.until_index > floor_index]
 
@@ -88,7 +96,8 @@ def _schema_of(actor: ActorType) -> Schema:
 
 
 def _is_described(former: FormerKeyType, new: App) -> bool:
-    """Whether the new type can stand for this one in all later checks."""
+    """Return whether the new build's type reads all keys of the former type correctly. If so, later
+    builds need only be compared with the new type, and the former one can be forgotten."""
     actor = new.actor_types.get(former.actor_type)
     if actor is None:
         return False

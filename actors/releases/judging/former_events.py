@@ -1,9 +1,13 @@
-"""Keeps the meaning of the retained events that the active build does not fully describe.
+"""Keeps later builds from misreading retained events whose class has since changed or gone.
 
-An event may keep its bytes when a build lacks its class, its version, one of its fields or a member of an
-enum, as is usual after a rollback. A later build could then give those bytes another meaning, and a
-comparison with the active build would not show it. So the state remembers the former class, and each
-build is compared with that too, until the events are gone or the class is back.
+Suppose that build 2 emits `Paid(cents=500)`, and is rolled back to build 1, which has no `Paid`.
+The events stay. Build 3 then brings a `Paid` whose field means something else. A comparison of
+build 3 with the active build 1 shows nothing wrong, and subscribers would misread the old events.
+The same can happen if a build lacks only an event's version, a field or a member of an enum.
+
+So the state remembers the schema of each such *former class*, with the log index up to which it was
+in use. Each new build is compared with the former classes too, until their events have expired or
+an equivalent class is back.
 
 Only a wrong reading counts here. A build that merely cannot read such an event loses nothing.
 """
@@ -36,6 +40,7 @@ class _Reading:
     harms: set[Harm]
 
     def problems(self, body: bytes) -> set[Problem]:
+        """Return the harms to one event that the new build has not declared."""
         problems = self.change.problems(decode_any(body))
         return {each for each in problems if each.harm in self.harms and not each.is_named}
 
@@ -50,7 +55,8 @@ class FormerEvents:
     state: State
 
     def misread(self, part: Part, besides: list[Harmed]) -> list[Harmed]:
-        """The other events in a part that the new build would misread. Call it within `converting`."""
+        """Return the events in a part of the state (inventory.py) that the new build would misread,
+        apart from those in `besides`. Call this within `BuildPair.converting`."""
         if not self._readings:
             return []
         known = {slot for slot, _ in besides}
@@ -64,12 +70,14 @@ class FormerEvents:
         return harmed
 
     def after_switch(self) -> tuple[FormerEventClass, ...]:
-        """The classes to remember once the new build is active. This looks at no event."""
+        """Return the classes to remember once the new build is active. This looks at no event."""
         if self.old.schema == self.new.schema:
             return self.state.former_events
         kept: list[FormerEventClass] = []
         for former in reversed([*self._remembered, *self._changed_classes()]):
-            # Without this entry, its events would be taken for those of a later one.
+            # An event belongs to the first remembered class that ended after it. So if a later
+            # class with this id and version is kept, this one must stay too, or its events would be
+            # taken for the later class's.
             has_successor = any(later.is_for(former.message_id, former.version) for later in kept)
             if has_successor or not self._is_described(former):
                 kept.append(former)
@@ -86,6 +94,8 @@ class FormerEvents:
         return EVENTS.classes(self.new.schema)
 
     def _changed_classes(self) -> Iterator[FormerEventClass]:
+        """Yield the outgoing build's event classes that the new build changes or no longer
+        emits."""
         if not self.state.events:
             return
         for id in sorted(EVENTS.classes(self.old.schema)):
@@ -100,7 +110,9 @@ class FormerEvents:
         return was is None or now is None or was.excerpt() != now.excerpt()
 
     def _is_described(self, former: FormerEventClass) -> bool:
-        """Whether the new class can stand for this one in all later checks."""
+        """Return whether the new build's class reads all events of the former class correctly. If
+        so, later builds need only be compared with the new class, and the former one can be
+        forgotten."""
         id = former.message_id
         if id not in self._emitted or self.new_app.versions.get(id, 0) != former.version:
             return False
@@ -125,7 +137,10 @@ class FormerEvents:
             harms = {Harm.MISREAD}
             active = self.old.find("messages", id)
             if active is None or active.body["version"] < former.version:
-                # Otherwise the field was lost earlier, and the new one is not its replacement.
+                # REPLACED means that a field is gone and a new one of its type has appeared, which
+                # looks like an undeclared rename. It counts only if the active build cannot read
+                # these events. If it can, the field was dropped by an earlier release, and the new
+                # one is unrelated.
                 harms.add(Harm.REPLACED)
             change = self._compare(
                 former, Declarations.of(self.new_app.removed, versions, former.version)

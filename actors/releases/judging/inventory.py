@@ -1,5 +1,10 @@
 """The inventory: every part of the state that holds an app's values or messages.
 
+Besides the actors, the state holds messages in timers, effects, jobs, events and more. A new build
+may fail to read any of them. Each `Part` says how to find its messages, and what is at *stake* if
+one would be harmed. A pending effect must survive, for example, while a stored answer can be given
+up.
+
 The strict judge, and whatever predicts its verdict, goes through the actors and through `PARTS`.
 Each field of the state must be named here, even if only to say why it needs no check. A test fails
 for one that is not.
@@ -48,15 +53,16 @@ class Harm(IntEnum):
     rename."""
     UNREADABLE = auto()
     RETIRED = auto()
-    """It is a member that its enum has lost, and whose value a later build could use again."""
+    """The value is a member that its enum has lost, and a later build could give its number another
+    meaning."""
     MISREAD = auto()
-    """It would be decoded without an error, and mean something else."""
+    """The value would be decoded without an error, and mean something else."""
     CHANGED = auto()
-    """A hook or a decoder would replace it, or merge it with another."""
+    """A hook or a decoder would replace the value, or merge it with another."""
 
 
 class Stake(Enum):
-    """What it means for a build that it would harm an item."""
+    """What happens to a release that would harm an item of a part."""
 
     UNDER_WAY = auto()
     """The item cannot be given up. An operator can consent only to the loss of fields."""
@@ -72,31 +78,32 @@ class Part:
 
     noun: str
     fields: str
-    """The fields of the state in which it lies."""
+    """The fields of the state that hold this part, separated by spaces."""
     classes: Callable[[Schema], set[int]]
     """Returns the ids of the messages that it can hold under a schema."""
     items: Callable[[State, Collection[int]], Iterable[Item]]
     """Yields at least those of its items that hold one of these messages."""
     stake: Stake
     harms: frozenset[Harm] = frozenset(Harm)
-    """The kinds of harm that matter to it."""
+    """The kinds of harm that matter to this part."""
     remedy: str = ""
     rollback_remedy: str = ""
-    """Empty if an operator can only wait."""
+    """The advice in the refusal of a rollback. It is empty if an operator can only wait."""
     give_up: Callable[[State, Any], None] | None = None
-    """Makes sure that nothing decodes this thing again."""
+    """A function that makes sure that nothing decodes a thing again."""
     rewrite: Callable[[State, Any, list[Message | None]], None] | None = None
-    """Replaces the messages of a thing, except where the list has None."""
+    """A function that replaces the messages of a thing, except where the list has None."""
     replace: Callable[[State, list[tuple[Any, Message]]], None] | None = None
-    """Gives all of these things another message, in a part that only clients read."""
+    """A function that gives each of several things another message. Only the parts that clients
+    read have it."""
     is_empty: Callable[[State], bool] = lambda _: False
-    """Returns True only if the part has no items. Its classes, which may be thousands, then need no
-    comparison."""
+    """A quick test that returns True only if the part has no items. Its classes, which may be
+    thousands, then need no comparison."""
 
     @property
     def harms_of_rollback(self) -> frozenset[Harm]:
-        """The harms that count in a rollback. A lost member of an enum in an event does not, since
-        a later release can read it again (former_events.py)."""
+        """The harms that count in a rollback. It is no harm if an event holds a member that the
+        older enum lacks, since a later release can read that event again (former_events.py)."""
         if Harm.UNREADABLE in self.harms or self.stake is Stake.SPARE:
             return self.harms
         return self.harms - {Harm.RETIRED}
@@ -137,7 +144,7 @@ def _reply_classes(schema: Schema) -> set[int]:
 
 
 def effect_classes(schema: Schema) -> set[int]:
-    """The effects and the posted commands, without their results."""
+    """Return the ids of the effects and the posted commands, without their results."""
     return {id for actor in schema["actors"].values() for id in actor.get("results", ())}
 
 
@@ -157,8 +164,8 @@ def _effect_and_result_classes(schema: Schema) -> set[int]:
 # The parts
 
 SILENT_HARMS = frozenset((Harm.REPLACED, Harm.RETIRED, Harm.MISREAD))
-"""The harms that raise no error. Nothing runs an event or a reply, so these matter most there
-(message_check.py adds the rest)."""
+"""The harms that raise no error when the message is decoded. Events and stored answers are only
+read by clients, so these harms matter most there. message_check.py adds others for events."""
 ADD_AN_UPCASTER = "give the event a new version and an @upcast"
 
 TIMERS = Part(
@@ -166,7 +173,8 @@ TIMERS = Part(
     fields="timers.by_id",
     classes=_timer_classes,
     items=stored_messages.pending_timers,
-    stake=Stake.OWED,  # The judge gives them up itself, since a migration may take them over.
+    # It has no `give_up`: the judge sets timers aside itself, since a migration may take them over.
+    stake=Stake.OWED,
     remedy="keep it until all such timers have fired, declare a rename with `was=` or `Was`, or "
     "call `take_timers` in a @migration",
     rewrite=stored_messages.rewrite_timer,
@@ -305,7 +313,7 @@ PARTS = (
 
 
 def parts_at_stake(rules: Rules) -> list[Part]:
-    """`PARTS`, with the stakes that they have under these rules."""
+    """Return `PARTS`, with the stakes that they have under these rules."""
     spare = [] if rules.owed_work_kept else [DROPPED_TIMERS, DROPPED_RESULTS]
     if not rules.given_up_effects_guarded:
         spare.append(GIVEN_UP_EFFECTS)

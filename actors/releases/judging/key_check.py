@@ -1,8 +1,10 @@
-"""Applies class_change.py to keys that are tuples or enums.
+"""Checks whether a new build would misread the stored keys of an actor class, if those are tuples
+or enums.
 
-Such a key is stored as text (fields/text_keys.py), and the schema calls its type `str`. That cannot
-change, since the schema is part of a build's name. So a key gets a schema of its own here, as if it
-were the only field of its class. No upcaster converts a key, so versions play no part.
+Such a key is stored as text (fields/text_keys.py), and the app's schema only calls its type `str`.
+The schema cannot be given more detail, since it is part of the names of existing builds. So a key
+gets a schema of its own here, as if it were the only field of a class, and class_change.py compares
+those. No upcaster converts a key, so versions play no part.
 """
 
 import msgspec.inspect
@@ -25,7 +27,7 @@ KEY_REMEDY = (
 
 
 def key_schema(actor: ActorType) -> Schema:
-    """The declared type of a class's keys, and the enums in that type."""
+    """Describe the declared type of a class's keys, and the enums in that type."""
     return _described(actor, Description())
 
 
@@ -38,8 +40,9 @@ def _described(actor: ActorType, description: Description) -> Schema:
 
 
 def key_risks(old: Schema, new: Schema) -> set[Problem]:
-    """All that could go wrong with the keys of a class, given its entries in two `full_schema`s.
-    An old entry without `key_type` has no known risks: it may be from a file of 0.3.0."""
+    """Return all that could go wrong with the keys of a class, given its entries in two results of
+    `full_schema`. An old entry without `key_type`, as in a file of leftfold 0.3.0, has no known
+    risks."""
     if "key_type" not in old or old["key"] != new["key"]:
         return set()
     plain: Schema = {"type": new["key"], "enums": {}}
@@ -58,7 +61,7 @@ class KeyCheck:
     def between(old: ActorType, new: ActorType, *, by_name: bool = False) -> KeyCheck | None:
         """Make the check for these classes, or return None if no key needs to be looked at."""
         if old.key is not new.key:
-            return None  # The judge refuses the build.
+            return None  # The judge refuses the build for this anyway.
         if not (old.has_text_keys or new.has_text_keys):
             return None
         before, after = Description(), Description()
@@ -68,11 +71,13 @@ class KeyCheck:
         return KeyCheck(old, new, change) if change.risks else None
 
     def problems_of(self, stored: bytes) -> set[Problem]:
-        """What is wrong with one stored key."""
+        """Return the problems of one stored key."""
         try:
             key = self.old.decode_key(stored)
         except ValueError:
-            return set()  # Cluster version 8 let a build strand it, and this one may be the repair.
+            # Under cluster version 8, a release could leave a key that even the active build cannot
+            # read. The new build may be the repair, so this is no problem of its own.
+            return set()
         fields = {KEY: msgspec.to_builtins(key)}
         problems = self.change.problems(fields)
         try:
@@ -81,7 +86,7 @@ class KeyCheck:
             return problems or {Problem(self.old.name, KEY, "has another type", Harm.UNREADABLE)}
         if isinstance(key, tuple) != isinstance(read, tuple):
             return problems
-        # The decoder has just read it, and so has the last word on what is unreadable.
+        # The new build has just decoded the key, so it is readable whatever the schemas suggest.
         return {each for each in problems if each.harm is not Harm.UNREADABLE}
 
 

@@ -1,8 +1,10 @@
 """Finds the values that a class would change by loading them, and says which classes can do that.
 
-Only an upcaster or a migration may change a stored value. A hook or a decoder can do so without an
-error, so each loaded object is compared with what its decoder was given (value_changes.py). That is
-needed only if the class runs code when it is loaded, or reads a value as another type.
+Only an upcaster or a migration may change a stored value. But suppose that a new build adds a
+`__post_init__` that rounds each price. Loading the actors would then change them all, without an
+error. A decoder can do the same, as when it reads a huge int as a float. So each loaded object is
+compared with what its decoder was given (value_changes.py). That is needed only if the class runs
+code when it is loaded, or reads a value as another type.
 """
 
 from collections.abc import Callable, Iterator
@@ -34,7 +36,7 @@ EXACT_KINDS = frozenset(
 
 @define(eq=False, slots=False)
 class LoadCheck:
-    """The check of one actor or message class. Call its methods within `converting`."""
+    """The check of one actor or message class. Call its methods within `BuildPair.converting`."""
 
     change: ClassChange
     is_rollback: bool
@@ -55,7 +57,7 @@ class LoadCheck:
         return runs_code(self.change.root.new.excerpt())
 
     def load(self, body: bytes) -> object:
-        """An object of the new class."""
+        """Decode an object of the new class."""
         return self.decoder(body)
 
     @cached_property
@@ -64,7 +66,7 @@ class LoadCheck:
         return self._decoder(self.change.root.new.cls)
 
     def load_as_before(self, body: bytes) -> object:
-        """An object of the old class."""
+        """Decode an object of the old class."""
         return self._decoder(self.change.root.old.cls)(body)
 
     @cached_property
@@ -77,6 +79,9 @@ class LoadCheck:
         root = self.change.root.new
         found = self._changes_in(root, body, loaded)
         if found and stored is not None and self._runs_code:
+            # A hook may tidy up what an upcaster has written, such as by recomputing a total. Keep
+            # only the decoder's changes, and those that a hook would also make to the stored
+            # values.
             by_decoder = self._changes_in(root, body, self._load_without_hooks(body))
             tidying = _Tidying(self, stored)
             found = by_decoder + [each for each in found if not tidying.explains(each)]
@@ -89,19 +94,22 @@ class LoadCheck:
         return examples
 
     def combined(self, problems: set[Problem], changes: Examples) -> set[Problem]:
-        """All problems of an object, given those that follow from its types.
+        """Return all problems of an object: those that follow from its types, and these changes.
 
         The problems from its types include merged duplicates and rounded integers, which an
         upcaster may declare. They are not reported a second time as changes.
         """
         lossy = problems & self.change.lossy
         names = {problem.name for problem in lossy}
-        if self.is_rollback:  # It has no upcasters, so an operator decides.
+        # A rollback has no upcaster that could declare them, so they become changes that an
+        # operator may accept.
+        if self.is_rollback:
             problems = (problems - lossy) | {evolve(each, harm=Harm.CHANGED) for each in lossy}
         return problems | {problem for problem in changes if problem.name not in names}
 
     def fields_changed_in(self, owner: StoredClass, record: Fields) -> set[str] | None:
-        """The fields that a class changes in one of its records; None if it cannot load that."""
+        """Return the fields that loading changes in one record of the class `owner`, or None if the
+        record cannot be loaded."""
         body = encode(record)
         try:
             loaded = self._decoder(owner.cls)(body)
@@ -115,7 +123,8 @@ class LoadCheck:
     def _changes_in(self, owner: StoredClass, body: bytes, loaded: object) -> list[ValueChange]:
         try:
             written = _native.with_sorted_sets(encode, loaded)
-        except TypeError, ValueError, OverflowError:  # adoption.py refuses what a hook has left.
+        # A hook has left a value that cannot be stored. adoption.py refuses that later.
+        except TypeError, ValueError, OverflowError:
             return []
         if written == body:
             return []
@@ -131,22 +140,26 @@ class LoadCheck:
 
     @cached_property
     def finder(self) -> RecordFinder:
-        """Finds the records in an object as it was stored."""
+        """The finder of the records in an object as it was stored."""
         return RecordFinder(self.change.root.old)
 
 
 @define(eq=False, slots=False)
 class _Tidying:
-    """Tells which changes of the hooks in one object follow from what an upcaster has written."""
+    """A test of whether a hook's change to one object only follows from what an upcaster has
+    written."""
 
     check: LoadCheck
     stored: Fields
     _holders: dict[tuple[str, str], _ByValue] = Factory(dict[tuple[str, str], _ByValue])
 
     def explains(self, change: ValueChange) -> bool:
-        """True if an upcaster has written the value, or the values from which a hook derives it.
+        """Return True if an upcaster has written the changed value, or the values from which the
+        hook derives it. That is so unless the hook would change the stored record in the same
+        field.
 
-        Records have no identity, so each stored one with the same value stands for the original.
+        Plain records have no identity, so every stored record with the same value in that field is
+        tried as the original.
         """
         name = change.field["name"]
         for original in self._records_with(change):
@@ -158,13 +171,13 @@ class _Tidying:
         return True
 
     def _records_with(self, change: ValueChange) -> list[Fields]:
-        place = change.owner.key, change.field["name"]
-        if place not in self._holders:
-            by_value = self._holders[place] = {}
+        field_id = change.owner.key, change.field["name"]
+        if field_id not in self._holders:
+            by_value = self._holders[field_id] = {}
             for record in self._originals(change.owner):
                 if (value := value_in(record, change.field)) is not ABSENT:
                     by_value.setdefault(encode(value), []).append(record)
-        return self._holders[place].get(encode(value_in(change.record, change.field)), [])
+        return self._holders[field_id].get(encode(value_in(change.record, change.field)), [])
 
     def _originals(self, owner: StoredClass) -> Iterator[Fields]:
         change = self.check.change

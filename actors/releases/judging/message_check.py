@@ -1,7 +1,12 @@
-"""Applies class_change.py to the messages in a part of the state (inventory.py).
+"""Examines the stored messages, such as those of timers and events, for values that a new build
+would lose or misread.
 
-A part is searched only if one of its classes has changed in a way that could harm it, or if loading
-could change the values of its messages.
+Suppose that a release renames an argument of `Order.expire` without `Was`. A pending timer still
+has the old name, and would fail when it fires. For each part of the state (inventory.py), this
+check first finds the *suspects*: the message classes that have changed in a way that could harm
+that part, or whose hooks could change a value. Only if there are any does it go through the part's
+items. It then decodes each suspect message with the new build, and class_change.py says what that
+loses.
 """
 
 from collections.abc import Callable, Iterator
@@ -26,7 +31,8 @@ from .message_inverses import MessageInverses
 from .message_rewrites import REMEMBERED_MAX, MessageRewrites
 
 Harmed = tuple[Any, set[Problem]]
-"""A thing in a part of the state, and what the new build would do to it."""
+"""A thing in a part of the state, such as a timer, with the problems that the new build would cause
+in it."""
 
 
 @define(eq=False, slots=False)
@@ -40,10 +46,11 @@ class MessageCheck:
     _harmed: dict[Part, list[Harmed]] = Factory(dict[Part, list[Harmed]])
     _changes: dict[int, ClassChange | None] = Factory(dict[int, ClassChange | None])
     _first_errors: dict[int, str] = Factory(dict[int, str])
-    """One error stands for all of a class, so that a refusal does not grow with the data."""
+    """The first error of each class. It stands for all others, so that the text of a refusal does
+    not grow with the data."""
 
     def harms_to(self, part: Part) -> frozenset[Harm]:
-        """The kinds of harm that count in a part."""
+        """Return the kinds of harm that count in a part."""
         if self.builds.is_rollback:
             return part.harms_of_rollback
         if part in (EVENTS, HELD_EVENTS):
@@ -51,12 +58,14 @@ class MessageCheck:
         return part.harms
 
     def _counts_misfits(self, part: Part) -> bool:
-        """Whether this part has events, and the new class of each must be able to read it."""
+        """Return whether this part holds events, and an event that its new class cannot decode
+        counts as a problem."""
         builds = self.builds
         return part in (EVENTS, HELD_EVENTS) and builds.compares_values and not builds.is_rollback
 
     def harmed(self, part: Part) -> list[Harmed]:
-        """The things in a part that have problems, named or not, as they were at the first call."""
+        """Return the things in a part that have problems, declared or not. The result is cached, so
+        it reflects the state at the first call."""
         if part not in self._harmed:
             with self.builds.converting():
                 self._harmed[part] = list(self._search(part, self.harms_to(part)))
@@ -66,7 +75,8 @@ class MessageCheck:
 
     @cached_property
     def inverses(self) -> MessageInverses:
-        """The check of the classes that go back to an older version, which this one passes over."""
+        """The check of the classes that inverses take back to an older version. `_search` skips
+        those classes."""
         return MessageInverses(self.builds, self.state)
 
     def _search(self, part: Part, harms: frozenset[Harm]) -> Iterator[Harmed]:
@@ -109,7 +119,7 @@ class MessageCheck:
         return bool(possible & harms)
 
     def _may_change(self, id: int) -> bool:
-        """Whether loading could change a value in a message of this class."""
+        """Return whether loading could change a value in a message of this class."""
         builds = self.builds
         if id not in builds.new.messages:
             return False
@@ -117,11 +127,13 @@ class MessageCheck:
         return is_suspect and self._change_of(id) is not None and self._loading(id).is_needed
 
     def _may_misfit(self, id: int) -> bool:
-        """Whether an event's changed class could fail on it. A build may lack the class altogether."""
+        """Return whether an event's changed class could fail to decode it. It is no problem if the
+        new build lacks the class altogether."""
         change = self._change_of(id)
         if change is None:
             return False
-        # Such events may still have a field of the name that a new field takes.
+        # The events of a former class (former_events.py) may still have a field whose name a new
+        # field now takes.
         has_former_class = any(each.message_id == id for each in self.state.former_events)
         may_fail = self._may_harm(id, frozenset([Harm.UNREADABLE]))
         return may_fail or has_former_class or runs_code(change.root.new.excerpt())
@@ -151,6 +163,7 @@ class MessageCheck:
         return self._changes[id]
 
     def _problems_of(self, part: Part, message: Message) -> set[Problem]:
+        """Decode one message with the new build, and return its problems."""
         builds = self.builds
         change = self._change_of(message.id)
         if change is None:
@@ -164,8 +177,9 @@ class MessageCheck:
         except MemoryError:
             raise
         except Exception as error:  # noqa: BLE001 (an upcaster or a validator may raise anything)
-            # What even the active build cannot read is no fault of the new one. But the conversion
-            # upcasts every timer, so one on which that fails has to go.
+            # It is no fault of the new build if even the active one cannot read the message. The
+            # exception is a timer on which an upcaster fails: the conversion upcasts every timer,
+            # so that timer has to be removed.
             is_stuck = part is TIMERS and results is None and change.declared.is_upcast
             is_excused = builds.compares_values and not (is_stuck or self._is_readable_now(message))
             if stored is None or is_excused:
@@ -190,8 +204,9 @@ class MessageCheck:
         return self._loading(message.id).combined(problems, changes)
 
     def _shortcut_for(self, ids: set[int]) -> Callable[[list[Message]], bool]:
-        """A quick test that messages load as they were stored, for classes that have a hook and are
-        otherwise unchanged. Every release makes it, while clients wait."""
+        """Make a quick test of whether messages load exactly as they were stored. It serves the
+        classes that have a hook and are otherwise unchanged. Every release has to test those, while
+        clients wait."""
         decoders = {id: self._loading(id).decoder for id in ids}
         versions = self.builds.old.versions
 
@@ -233,6 +248,7 @@ class MessageCheck:
         return loading.changes(before, loaded)
 
     def _absence_of(self, id: int) -> Problem:
+        """Return the problem of a message whose class or method the new build lacks."""
         builds = self.builds
         old, new = builds.old_classes.schema, builds.new_classes.schema
         was = old["messages"][str(id)]
@@ -249,7 +265,8 @@ class MessageCheck:
         return active if message.version is None else message.version
 
     def _as_read_now(self, message: Message) -> Fields:
-        """The plain values that the active build's decoder gets."""
+        """Return a message's plain fields as the active build's decoder gets them, after that
+        build's upcasters."""
         old = self.builds.old
         fields = decode_any(message.body)
         if self._version_of(message) == old.versions.get(message.id, 0):
@@ -259,7 +276,8 @@ class MessageCheck:
         return decode_any(encode(versions.lift(self._version_of(message), fields, removed=removed)))
 
     def _upcast(self, message: Message, change: ClassChange) -> list[Fields]:
-        """The result of each upcaster that is new. The last item is what the new decoder gets."""
+        """Return the result of each upcaster that the new build has added. The last item is what
+        the new decoder gets."""
         version = self._version_of(message)
         fields = decode_any(message.body)
         if version == self.builds.new.versions.get(message.id, 0):
@@ -272,7 +290,8 @@ class MessageCheck:
 
 
 def name_of_method(taken: Schema, old: Schema, new: Schema, removed: frozenset[str]) -> str:
-    """The name in `removed` that covers a method of the old schema, given its message's "taken"."""
+    """Return the name that `removed` must list for a method of the old schema. `taken` is the part
+    of its message's schema that says which actor and method take the message."""
     method = taken["method"]
     actor = old["actors"][str(taken["actor"])]
     heir = new["actors"].get(str(taken["actor"]))
@@ -282,6 +301,7 @@ def name_of_method(taken: Schema, old: Schema, new: Schema, removed: frozenset[s
 
 
 def _receiver(message: dict[str, Any]) -> tuple[int, bool] | None:
-    """The actor type that takes a message, and whether it does so as a timer."""
+    """Return the actor type that takes a message and whether it does so as a timer, or None if no
+    method takes it."""
     taken = message.get("taken")
     return None if taken is None else (taken["actor"], taken["kind"] == "on_timer")

@@ -1,8 +1,9 @@
 """Takes the stored messages back to an older version, with the inverses of their upcasters.
 
-Each result makes a round trip, as an actor's does (actor_inverse.py). A retained event or a stored
-answer is rewritten only if it survives that. Otherwise it keeps its newer version, which an older client
-refuses to decode, so nothing is lost or misread.
+This is for a rollback. Each result makes a *round trip*: it is upcast again and compared with the
+stored message, to find what the inverse loses. A retained event or a stored answer is rewritten
+only if nothing is lost. Otherwise it keeps its newer version, which an older client refuses to
+decode, so nothing is lost or misread.
 """
 
 from collections import Counter
@@ -36,13 +37,13 @@ class Inverted(NamedTuple):
     thing: Any
     stored: list[Message]
     results: list[Message | None]
-    """None for a message that stays as it is."""
+    """The inverted message for each stored one, or None where the stored one stays."""
     problems: set[Problem]
 
 
 @define(eq=False, slots=False)
 class MessageInverses:
-    """The inverses of all stored messages. It only reads the state."""
+    """The results of the inverses for all stored messages. Computing them only reads the state."""
 
     builds: BuildPair
     state: State
@@ -113,6 +114,8 @@ class MessageInverses:
         return message.version is None or older_version < message.version < UNREADABLE_VERSION
 
     def _invert(self, message: Message) -> tuple[Message | None, set[Problem]]:
+        """Run the inverses on one message. Return the result, or None if they fail, and the
+        problems."""
         newer, older, id = self.builds.old, self.builds.new, message.id
         versions = message_versions(newer.messages[id])
         older_versions = message_versions(older.messages[id])

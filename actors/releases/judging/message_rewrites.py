@@ -1,13 +1,18 @@
 """Rewrites the stored messages whose bytes would mean something else to a later build.
 
-A message is stored as it was written. So it would keep a field that its class loses, and hand the
-value to the next field of that name. And where it is older than a field, it would follow each change
-of that field's default. From cluster version 11 on, a release takes the first kind of field out, at
-any depth, and writes the second kind in before its default changes.
+A message is stored as it was written, which causes two problems for a timer that waits through
+several releases. If one release removes the argument `note`, and a later one adds a new `note`, the
+timer would hand its old value to the new argument. And if the timer is older than the argument
+`fee=0`, it has no value for it, and would silently follow a change to `fee=5`.
 
-Retained events and stored answers are read by clients, each with its own defaults. So they only lose
-fields, and only in a strict release. A rollback leaves them whole for the release that it withdraws,
-and former_events.py keeps any other from misreading them.
+From cluster version 11 on, a release prevents both. It takes a removed field out of the stored
+messages, at any depth. And before a default changes, it writes the old default into the messages
+that lack the field.
+
+Retained events and stored answers are read by clients, each with its own defaults. So no defaults
+are written into them, and fields are removed from them only in a strict release. A rollback leaves
+them whole, in case the withdrawn release comes back, and former_events.py keeps any other release
+from misreading them.
 """
 
 from collections.abc import Callable
@@ -33,7 +38,7 @@ from .nested_records import RecordFinder
 from .stored_classes import StoredClass
 
 REMEMBERED_MAX = 10_000
-"""Many timers and events have the same message, so this many results are kept."""
+"""The size of the caches of results. Many timers and events have the same message."""
 
 
 @define(eq=False)
@@ -50,7 +55,7 @@ class MessageRewrites:
     )
 
     def as_meant(self, message: Message) -> Message:
-        """A message with exactly the fields that the active build reads in it."""
+        """Return a message with exactly the fields that the active build reads in it."""
         rewriter = self._rewriter_for(message.id)
         return (rewriter and _unless_unreadable(rewriter.as_meant, message)) or message
 
@@ -85,7 +90,8 @@ class MessageRewrites:
                 self._replaced.setdefault(part, []).append((thing, stripped))
 
     def apply(self, state: State) -> None:
-        """Rewrite those of the messages that the state of the new build still has."""
+        """Carry out the planned rewrites, on those messages that the new build's state still
+        has."""
         for part, thing, messages in self._planned:
             assert part.rewrite is not None
             part.rewrite(state, thing, messages)
@@ -124,11 +130,12 @@ class MessageRewrites:
 
 @define(eq=False, slots=False)
 class _Rewriter:
-    """Rewrites the messages of one class."""
+    """The rewriter of one class's messages."""
 
     change: ClassChange
     removed_earlier: frozenset[str]
     pins_defaults: bool
+    """Whether a default changes, so that the old one has to be written into the messages."""
     bytes_max: int
 
     @property
@@ -138,7 +145,8 @@ class _Rewriter:
 
     @cached_property
     def changed_names(self) -> set[bytes]:
-        """The fields that come or go, as msgpack. Most bodies hold none, and need no decoding."""
+        """The names of the fields that come or go, encoded as msgpack. A body that contains none of
+        these bytes needs no decoding, and most do not."""
         added = (_names_in(new) - _names_in(old) for old, new in self.change.class_pairs)
         return {*map(encode, self.lost_names.union(*added))}
 
@@ -162,13 +170,14 @@ class _Rewriter:
         count = self._old.remove_unknown(fields)
         if self.pins_defaults:
             count += self._old.add_defaults(fields)
-        if self.change.has_integers_to_restore:  # The active build reads those as the same numbers.
+        # The active build reads those integers as the same numbers, so the meaning stays.
+        if self.change.has_integers_to_restore:
             fields = self.change.with_integers(fields)
             count += encode(fields) != message.body
         return Message(message.id, versions.current, encode(fields)) if count else message
 
     def rewritten(self, message: Message) -> Message | None:
-        """The message for the new build; None if its bytes can stay."""
+        """Return the message for the new build, or None if its bytes can stay."""
         if not self._may_change(message):
             return None
         meant = self.as_meant(message)
@@ -178,7 +187,7 @@ class _Rewriter:
         return None
 
     def stripped(self, message: Message) -> Message | None:
-        """The message without the lost fields; None if the new class would get none of them."""
+        """Return the message without the lost fields, or None if it has none of them."""
         fields = self._for_new_class(message)
         if not self._new.remove_unknown(fields, among=self.lost_names):
             return None
@@ -213,7 +222,8 @@ class _Rewriter:
 
 
 class _Editor:
-    """Changes the plain objects of one class in place. Each method returns its number of changes."""
+    """An editor that changes the plain objects of one class in place. Each method returns its
+    number of changes."""
 
     def __init__(self, root: StoredClass) -> None:
         self.root = root

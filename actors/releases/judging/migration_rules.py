@@ -1,4 +1,5 @@
-"""Which migrations of a strict build run, and which must have run before it.
+"""Decides which migrations of a new build run, and which must have run before that build may take
+over.
 
 1. A migration runs if the log does not know its name.
 2. One that returns, after a build without it, needs `after_rollback`. If that build lists it in
@@ -8,6 +9,11 @@
    backfills are finished, and their release has not been rolled back since.
 5. One whose inverse has run counts as not run. So that an operator can ask for the inverse, a build that
    is no rollback must have the migration, or list it in `past_migrations`.
+
+A *backfill* is a job that a migration has started. A migration *returns* if a build has it again
+after a build without it, as when a release is rolled back and then deployed again. The commands in
+between have run without the migration's code, so only the author can say whether it has to run
+again.
 """
 
 from collections.abc import Iterable, Iterator
@@ -20,10 +26,10 @@ from ...versions import Versions
 from .build_pair import BuildPair
 
 OUTDATED, UNDONE, REVERTED = MARKS = "outdated", "undone", "reverted"
-"""The marks that the state can have on a migration, in the form that the frozen rules gave them
-(releases/frozen/migration_history.py). Any release or rollback may pass from those rules to these
-and back. So a rollback here sets OUTDATED and UNDONE, since it cannot know that the migration's
-work has survived."""
+"""The marks that the state can have on a migration. They have the form that the frozen judge gave
+them (releases/frozen/migration_history.py), since a release or a rollback may pass from that judge
+to this one and back. A rollback here sets both OUTDATED and UNDONE, since it cannot know whether
+the migration's work has survived."""
 INVERTED = "inverted"
 """The mark of a migration whose inverse has run."""
 
@@ -41,7 +47,7 @@ def dependencies(versions: Versions, stored_version: int) -> Iterator[tuple[str,
 
 
 def returning_fault(name: str) -> str:
-    """The refusal of a migration that returns without its author's word."""
+    """Word the refusal of a migration that returns without `after_rollback`."""
     return (
         f"the migration {name} has already run, but a build without it has been active since. To "
         'run it again, write @migration(after_rollback="run"); if its work is still complete, '
@@ -95,7 +101,8 @@ class MigrationRules:
             earlier.add(self._id_of(name))
 
     def recorded(self, known: dict[str, AppliedMigration]) -> dict[str, AppliedMigration]:
-        """`State.migrations`, once it notes which have returned, and which were rolled back."""
+        """Return `State.migrations` with this release's marks: cleared for the migrations that run
+        or return, and set for those that a rollback withdraws."""
         known = dict(known)
         for name in self._returning:
             for mark in MARKS:
@@ -116,25 +123,31 @@ class MigrationRules:
         return not self._is_logged(name) and not self._is_past(name)
 
     def _returns(self, name: str) -> bool:
+        """Return whether this migration has run before, and comes back after a build without it."""
         if self._is_restored(name) and not self._is_rollback:
             return self._undoes_a_removal or self._after_rollback(name) is not None
         if not self._is_logged(name) or self._is_past(name):
             return False
-        if self._is_rollback:  # The active build has usually just deleted it.
+        # A rollback usually brings back a migration that the active build has merely deleted. That
+        # is no return, unless it was itself rolled back.
+        if self._is_rollback:
             return self._has(UNDONE, name)
         if self._id_of(name) in self._old.messages:
-            # The frozen rules let it return unasked. Its author may still say what is to happen.
+            # The frozen judge has let it return without asking. It counts as returning only if its
+            # author now says what is to happen.
             return self._has(OUTDATED, name) and self._options(name).after_rollback is not None
         return True
 
     def _is_restored(self, name: str) -> bool:
-        """Whether the active build has deleted this migration, and listed it as past."""
+        """Return whether the active build has deleted this migration and listed it as past, so that
+        the new build restores it."""
         is_deleted = self._is_past(name) and self._id_of(name) not in self._old.messages
         return is_deleted and self._rules.past_migrations_return
 
     def _ambiguous_returns(self) -> Iterator[str]:
-        """Yield a refusal if deploying the previous build brings back a past migration. That may
-        undo a revert, where the migration must run, or a cleanup, where it could destroy values."""
+        """Yield a refusal if deploying the previous build brings back a past migration. The intent
+        is then unclear: the author may be undoing a revert, where the migration must run, or
+        undoing a cleanup, where running it could destroy values."""
         for name in self._new.migrations:
             if self._is_restored(name) and self._after_rollback(name) == "run":
                 yield (
@@ -147,7 +160,7 @@ class MigrationRules:
         return self._options(name).on_return
 
     def _requirements(self) -> Iterator[tuple[str, str]]:
-        """Yield pairs of what relies on a migration, and the migration that must have run."""
+        """Yield each migration that must have run, after the name of whatever relies on it."""
         old, new = self._old, self._new
         stored = [
             actor
@@ -163,6 +176,8 @@ class MigrationRules:
             yield from dependencies(message_versions(new.messages[id]), old.versions.get(id, 0))
 
     def _why_not_run(self, name: str) -> str:
+        """Return the end of a sentence that says why a required migration does not count as run, or
+        "" if it does."""
         if self._is_past(name):
             return ""
         if not self._is_logged(name):
@@ -177,7 +192,8 @@ class MigrationRules:
             )
         jobs = self._state.jobs
         for job in (*jobs.running.values(), *jobs.debts.values()):
-            # Cluster version 8 did not record what has started a job, so that may be any migration.
+            # Cluster version 8 did not record what has started a job, so such a job may be any
+            # migration's.
             if job.migration_id == self._id_of(name) or not job.cause:
                 return (
                     f"whose job {job.id} is not complete: finish or discard it with `leftfold jobs`"
@@ -185,8 +201,11 @@ class MigrationRules:
         return ""
 
     def _overtaking(self, name: str, backfills: Iterable[StoredJob]) -> Iterator[str]:
+        """Yield a refusal for each unfinished backfill that this migration would overtake without
+        permission."""
         allowed = set(map(self._id_of, self._options(name).overtakes))
-        # A debt comes after the running jobs, and is named in preference: waiting does not end it.
+        # Keep one job for each migration. Debts come last in `backfills`, so they win: waiting does
+        # not end a debt, so it needs the other remedy.
         jobs = {job.migration_id: job for job in backfills if job.migration_id not in allowed}
         for id, job in sorted(jobs.items()):
             if id == self._id_of(name):
@@ -213,7 +232,8 @@ class MigrationRules:
         return is_known and not is_inverted(self._state, self._id_of(name))
 
     def _is_past(self, name: str) -> bool:
-        """Whether the active build vouches for it. A cluster may be younger than a migration."""
+        """Return whether the active build lists the migration as past. It then counts as run, even
+        on a cluster that was created after it."""
         return any(each in self._old.past_migrations for each in self._names_of(name))
 
     def _has(self, mark: str, name: str) -> bool:
@@ -230,7 +250,8 @@ class MigrationRules:
         return message_names(route.message) if route else (name,)
 
     def _id_of(self, name: str) -> int:
-        """The id of a migration, which stays the same when it is renamed; 0 if it has none."""
+        """Return the id of a migration, which stays the same when it is renamed, or 0 if it has
+        none."""
         route = self._new.migrations.get(name)
         return route.message_id if route else self._state.ids.get(name, 0)
 

@@ -1,7 +1,11 @@
 """Finds the values that the records inside an upcaster's last result lose.
 
-The decoder discards each key that a record's class lacks, and gives each missing field its default.
-Records have no identity, so none is matched with a stored one: they are counted by class.
+Suppose that an upcaster rebuilds each `Line` of an order, and forgets `note`, or misspells it. No
+error follows: the decoder discards each key that a record's class lacks, and gives each missing
+field its default.
+
+An upcaster may also add, delete and reorder records, so a returned record cannot be matched with a
+stored one. Instead, the records of each class are counted before and after.
 """
 
 from collections.abc import Iterator
@@ -26,6 +30,7 @@ class NestedLosses:
         self._old = RecordFinder(changes.root.old)
         self._new = RecordFinder(changes.root.new)
         self._whole_layouts: set[tuple[str, tuple[str, ...]]] = set()
+        """The pairs of a class and a tuple of keys that `_is_whole` has already accepted."""
 
     def of(self, stored: Fields, result: Fields) -> Iterator[Problem]:
         """Yield the losses of one object."""
@@ -44,12 +49,13 @@ class NestedLosses:
                 yield from _left_out(pair, before[pair.old.key], records)
 
     def _is_untouched(self, name: str, stored: Fields, result: Fields) -> bool:
-        """Whether a field has its old value, and a type that reads all of it."""
+        """Return whether a field has its old value, and a type that reads all of it."""
         is_safe = name in self._changes.root.fields and name not in self._changes.risky_fields
         return is_safe and name in stored and stored[name] == result[name]
 
     def _is_whole(self, key: str, keys: tuple[str, ...]) -> bool:
-        """Whether a record with these keys has every field that stays, and nothing unknown."""
+        """Return whether a record with these keys has every field that stays, and no unknown
+        key."""
         if (key, keys) in self._whole_layouts:
             return True
         pairs = self._pairs_by_new_class.get(key, ())
@@ -60,6 +66,7 @@ class NestedLosses:
         return (key, keys) in self._whole_layouts
 
     def _discarded(self, key: str, before: Records, records: list[Fields]) -> Iterator[Problem]:
+        """Yield a loss for each key in these records that the decoder would discard."""
         pairs = self._pairs_by_new_class.get(key, [])
         for name in set[str]().union(*records) - self._known_keys[key]:
             if fields := [pair.fields[name] for pair in pairs if name in pair.fields]:
@@ -74,7 +81,7 @@ class NestedLosses:
 
     @cached_property
     def _known_keys(self) -> dict[str, set[str]]:
-        """What the decoder reads in a record, by the key of its new class."""
+        """The keys that the decoder reads in a record, by the schema's key of its new class."""
         return {
             key: {TAG, GIVEN}.union(*map(names_of, body["fields"]))
             for key, body in self._changes.root.new.excerpt()["classes"].items()
@@ -94,8 +101,12 @@ def _holds_value(field: Field, name: str, records: list[Fields]) -> bool:
 
 
 def _left_out(pair: Record, before: list[Fields], after: list[Fields]) -> Iterator[Problem]:
-    """A field is left out if fewer records have it than before, and more lack it. To add a record
-    with defaults does only the second, and to delete a record only the first."""
+    """Yield a loss for each field that the upcaster has left out of its records.
+
+    A field counts as left out if fewer records have it than before, and also more records lack it.
+    Neither alone is enough: deleting a record causes the first, and adding a record with defaults
+    the second.
+    """
     for name, field in pair.fields.items():
         if not field.heir_names:
             continue

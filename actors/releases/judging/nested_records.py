@@ -1,6 +1,8 @@
 """Finds the records inside a plain object, at any depth, by the types that its class declares.
 
-It visits only the fields whose types lead to a record, and passes over a value that does not fit.
+A *plain* object is one as msgpack decodes it without a type, so each record in it is a dict. The
+search visits only the fields whose types lead to a record, and passes over a value that does not
+fit.
 """
 
 from collections import defaultdict
@@ -33,7 +35,7 @@ class _Shape:
 
 
 class RecordFinder:
-    """Searches the objects of one actor or message class."""
+    """A finder of the records in the objects of one actor or message class."""
 
     def __init__(self, root: StoredClass) -> None:
         self._schema = root.schema
@@ -46,7 +48,7 @@ class RecordFinder:
         return self._root.keys()
 
     def records_in(self, fields: Fields) -> Records:
-        """The records in these fields of an object."""
+        """Return the records in these fields of an object."""
         found = Records(list)
         for name in self._root.keys() & fields.keys():
             self._search(self._root[name], [fields[name]], found)
@@ -99,6 +101,6 @@ class RecordFinder:
 
     def _note_class(self, key: str) -> None:
         if key not in self._shapes_by_class:
-            # The class is entered first, since it may contain itself.
+            # Register the class before its fields, since it may contain itself.
             self._shapes_by_class[key] = {}
             self._shapes_by_class[key] = self._shapes_of_fields(self._schema["classes"][key])

@@ -1,7 +1,10 @@
 """Finds the enums and NamedTuples to which an upcaster may have moved a field's values.
 
+Suppose that an upcaster moves `status` into a new record `Progress`. The value is a plain number,
+so if the enum there numbers its members differently, it silently changes its meaning.
+
 Nothing declares where an upcaster puts a value. But it can only be in a field that is new, or that
-has another type, so the types inside those fields are the candidates.
+has another type. So the enums and NamedTuples inside those fields are its possible *new homes*.
 """
 
 from collections.abc import Iterator
@@ -12,7 +15,7 @@ from .stored_classes import StoredClass, types_in
 
 
 class NewHomes:
-    """The candidates in one actor or message class."""
+    """The possible new homes in one actor or message class."""
 
     def __init__(self, old: StoredClass, new: StoredClass) -> None:
         self._old = old.schema
@@ -28,7 +31,8 @@ class NewHomes:
         self._tuples = sorted({tuple(limits["names"]) for *_, limits in types if "names" in limits})
 
     def enums_for(self, old: str) -> list[str]:
-        """The enum of the same name. If there is none, the new enums that share a member with it."""
+        """Return the enums that may take the values of an old one: the enum of the same name, or
+        else the new enums that share a member with it."""
         if old in self._enums:
             return [old]
         members: Schema = self._old["enums"][old]
@@ -39,7 +43,8 @@ class NewHomes:
         ]
 
     def tuples_for(self, old: list[str]) -> list[list[str]]:
-        """The fields of the NamedTuples that share one with these, unless one has just the same."""
+        """Return the field names of each NamedTuple that shares a field with the `old` names.
+        Return none if some NamedTuple has exactly those names."""
         if tuple(old) in self._tuples:
             return []
         return [[*names] for names in self._tuples if not {*old}.isdisjoint(names)]

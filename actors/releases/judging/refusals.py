@@ -1,4 +1,10 @@
-"""The stored values that stand in the way of a build, and the wording of its refusal."""
+"""Words the refusal of a build that would lose or misread stored values, with a remedy for each
+problem.
+
+A *fault* always refuses the build. An *obstacle* is a problem of stored values that the build has
+not declared. An operator's *consent* (`--drop-values`) lifts an obstacle that only loses values,
+and any other obstacle is called *firm*.
+"""
 
 from collections.abc import Collection
 from heapq import nsmallest
@@ -36,7 +42,7 @@ class Obstacle:
     problem: str
     remedy: str
     can_be_dropped: bool = True
-    """Whether an operator's consent lifts it."""
+    """Whether an operator's consent lifts this obstacle."""
     is_change: bool = False
     """Whether the values would be replaced by others, and not dropped or misread."""
     offers_consent: bool = False
@@ -46,15 +52,18 @@ class Obstacle:
 def refusal_for(
     obstacles: list[Obstacle], faults: Collection[str], cautions: list[str], *, going_back: str
 ) -> BuildRefused:
-    """The error for these faults and obstacles. It asks for consent only if that would lift them
-    all, and then adds the `cautions`. For an older build, `going_back` has the options of
-    `leftfold upgrade` that activate it."""
+    """Make the error for these faults and obstacles.
+
+    It suggests consent only if that would lift all obstacles, and then adds the `cautions`. For an
+    older build, `going_back` has the options of `leftfold upgrade` that activate it.
+    """
     firm = [each for each in obstacles if not each.can_be_dropped]
     shown = firm + [each for each in obstacles if each.can_be_dropped]
     verdict = "it cannot read some stored values correctly" if firm else DROPS
     if firm and all(each.is_change for each in firm):
         verdict = "it would change stored values"
-    if faults:  # Tools take DROPS to mean that consent is all that is missing.
+    # Tools take the text DROPS to mean that only consent is missing, so it must not appear here.
+    if faults:
         verdict = f"{'; '.join(faults)}. Besides, {verdict if firm else 'values would be lost'}"
     problems = "; ".join(each.problem for each in shown)
     remedies = [each.remedy for each in shown]
@@ -107,7 +116,7 @@ def _shown_key(actor: ActorType, key: bytes) -> str:
 
 
 def declaring(problem: Problem) -> str:
-    """The remedy for a problem that a declaration settles."""
+    """Word the remedy for a problem that a declaration settles."""
     assert problem.declaration
     if problem.harm is Harm.MISREAD:
         return (
@@ -132,7 +141,7 @@ def declaring(problem: Problem) -> str:
 
 
 def upcasting(problem: Problem, class_name: str, version: int) -> str:
-    """The remedy for a value that a class of this version cannot read as it was meant."""
+    """Word the remedy for a value that a class of this version cannot read as it was meant."""
     if problem.change in (REQUIRED, DRAWN):
         return defaulting(problem)
     if problem.change.endswith(UNLISTED):
@@ -154,12 +163,12 @@ def upcasting(problem: Problem, class_name: str, version: int) -> str:
 
 
 def leaving_alone(problem: Problem) -> str:
-    """The remedy that needs no upcaster, for a value that a hook or a decoder would change."""
+    """Word the remedy that needs no upcaster, for a value that a hook or a decoder would change."""
     return f"make the hooks and the type of {problem.subject} leave its stored values alone"
 
 
 def keeping_values(problem: Problem, class_name: str, version: int) -> str:
-    """The remedy for a value that a hook or a decoder would change."""
+    """Word all remedies for a value that a hook or a decoder would change."""
     keeping = leaving_alone(problem)
     if problem.is_upcast:
         return f"{keeping}, or have the upcaster of {class_name} return the changed values"
@@ -170,7 +179,7 @@ def keeping_values(problem: Problem, class_name: str, version: int) -> str:
 
 
 def fitting(class_name: str, version: int, *, is_rollback: bool) -> str:
-    """The remedy for a stored actor that its new class cannot decode."""
+    """Word the remedy for a stored actor that its new class cannot decode."""
     if is_rollback:
         return "change such actors with commands or `leftfold set`, and try again"
     return (
@@ -180,7 +189,7 @@ def fitting(class_name: str, version: int, *, is_rollback: bool) -> str:
 
 
 def inverting(subject: str) -> str:
-    """The remedy for what only an inverse can take back to an older build."""
+    """Word the remedy for what only an inverse can take back to an older build."""
     return (
         f"give {subject} an @inverse in the active code, release that, and then restart the replicas "
         "with this build"
@@ -188,7 +197,7 @@ def inverting(subject: str) -> str:
 
 
 def defaulting(problem: Problem) -> str:
-    """The remedy for a field that stored values lack."""
+    """Word the remedy for a field that stored values lack."""
     if problem.change == DRAWN:
         return "give it a fixed default such as None, and assign it in commands and in a migration"
     return (
@@ -198,7 +207,7 @@ def defaulting(problem: Problem) -> str:
 
 
 def removing_class(name: str) -> str:
-    """The remedy for an actor class that is gone."""
+    """Word the remedy for an actor class that is gone."""
     return (
         f'if it was renamed, give the new class was="{name}"; to drop its actors, write '
         f'App(..., removed=["{name}"])'

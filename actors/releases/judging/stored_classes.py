@@ -1,7 +1,12 @@
-"""The classes of one build as the strict rules compare them: their schemas, and their defaults.
+"""Presents the classes of one build in the form in which a release compares them: their schemas,
+and their defaults.
 
-A schema says only whether a field has a default. Its value comes from the App, if there is one. For
-a saved schema, no value counts as a default.
+To drop a field that holds its default loses nothing, so the checks need to know the defaults. A
+schema says only whether a field has one, and the value comes from the App. If there is only a saved
+schema and no App, no value counts as a default.
+
+A schema has the tables "actors" and "messages", keyed by id, and "classes" and "enums", keyed by
+name. Different classes of one name have a "~" and a number after it.
 """
 
 from collections.abc import Iterable, Iterator
@@ -30,14 +35,15 @@ class StoredClasses:
     schema: Schema
     app: App | None = None
     description: Description | None = None
-    """The description of the classes, for a build without an App whose classes exist."""
+    """A description of the real classes, if they exist although there is no App, as for the types
+    of keys."""
 
     def find(self, table: str, id: int | str) -> StoredClass | None:
-        """The class with this id in the schema's table "actors" or "messages"."""
+        """Return the class with this id in the schema's table "actors" or "messages", or None."""
         return StoredClass(self, table, str(id)) if str(id) in self.schema[table] else None
 
     def class_of(self, table: str, key: str) -> type | None:
-        """The real class behind an entry of the schema; None without an App."""
+        """Return the real class behind an entry of the schema, or None without an App."""
         if self.app is None:
             return None
         if table == "actors":
@@ -47,7 +53,8 @@ class StoredClasses:
         return self._nested[key]
 
     def may_be_flags(self, enum: str) -> bool:
-        """Whether members of this enum may be combined. A schema alone does not tell."""
+        """Return whether members of this enum may be combined. Without an App, assume so, since a
+        schema does not tell."""
         if self.app is None:
             return True
         name = enum.partition("~")[0]
@@ -55,7 +62,8 @@ class StoredClasses:
         return any(cls.__name__ == name and issubclass(cls, Flag) for cls in classes)
 
     def former_names_in(self, fields: list[str]) -> set[tuple[str, str]]:
-        """Each field of the NamedTuple with these fields, paired with each name in its `Was`."""
+        """Return the renames in the NamedTuple with these fields: each field, paired with each name
+        in its `Was`."""
         description = self._description if self.app else self.description
         classes: list[Any] = description.named_tuples if description else []
         return {
@@ -107,19 +115,19 @@ class StoredClass:
 
     @property
     def cls(self) -> type:
-        """The class itself, which takes a build with an App."""
+        """The real class. Only a build with an App has it."""
         cls = self.build.class_of(self.table, self.key)
         assert cls is not None
         return cls
 
     @property
     def kinds(self) -> set[str]:
-        """The kinds of all types in it, at any depth."""
+        """The kinds of all types in the class, at any depth, such as "int" and "list"."""
         return {split_type(each)[0] for each in self._types()}
 
     @property
     def hashes_records(self) -> bool:
-        """Whether it has records in a set, or as the keys of a dict."""
+        """Whether the class has records in a set, or as the keys of a dict."""
         containers = [*map(split_type, self._types())]
         hashed = [inner for kind, inner, _ in containers if kind in ("set", "frozenset")]
         hashed += (inner[0] for kind, inner, _ in containers if kind == "dict")
@@ -130,15 +138,16 @@ class StoredClass:
 
     @property
     def is_message(self) -> bool:
-        """Whether its objects are written with the oldest names of their fields."""
+        """Whether this is a message class. Messages are written with the oldest names of their
+        fields, and actors with the current ones."""
         return self.table == "messages"
 
     def nested(self, name: str) -> StoredClass:
-        """A class that one of its types names."""
+        """Return a class that one of this class's types names."""
         return StoredClass(self.build, "classes", name)
 
     def excerpt(self) -> Schema:
-        """A schema with only this class, and the classes and enums inside it."""
+        """Return a schema with only this class, and the classes and enums inside it."""
         classes: Schema = {}
         enums: Schema = {}
         for kind, inner, limits in map(split_type, self._types()):
@@ -149,12 +158,14 @@ class StoredClass:
         return {self.table: {self.key: self.body}, "classes": classes, "enums": enums}
 
     def is_default(self, field: str, value: object) -> bool:
-        """Whether a plain value is the default of this field."""
+        """Return whether a plain value is the default of this field."""
         if field not in self._defaults:
             self._defaults[field] = self._plain_default(field)
         default = self._defaults[field]
-        if isinstance(default, Decimal) and isinstance(value, str):  # 0.00 is 0.
-            with suppress(InvalidOperation):  # It was stored before the field became a Decimal.
+        # Compare them as numbers, since 0.00 equals 0.
+        if isinstance(default, Decimal) and isinstance(value, str):
+            # The text may be no number, if it was stored before the field became a Decimal.
+            with suppress(InvalidOperation):
                 return value == str(default) or Decimal(value) == default
             return False
         if default is NO_DEFAULT:
@@ -164,7 +175,8 @@ class StoredClass:
         return value == default or encode(value) == encode(default)  # NaN does not equal itself.
 
     def draws_default(self, field: str) -> bool:
-        """Whether a field's default differs on each replica, unless a command makes it."""
+        """Return whether a field's default comes from the clock or from randomness, so that it
+        would differ on each replica outside of a command."""
         cls = self.build.class_of(self.table, self.key)
         return cls is not None and is_nondeterministic(partial(default_of, cls, field))
 
@@ -176,13 +188,15 @@ class StoredClass:
         if "Decimal" in kinds and isinstance(default, int | Decimal):
             return Decimal(default)
         with suppress(TypeError, ValueError, OverflowError, RecursionError):
-            (plain,) = decode_any(encode([default]))  # In a list, a member of a union gets its tag.
+            # Encode it inside a list, where a member of a union gets its tag.
+            (plain,) = decode_any(encode([default]))
             return plain
         return NO_DEFAULT
 
 
 def _renames_in(cls: type) -> Iterator[tuple[str, str]]:
-    """Yield each field with each of its former names. Those of a key's class are not recorded."""
+    """Yield each field with each of its former names. The annotations are read too, since the
+    former names of a key's class are not recorded."""
     names = former_names_of(cls)
     for name, hint in get_type_hints(cls, include_extras=True).items():
         notes = (note for note in getattr(hint, "__metadata__", ()) if isinstance(note, Was))
@@ -207,7 +221,8 @@ def types_in(schema: Schema, types: Iterable[Type]) -> Iterator[Type]:
 
 
 def changed_classes(old: App, new: App) -> dict[str, frozenset[int]]:
-    """The ids of the old classes that are gone or differ at any depth, under "actor" and "message".
+    """Return the ids of the old classes that are gone or differ at any depth, under the keys
+    "actor" and "message".
 
     An app may have thousands of classes, and a release leaves most of them as they are. No check of
     fields needs to look at those. The types within a key do not count here (key_check.py).
@@ -215,14 +230,15 @@ def changed_classes(old: App, new: App) -> dict[str, frozenset[int]]:
     return _changes_between(old.schema_json(), new.schema_json())
 
 
-@lru_cache(2)  # A release and its rollback.
+@lru_cache(2)  # Two pairs serve a release and its rollback.
 def _changes_between(old_json: bytes, new_json: bytes) -> dict[str, frozenset[int]]:
     old = StoredClasses(msgspec.json.decode(old_json))
     new = StoredClasses(msgspec.json.decode(new_json))
 
     def described(classes: StoredClasses, table: str, id: str) -> bytes | None:
         found = classes.find(table, id)
-        return found and msgspec.json.encode(found.excerpt())  # As values, 1 and True are equal.
+        # Compare the JSON, since 1 and True are equal as values.
+        return found and msgspec.json.encode(found.excerpt())
 
     def changed(table: str) -> frozenset[int]:
         return frozenset(

@@ -1,7 +1,10 @@
-"""All that could go wrong with the values of one actor or message class, judged by two schemas.
+"""Compares one actor or message class in two builds' schemas, and lists all that could go wrong
+with its stored values.
 
 The result is a tree of the old class's fields and types, with a test for each risk. class_change.py
-walks it with a stored object. Values are plain, as msgpack gives them without a type.
+walks it with a stored object. Values are *plain*, as msgpack decodes them without a type. A *risk*
+is a problem that some value could have, and a field's *heir* is the new class's field that reads
+it.
 
 Say that an Order has `lines: list[Line]`, and that a release changes the fields of Line from
 `price: int | None` and `note: str` to `price: float | None` alone. These branches then have risks:
@@ -80,7 +83,8 @@ PLAIN_CLASSES: dict[str, tuple[type, ...]] = {
 Test = tuple[Problem, Callable[[Any], bool]]
 """A problem, and a function that says whether a value has it."""
 Verdict = tuple[Harm, Callable[[Any], bool]] | None
-"""What a change of type does, and to which values; None if it harms none."""
+"""The harm that a change of type does, and a test for the values that it harms. It is None if no
+value is harmed."""
 
 
 @define(eq=False)
@@ -88,13 +92,16 @@ class Choice:
     """One alternative of a field's old type, or of a type inside it."""
 
     plain_classes: tuple[type, ...]
+    """The classes that a plain value of this alternative has."""
     tag: str | None = None
+    """The tag that tells this class from the others in a union of several classes."""
     tests: list[Test] = Factory(list[Test])
     becomes_integer: bool = False
     record: Record | None = None
     items: list[Choice] = Factory(list["Choice"])
-    """The type of all items. Those of a dict are pairs."""
+    """The type of all items, if this is a collection. The items of a dict are pairs."""
     positions: list[list[Choice]] = Factory(list[list["Choice"]])
+    """The type of each item, if this is a tuple."""
 
 
 @define(eq=False)
@@ -105,7 +112,8 @@ class Field:
     loss: Problem
     """What is wrong with a value that is stored under none of the `heir_names`."""
     heir_names: list[str] = Factory(list[str])
-    """The names under which the new class reads it; empty if it is gone."""
+    """The names under which the new class reads this field. The list is empty if the field is
+    gone."""
     choices: list[Choice] = Factory(list[Choice])
 
 
@@ -134,9 +142,10 @@ class TypeChanges:
         refuses_draws: bool = False,
         restores_integers: bool = False,
     ) -> None:
-        """With `by_name`, the `misplaced` risks are found too, as from cluster version 11 on. With
-        `refuses_draws`, a default from the clock or from randomness counts as none. With
-        `restores_integers`, whole numbers may become integers (whole_numbers.py)."""
+        """Compare the classes. The options follow the rules in force. With `by_name`, the
+        `misplaced` risks are found too, as from cluster version 11 on. With `refuses_draws`, a
+        default from the clock or from randomness counts as no default. With `restores_integers`,
+        whole numbers may become integers (whole_numbers.py)."""
         self.risks: set[Problem] = set()
         self.misplaced: set[Problem] = set()
         """The risks that an item of a NamedTuple, or a value that is moved, gets another name."""
@@ -145,7 +154,8 @@ class TypeChanges:
         self.retypes = False
         """Whether any value is read as a type that is not simply wider."""
         self.retypings: set[Retyping] = set()
-        """How the types of numbers change, also from a field that is gone to one that is new."""
+        """The changes of numeric types, such as from "int" to "Decimal". A field that is gone and
+        one that is new count as such a change too."""
         self.has_integers_to_restore = False
         self.restores_integers = restores_integers
         self._by_name = by_name
@@ -171,7 +181,7 @@ class TypeChanges:
 
     @property
     def nested(self) -> list[Record]:
-        """The comparisons of the classes inside it."""
+        """The comparisons of the classes inside this class."""
         return [*self._records.values()]
 
     def _risk(self, problem: Problem) -> Problem:
@@ -182,6 +192,7 @@ class TypeChanges:
         heirs = heirs_of(record.old.body, record.new.body)
         added = [field for field in record.new.body["fields"] if field not in heirs.values()]
         for was in record.old.body["fields"]:
+            # If a new field has a name from the old field's `Was`, a rename is being rolled back.
             reverted = [field for field in added if field["name"] in was.get("was", ())]
             if reverted and was["name"] not in heirs:
                 heirs[was["name"]] = reverted[0]
@@ -190,7 +201,8 @@ class TypeChanges:
             where = Place(self._old, record.old, record.new, was["name"], self.declared, consent)
             if now := heirs.get(was["name"]):
                 field = self._kept_field(was, now, where)
-                if was["default"] and self._old.is_message:  # It may be older than the field.
+                # A stored message may be older than the field, and so lack it.
+                if was["default"] and self._old.is_message:
                     self._note_if_required(record, now)
             else:
                 field = self._gone_field(was, added, evolve(where, is_gone=True))
@@ -238,7 +250,7 @@ class TypeChanges:
         return field
 
     def _choices_for(self, old: Type) -> list[Choice]:
-        """A choice without tests for each alternative of a type."""
+        """Make a choice without tests for each alternative of a type."""
         schema = self._old.schema
         is_tagged = _count_classes(schema, old) > 1
         choices: list[Choice] = []
@@ -249,6 +261,9 @@ class TypeChanges:
         return choices
 
     def _compare_types(self, old: Type, new: Type, where: Place) -> list[Choice]:
+        """Compare a field's old type with its new one, and return the old type's choices with their
+        tests."""
+
         def changed(harm: Harm) -> Problem:
             change = f"was {text_of(old)} and is now {text_of(new)}"
             return self._risk(where.problem(change, harm))
@@ -260,6 +275,7 @@ class TypeChanges:
         for choice, written in zip(choices, alternatives(self._old.schema, old), strict=True):
             kind, _, _ = split_type(written)
             reader = next((reader for each, reader in pairs if each == written), None)
+            # A record was stored without a tag, and the new type is a union that needs one.
             lacks_tag = kind == "class" and old_classes == 1 < new_classes
             if reader is not None and not lacks_tag:
                 verdict = self._compare_alternative(choice, written, reader, where)
@@ -269,7 +285,9 @@ class TypeChanges:
                 choice.becomes_integer = self.has_integers_to_restore = True
                 verdict = Harm.UNREADABLE, is_no_integer
             elif kind == "class" and new_classes == 1:
-                verdict = Harm.MISREAD, _always  # A single class ignores the tag.
+                # The decoder of a single class ignores the tag, and would read any member of the
+                # old union as that class.
+                verdict = Harm.MISREAD, _always
             elif new == "any" and is_message(self._new.cls) and not _is_plain_data(written):
                 verdict = Harm.MISREAD, _always  # A Decimal would become its text.
             else:
@@ -286,8 +304,9 @@ class TypeChanges:
         return any(split_type(each)[0] == "int" for each in alternatives(self._new.schema, new))
 
     def _compare_reshaped(self, choice: Choice, old: Type, new: Type, where: Place) -> Verdict:
-        """An upcaster has to give these values another shape, as from `Line` to `list[Line]`. Their
-        classes are compared with those of the same names, so that no field is lost on the way."""
+        """Compare an alternative that the new type cannot read as it is, so that an upcaster has to
+        reshape it, as from `Line` to `list[Line]`. The classes inside it are compared with the new
+        classes of the same names, so that no field is lost on the way."""
         self.retypings.update(product(_numbers_in(old), _numbers_in(new)))
         inside = set(_classes_in(old))
         if inside <= set(_classes_in(new)):
@@ -343,7 +362,8 @@ class TypeChanges:
         return NewHomes(self._old, self._new)
 
     def _compare_names(self, old: list[str], new: list[str], where: Place) -> Iterator[Test]:
-        """An item of a NamedTuple may get another name only with `Was`, in either build."""
+        """Yield a test for each position of a NamedTuple that gets another name, unless `Was`
+        declares that rename in either build."""
         for was, now in zip(old, new, strict=False):
             if (
                 was != now
@@ -356,14 +376,17 @@ class TypeChanges:
                 yield problem, _always
 
     def _compare_alternative(self, choice: Choice, old: Type, new: Type, where: Place) -> Verdict:
-        """Fill in the parts of a choice. Returns which of its own values are harmed, if any are."""
+        """Compare one alternative with the new type that reads it. Fill in the choice's inner
+        parts, and return the verdict on its own values."""
         kind, inner, limits = split_type(old)
         other, others, new_limits = split_type(new)
         if kind == other == "class":
             choice.record = self._record(inner, others, where.consent)
         elif kind == other == "enum":
             choice.tests += self._compare_members(inner, others, where)
-        elif "members" in limits and self._old.is_message:  # The state stores a member's name.
+        # A message stores such a member by its value, which may change. The state stores its name,
+        # and needs no test.
+        elif "members" in limits and self._old.is_message:
             if "members" not in new_limits:
                 return Harm.MISREAD, _always
             for problem, test in self._compare_members(
@@ -404,13 +427,15 @@ class TypeChanges:
                 f'if its unit stays the same, add "{self._new.name}" to `reinterprets` in the '
                 "actor's upcaster"
             )
-            yield self._risk(evolve(problem, alternative=alternative)), bool  # Zero has no unit.
+            # The test is `bool`, since zero is the same in any unit.
+            yield self._risk(evolve(problem, alternative=alternative)), bool
 
     def _compare_scalars(self, old: Type, new: Type) -> Verdict:
         kind, _, old_limits = split_type(old)
         other, _, limits = split_type(new)
         is_text = _plain_classes(self._old.schema, old) == (str,)
-        # A text spells out what it means. A number in an enum does not, and a class is not a dict.
+        # A text spells out what it means, so it survives a change to or from an enum. A number does
+        # not, and a class is not a dict.
         if not is_text and not {kind, other}.isdisjoint(("enum", "class")):
             return Harm.MISREAD, _always
         if allowed := _constants(self._new.schema, new):
@@ -444,8 +469,12 @@ class TypeChanges:
             choice.positions.append(self._compare_types(written, reader, where))
 
     def _compare_members(self, old: str, new: str, where: Place) -> Iterator[Test]:
-        """A member is the same only if its value is, and one of its names. So an alias declares a
-        rename. A text spells out its meaning, so it may also take a name that is new."""
+        """Yield a test for each member of an enum that the new enum lacks or would misread.
+
+        A member stays the same only if it keeps its value and one of its names, so an alias
+        declares a rename. A member whose value is a string may also take a new name, since the
+        string spells out its meaning.
+        """
         old_members = self._old.schema["enums"][old]
         new_members = self._new.schema["enums"][new]
         before = _names_by_value(old_members)
@@ -469,7 +498,8 @@ class TypeChanges:
                 continue
 
             def is_member(stored: Any, value: Any = value) -> bool:
-                # An event of a build that was rolled back may hold an unknown member of any enum.
+                # An unknown number may be a combination of flags. It may also be an unknown member
+                # of an ordinary enum, in an event of a build that was rolled back.
                 is_unknown = type(stored) is int and stored not in before
                 combines_flags = is_unknown and self._old.build.may_be_flags(old)
                 return stored == value or (combines_flags and bool(stored & value))
@@ -479,7 +509,7 @@ class TypeChanges:
     def _record(self, old: str, new: str, consent: Consent) -> Record:
         key = old, new, consent
         if key not in self._records:
-            # The record is entered first, since a class may contain itself.
+            # Register the record before its fields, since a class may contain itself.
             self._records[key] = Record(self._old.nested(old), self._new.nested(new))
             self._compare_fields(self._records[key], consent)
         return self._records[key]
@@ -500,7 +530,7 @@ class TypeChanges:
 
 
 def _is_plain_data(type_: Type) -> bool:
-    """Whether its values, as a message holds them, are the same under `Any`."""
+    """Return whether the stored values of this type read the same under `Any`."""
     kind, inner, _ = split_type(type_)
     if kind in ("list", "dict", "union"):
         return all(map(_is_plain_data, [inner] if kind == "list" else inner))
@@ -512,6 +542,8 @@ def _always(_: object) -> bool:
 
 
 def _left_to_the_decoder(_: object) -> bool:
+    """Harm no value. The risk is only noted, and the new class's decoder refuses the values that do
+    not fit."""
     return False
 
 
@@ -524,7 +556,8 @@ def _is_rounded(number: int) -> bool:
 
 
 def _moves_a_name(old: list[str], new: list[str]) -> bool:
-    """Whether a field of a NamedTuple has another position. Its items are stored by position."""
+    """Return whether a field of a NamedTuple has moved to another position. Its items are stored by
+    position."""
     return any(name in new and new.index(name) != at for at, name in enumerate(old))
 
 
@@ -557,7 +590,7 @@ def _count_classes(schema: Schema, type_: Type) -> int:
 
 
 def _constants(schema: Schema, type_: Type) -> list[Any]:
-    """The values of an enum or a literal; empty for any other type."""
+    """Return the values of an enum or a literal, or [] for any other type."""
     kind, inner, _ = split_type(type_)
     if kind == "enum":
         return [*schema["enums"][inner].values()]

@@ -19,7 +19,8 @@ class UnitChanges:
 
     retypings: frozenset[Retyping] = frozenset()
     reinterpreted: frozenset[str] = frozenset()
-    """The names in their `reinterprets`, which include the messages that may keep their numbers."""
+    """The names in those upcasters' `reinterprets`. A message class that is named there may keep
+    its numbers."""
 
     @classmethod
     def between(cls, old: StoredClasses, new: StoredClasses, app: App) -> UnitChanges:
@@ -37,6 +38,7 @@ class UnitChanges:
         return cls(frozenset(retypings), frozenset(reinterpreted))
 
     def applied_to(self, message: StoredClass, declared: Declarations) -> Declarations:
-        """The declarations of a message of the new build, with the changes that concern it."""
+        """Return the declarations of a message class, with the changes of unit added unless the
+        class has an upcaster of its own or is exempt."""
         is_settled = declared.is_upcast or message.name in self.reinterpreted
         return declared if is_settled else evolve(declared, unit_changes=self.retypings)

@@ -1,8 +1,10 @@
 """Compares what a decoder was given with what it has loaded, both as plain values.
 
-The new class's types say what counts as the same value: a set has no order, a field has several
-names, and a number may become a Decimal. A field that only one side has is no change: it is new, or
-class_change.py has found it gone.
+load_check.py uses this to find the values that a new build's hooks or decoders would silently
+change. A *plain* value is one as msgpack decodes it without a type. The new class's types say what
+counts as the same value: a set has no order, a field has several names, and a number may become a
+Decimal. A field that only one side has is no change: it is new, or class_change.py has found it
+gone.
 """
 
 from collections.abc import Iterator
@@ -52,8 +54,8 @@ class ValueComparison:
 
     root: StoredClass
     is_upcast: bool
-    """Whether the values come from an upcaster, which may spell a value in any way that its type
-    reads. A stored text has to stay as it is."""
+    """Whether the values come from an upcaster. An upcaster may spell a value in any way that its
+    type reads, while a stored text has to stay as it is."""
 
     def changes(self, owner: StoredClass, given: Fields, loaded: Fields) -> Iterator[ValueChange]:
         """Yield the changes in one object of the class `owner`."""
@@ -98,7 +100,8 @@ class ValueComparison:
                 yield from zip(inner, *pair, strict=True)
 
     def _in_order(self, kind: str, inner: Any, before: Any, after: Any) -> tuple[Any, Any]:
-        """The members of two sets, sorted so that those which stand for each other line up."""
+        """Return the items of two collections. The members of sets are sorted, so that
+        corresponding members line up."""
         if kind not in SETS:
             return before, after
         names = set(_keys_in(before))
@@ -109,7 +112,8 @@ class ValueComparison:
         return sorted(before, key=rank), sorted(after, key=rank)
 
     def _leaves(self, type_: Type, value: Any, names: set[object]) -> Iterator[bytes]:
-        """Yield the scalars in a member of a set, except in fields that have none of these names."""
+        """Yield the scalars in a member of a set, as its sort key. Only the fields in `names`
+        count, since a new field exists on one side only."""
         kind, inner = self._container_of(type_, value)
         if kind == "class":
             for field in self.root.nested(inner).body["fields"]:
@@ -124,7 +128,8 @@ class ValueComparison:
             yield encode(self._parsed(type_, value))
 
     def _container_of(self, type_: Type, value: Any) -> tuple[str, Any]:
-        """The kind and the arguments of the alternative that has this value; no kind for a scalar."""
+        """Return the kind and the arguments of the alternative of a type that holds this value. For
+        a scalar, the kind is ""."""
         members = [split_type(each)[:2] for each in alternatives(self.root.schema, type_)]
         is_tagged = sum(kind == "class" for kind, _ in members) > 1
         is_map = issubclass(value.__class__, dict)
@@ -150,7 +155,8 @@ class ValueComparison:
         return False
 
     def _parsed(self, type_: Type, value: object) -> object:
-        """What the decoder of a type makes of a scalar, if that can be spelled in several ways."""
+        """Return what the decoder of a type makes of a scalar, if that type has several spellings
+        of one value. Any other scalar is returned as it is."""
         for kind, _, _ in map(split_type, alternatives(self.root.schema, type_)):
             if kind == "Decimal" and type(value) is int:
                 return Decimal(value)
@@ -168,7 +174,7 @@ class ValueComparison:
 
 
 def value_in(record: Fields, field: Schema) -> Any:
-    """The value of a field under any of its names; ABSENT if the record has none."""
+    """Return the value of a field under any of its names, or ABSENT if the record has none."""
     return next((record[name] for name in names_of(field) if name in record), ABSENT)
 
 

@@ -1,4 +1,5 @@
-"""What a judge needs to hand the state to an older build, besides the two Apps."""
+"""The extra information that a judge needs for a rollback: the results of the inverses of
+migrations, and access to the active build's code."""
 
 from collections.abc import Callable, Generator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
@@ -32,7 +33,8 @@ class WayBack:
     """The circumstances of a switch that may lead to an older build."""
 
     in_active_build: Callable[[], AbstractContextManager[None]] = nullcontext
-    """Loads the active build's modules for a block, since its inverses may import from them."""
+    """A function that returns a block in which the active build's modules are loaded, since its
+    inverses may import from them."""
     options: str = "--back"
     """The options of `leftfold upgrade` that try this switch again."""
     undone: UndoneMigrations = Factory(UndoneMigrations)

@@ -1,7 +1,8 @@
 """Undoes the widening of an `int` to a `Decimal` or a `float`, for a rollback.
 
-The release has converted each stored integer, and the previous build's decoder takes neither type. So
-the whole numbers become integers again before it reads them. Any other number refuses the rollback.
+If a release changes `cents: int` to `Decimal`, each stored 5 becomes `Decimal(5)`. The previous
+build's decoder refuses a Decimal or a float there. So the whole numbers become integers again
+before it reads them. Any other number refuses the rollback.
 """
 
 # pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
@@ -28,7 +29,8 @@ integer is not."""
 
 
 def as_integer(stored: str | float) -> int | None:
-    """The integer that equals a plain `Decimal` or `float`; None if there is none."""
+    """Return the integer that equals a plain `Decimal` (a string) or `float`, or None if there is
+    none."""
     number = Decimal(stored) if isinstance(stored, str) else Decimal.from_float(stored)
     if not number.is_finite() or number.adjusted() >= DIGITS_MAX:
         return None
@@ -37,7 +39,7 @@ def as_integer(stored: str | float) -> int | None:
 
 
 def is_no_integer(stored: str | float) -> bool:
-    """Whether no integer equals it."""
+    """Return whether no integer equals this plain number."""
     return as_integer(stored) is None
 
 
