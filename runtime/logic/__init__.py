@@ -44,4 +44,7 @@ These files call the process *logic* for short. It gets committed entries from t
 process, which runs Raft. The *machine* (actors/machine/) applies them to the state. A *build* is
 one version of the app's code: each replica *offers* the build that it was started with, and the log
 says which build is *active*.
+
+The processes send each other *slots*, which are messages with a length and a type, through queues
+in shared memory called *rings*. A *run* is a series of slots that is read or written at once.
 """

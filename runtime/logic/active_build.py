@@ -12,13 +12,14 @@ from ..protocol.build_slots import ActiveBuild
 
 
 def may_archive(app: App) -> bool:
-    """Whether a method that frees memory may also emit events."""
+    """Return whether the app has a method that frees memory, and also emits events. The leader then
+    keeps some memory free for those events."""
     frees = any(route.method.frees for route in (app.commands | app.timers).values())
     return frees and any(actor.emits for actor in app.actor_types.values())
 
 
 def active_build_of(machine: Machine) -> ActiveBuild:
-    """Which build applies the entries, for consensus."""
+    """Describe the build that applies the entries, in the form that consensus needs."""
     build, state = machine.build, machine.state
     if build is None:
         return ActiveBuild()

@@ -41,11 +41,14 @@ class BacklogReports:
     report: Callable[[Fields], None]
     clock_ns: Callable[[], int]
     _reported: Fields = field(factory=_nothing, init=False)
+    """The last report that was sent."""
     _index: int = field(default=-1, init=False)
+    """The last entry that was applied when that report was due."""
     _due_ns: int = field(default=0, init=False)
     _given_up: Counter[int] = field(factory=Counter[int], init=False)
     """How many effects were given up since this process started, by message id."""
     _unannounced: Counter[int] = field(factory=Counter[int], init=False)
+    """How many of the given-up effects no warning has mentioned yet, by message id."""
     _warning_due_ns: dict[int, int] = field(factory=dict[int, int], init=False)
     _backlog_warning_due_ns: dict[int, int] = field(factory=dict[int, int], init=False)
 
@@ -123,7 +126,8 @@ class BacklogReports:
 
 
 def _hold_fields(state: State, hold: Hold) -> Fields:
-    oldest = state.events.read(hold.position, 1)
+    """Describe a *hold*: the events that the cluster retains for one exporter."""
+    oldest = state.events.read(hold.position, 1)  # Its header ends with the event's time.
     return {
         "waiting_bytes": state.events.kept.bytes_after(hold.position),
         "bytes_max": hold.limit_bytes,
@@ -134,7 +138,8 @@ def _hold_fields(state: State, hold: Hold) -> Fields:
 
 
 def _lacks_method(machine: Machine, id: int) -> bool:
-    """Whether some actor starts effects of this class, and never learns how they end."""
+    """Return whether some actor starts effects of this class, but has no `@on_result` method for
+    them."""
     routes = (route for route in machine.app.results.values() if route.message_id == id)
     return any(route.method.function is ignore_result for route in routes)
 

@@ -73,6 +73,7 @@ class BuildChanges:
     """The entry at which the active build replaced another, or 0 if that is unknown."""
     _has_replayed: bool = field(default=False, init=False)
     _widenings: Widenings = field(factory=Widenings, init=False)
+    """The warnings about wider access for each possible change of build, computed in advance."""
     _unloadable: dict[str, str] = field(factory=dict[str, str], init=False)
     """The earlier builds that no longer import, by their names, each with the reason."""
 
@@ -109,6 +110,7 @@ class BuildChanges:
             if replaced is not None and replaced.names != build.names:
                 self.since = entry.index
                 self.counters.counters["build_activated_ms"].set(entry.time_ns // 1_000_000)
+            # A log from before builds were recorded names its first build only now.
             is_first = not former.record and entry.index > 1
             announce(evolve(self._active_build(machine), is_first=is_first, warnings=warnings))
             if is_replayed:

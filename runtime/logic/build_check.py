@@ -21,9 +21,11 @@ class BuildCheck:
     """Follows the log while it is replayed."""
 
     own: Build
+    """The build that this replica was started with."""
     build: Build
     """The build of the entry being replayed; unnamed if it is unknown."""
     accept: bool
+    """Whether the operator has passed --accept-build."""
     warning: str = field(default="", init=False)
     """A description of what the operator has accepted."""
 
@@ -33,7 +35,8 @@ class BuildCheck:
 
     @property
     def fits(self) -> bool:
-        """Whether this build answered the entries being read."""
+        """Whether the entries being replayed were written under this replica's own build, or an
+        unknown one."""
         return not self.build or self.build.is_same_as(self.own)
 
     def judge(self, index: int) -> str:

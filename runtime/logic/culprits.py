@@ -23,13 +23,18 @@ NO_CULPRIT = EntryKind.QUARANTINE, QuarantineRecord().encode()
 next entry."""
 
 Entry = tuple[EntryKind, bytes]
+"""The kind and the body of an entry to propose."""
 HINTS_MAX = 3
 
 
 def entry_for(
     request: AskCulprit, machine: Machine, recent: RecentOutputs, checked: DigestChild
 ) -> Entry:
-    """The entry that the leader must propose."""
+    """Return the entry that the leader must propose to settle a difference.
+
+    `request` says where the replicas differ. For a difference of outputs, the culprit is the actor
+    of the command or timer at that position.
+    """
     if request.difference == Difference.OF_STATE:
         return _in_table(request, machine, checked)
     if request.difference == Difference.UNKNOWN:
@@ -51,7 +56,7 @@ def entry_for(
 
 
 def _quarantine(request: AskCulprit, route: Route | None, key: bytes) -> Entry:
-    """The entry that names the actor of a command or a timer whose outputs differ."""
+    """Return the entry that quarantines the actor of a command or a timer whose outputs differ."""
     if route is None:
         return NO_CULPRIT
     method = route.method
@@ -67,8 +72,9 @@ def _quarantine(request: AskCulprit, route: Route | None, key: bytes) -> Entry:
 def _in_table(request: AskCulprit, machine: Machine, checked: DigestChild) -> Entry:
     """Return the entry for a difference of states, at a position in the last table of digests.
 
-    That is a QUARANTINE if the position stands for one actor, and otherwise a CHECK of a smaller
-    group.
+    Each position of that table has the digest of some actors (digest_child.py). If the differing
+    position stands for one actor, the entry is a QUARANTINE. Otherwise it is a CHECK, which makes
+    all replicas compute a finer table for only those actors.
     """
     table, group = checked.table, checked.group
     if table is None or group is None or checked.index != request.index:
@@ -82,6 +88,7 @@ def _in_table(request: AskCulprit, machine: Machine, checked: DigestChild) -> En
     id, key = actors[0]
     handlers = _handlers(machine.app, id)
     hints = [suspicion(route.method.function) for route in handlers]
+    # Without a specific suspicion, the hint only says to "look" at the handler.
     specific = [hint for hint in dict.fromkeys(hints) if not hint.startswith("look")]
     hint = "; ".join(specific[:HINTS_MAX]) or "look at its handlers"
     quarantine = Quarantine(
@@ -95,7 +102,8 @@ def _in_table(request: AskCulprit, machine: Machine, checked: DigestChild) -> En
 
 
 def repair_entry(index: int, actor_type: int, key: bytes, value: str) -> Entry:
-    """The entry that repairs or quarantines an actor with a value that no snapshot can hold."""
+    """Return the entry that repairs or quarantines an actor with a value that no snapshot can
+    hold."""
     quarantine = Quarantine(
         index, 0, str(Code.LOST_STATE), "state", f"no snapshot can hold it: {value}"
     )

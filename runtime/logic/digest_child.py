@@ -38,6 +38,11 @@ class DigestChild:
     table: Table | None = field(default=None, init=False)
     """The table that the last child wrote, for the entry `index`."""
     _answer: mmap.mmap = field(factory=lambda: mmap.mmap(-1, MEMORY_BYTES), init=False)
+    """The memory that is shared with the child.
+
+    Bytes 0 to 7 hold the digest. If there is a table, bytes 8 to 15 hold its length, and its
+    msgpack follows.
+    """
 
     @property
     def pid(self) -> int:

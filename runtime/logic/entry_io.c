@@ -1,11 +1,13 @@
-/* entry_io: see entry_io.h. */
+/* Takes committed entries from the `apply` ring for the machine, and writes their outputs and logic's progress to the
+ * other rings. entry_io.h describes the fields, and which entries take this fast path. */
 #include "entry_io.h"
 
 #include "crc32.h"
 #include "waiting.h"
 #include "wire.h"
 
-/* After this many silent entries in a row, logic waits for a batch of them: this long, or until it has this size. */
+/* An entry is *silent* if no client waits for it here, as on a follower. After GATHER_AFTER of those in a row, logic
+ * lets further entries accumulate: for GATHER_NS, or until they have GATHER_BYTES. */
 enum { GATHER_AFTER = 100, GATHER_NS = 2000000, GATHER_BYTES = 4096 };
 
 _Static_assert(sizeof((struct entry_io *)0)->report ==
@@ -14,6 +16,7 @@ _Static_assert(sizeof((struct entry_io *)0)->report ==
 /* Relaxed: readers need no order between words, only whole words (shm/histogram.h). */
 static void set(uint64_t *word, uint64_t value) { __atomic_store_n(word, value, __ATOMIC_RELAXED); }
 
+/* Return whether all slots of a run are entries of commands, none of them replayed, and few enough for one report. */
 static int is_fast_path(const uint8_t *run, uint64_t bytes)
 {
     for (uint64_t at = 0, count = 0; at < bytes; at += wire_padded(wire_length(run + at))) {
@@ -25,10 +28,12 @@ static int is_fast_path(const uint8_t *run, uint64_t bytes)
     return 1;
 }
 
+/* Begin the next run of `apply`. Returns 0, and leaves the run in the ring, if there is none or it is for Python. */
 static int take_run(struct entry_io *io)
 {
     uint64_t peeked = io->calls->peek_upto(io->apply, io->run_bytes_max);
-    uint64_t bytes = (uint32_t)peeked; /* UINT32_MAX if the ring refused */
+    /* The high half is the run's offset. The low half is its length, or UINT32_MAX if the ring refused. */
+    uint64_t bytes = (uint32_t)peeked;
     if (!bytes || bytes == UINT32_MAX)
         return 0;
     io->run = io->calls->data(io->apply) + (peeked >> 32);
@@ -77,6 +82,7 @@ static void make_report(struct entry_io *io)
     io->report_bytes = (uint64_t)(slot - io->report) + WIRE_APPLIED_BYTES;
 }
 
+/* Release the finished run, update the metrics, and report the progress to consensus. Returns an entry_io_rest. */
 static int end_run(struct entry_io *io)
 {
     if (io->calls->release(io->apply, io->run_bytes) < 0)
@@ -107,6 +113,7 @@ int entry_io_give(struct entry_io *io, const uint8_t *outputs, uint64_t bytes)
     if (io->acknowledged)
         set(io->acknowledged, io->source.index << 32 | io->source.digest);
     io->passed_bytes += bytes;
+    /* Python writes outputs that are too long for one write, find no room, or need a failure's message added. */
     if (bytes && !io->silent_count) {
         int written = bytes > io->egress_bytes_max || io->source.has_failures ? 0 : io->calls->write(io->egress, outputs, bytes);
         if (written != 1)
@@ -121,7 +128,8 @@ int entry_io_give(struct entry_io *io, const uint8_t *outputs, uint64_t bytes)
     return io->done_bytes < io->run_bytes ? ENTRY_IO_DONE : end_run(io);
 }
 
-/* 0: a signal, the timeout or an error has ended the wait. Python's next wait raises the error. */
+/* Wait until `apply` has more. Returns 0 if a signal, the timeout or an error has ended the wait. Python's next wait
+ * raises that error. */
 static int wait_for_run(struct entry_io *io)
 {
     if (io->silent_count >= GATHER_AFTER) {
@@ -141,6 +149,7 @@ static int take_next(struct entry_source *source)
     return (io->done_bytes < io->run_bytes || (may_wait && wait_for_run(io))) && entry_io_take(io);
 }
 
+/* Pass on an entry's outputs for the machine's loop. Returns whether that loop may go on without Python. */
 static int give(struct entry_source *source, const uint8_t *outputs, uint64_t bytes)
 {
     struct entry_io *io = (struct entry_io *)source;

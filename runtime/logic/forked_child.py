@@ -45,6 +45,7 @@ EXIT_DONE, EXIT_BROKEN = range(2)
 WORK_S = 0.001
 """Seconds of work between two pauses. A longer call into C lengthens the next pause."""
 PAUSE_SHARE = 4
+"""A pause lasts this many times as long as the work before it."""
 PAUSE_NS_MAX = 50_000_000
 IDLE_SHARE = 50
 """Logic counts as idle if it was busy for less than 1/N of the time."""
@@ -74,6 +75,7 @@ class ForkedChild:
     _hangs: int = field(default=0, init=False)
     """How many children in a row have hung."""
     _idleness: Idleness = field(init=False)
+    """Measures for how long the child has used next to no CPU."""
     _kernel_at_fork_ns: int = field(default=0, init=False)
 
     def begin(
@@ -201,7 +203,7 @@ class Throttle:
         signal.setitimer(signal.ITIMER_REAL, WORK_S)
 
     def due_ns(self) -> int:
-        """How long to pause for the work since the last pause; 0 while logic is idle."""
+        """Return how long to pause for the work since the last pause, or 0 while logic is idle."""
         worked_ns = time.process_time_ns() - self._resumed_ns
         now_ns, logic_cpu_ns = time.monotonic_ns(), cpu_time_ns(self.logic)
         busy = (logic_cpu_ns - self._logic_cpu_ns) * IDLE_SHARE > now_ns - self._checked_ns

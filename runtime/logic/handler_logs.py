@@ -49,7 +49,8 @@ class HandlerLogs:
         logging.setLogRecordFactory(partial(self._make, logging.getLogRecordFactory()))
 
     def is_muted(self) -> bool:
-        """Whether the running handler or upcaster only repeats what another process has run."""
+        """Return whether the running handler or upcaster only repeats what another process has
+        run."""
         is_main = threading.current_thread() is threading.main_thread()
         is_repeated = is_main and self.words[RUNNING] != QUERYING
         return is_repeated and (self.replay.is_replaying or not self.speaks())
@@ -72,6 +73,7 @@ class HandlerLogs:
         return record
 
     def _origin(self) -> dict[str, object]:
+        """Describe the running command or query, as values for NAMES."""
         machine = self.machine()
         context, app = machine.context, machine.app
         actor = context._actor  # pyright: ignore[reportPrivateUsage]
@@ -131,7 +133,12 @@ def show_all_levels() -> None:
 
 
 def _send(handler: logging.Handler, record: logging.LogRecord) -> bool:
-    """A filter that prints a handler's record itself. If that fails, `logging` does as usual."""
+    """Print a record from one of the app's handlers, in the form that the supervisor reads.
+
+    This is a filter of the logging handler `handler`. It returns False once it has printed the
+    record. For any other record, or after a failure, it returns True, and `logging` prints as
+    usual.
+    """
     values = vars(record)
     if values.get(f"{PREFIX}position") is None:
         return True
@@ -150,7 +157,7 @@ def _send(handler: logging.Handler, record: logging.LogRecord) -> bool:
 
 
 def _packed(text: str, details: dict[str, Any]) -> str:
-    """The line to print. Extra fields that are too large together are shortened."""
+    """Return the line to print. Extra fields that are too large together are shortened."""
     fields = details["fields"]
     if len(encode_json(fields)) > FIELDS_BYTES_MAX:
         fields = {name: shown(value) for name, value in fields.items()}

@@ -41,9 +41,12 @@ class JobDriver:
     """The circumstances for which the offer was planned. Planning may read all jobs, so it is
     skipped while these stay the same."""
     _owes_offer: bool = field(default=False, init=False)
+    """Whether consensus waits for a new offer, even one that equals the last."""
     _reported: Fields | None = field(default=None, init=False)
     _ended: int = field(default=0, init=False)
+    """How many ended jobs the state had at the last report."""
     _owes_report: bool = field(default=False, init=False)
+    """Whether something has changed that a report has yet to show."""
     _report_due_ns: int = field(default=0, init=False)
 
     def applied(
@@ -80,6 +83,7 @@ class JobDriver:
         )
         if situation == self._situation and not self._owes_offer:
             return b""
+        # Each offer has a second batch, of only `frees=True` jobs, for when memory is full.
         freeing_batch = self._offer.freeing_batch
         # If there was no batch that frees memory, and nothing has changed, there is still none.
         if freeing_batch or situation != self._situation:

@@ -33,16 +33,19 @@ TURN_NS = 20_000_000
 """How long a woken worker has to lease an effect, before all others are woken too."""
 NEVER_NS = 1 << 63
 _REQUESTS = (message_version(ReadyEffects), message_version(ReadEvents))
+"""The numbers of the system queries that may be held. A system request has its number in the slot's
+`version` field."""
 
 
 class _Effects(NamedTuple):
-    """What a worker waits for."""
+    """What a worker waits for: an effect of one of these classes, unless it is for a host for which
+    the worker has no free slot."""
 
     message_ids: tuple[int, ...]
     full_hosts: frozenset[str]
 
     def find(self, state: State) -> str | None:
-        """The key of the effect that a worker would lease first."""
+        """Return the key of the effect that a worker would lease first, or None."""
         ready = state.timers.effects.ready
         for id in self.message_ids:
             if (
@@ -127,14 +130,14 @@ class LongPolls:
         return True
 
     def has_due(self, state: State) -> bool:
-        """Whether `take_due` has something to do. This runs after every entry."""
+        """Return whether `take_due` has something to do. This runs after every entry."""
         for wanted, queue in self._queues.items():
             if wanted.find(state) != (queue.offered or None):
                 return True
         return self.clock_ns() >= self.due_ns
 
     def take_due(self, state: State) -> list[bytes]:
-        """The queries to answer now."""
+        """Remove and return the queries to answer now."""
         now_ns, slots = self.clock_ns(), list[bytes]()
         for wanted, queue in [*self._queues.items()]:
             if now_ns >= self.due_ns:
@@ -168,7 +171,13 @@ class LongPolls:
 
 
 def _woken(queue: _Queue, found: str | None, now_ns: int) -> list[_Poll]:
-    """Remove the polls that are answered because of what was found."""
+    """Remove and return the polls to answer, given the result of `find`.
+
+    - None means that there is no work, so nobody is woken.
+    - The key of a new effect wakes one worker. If the effect is still there after that worker's
+      turn, it wakes all.
+    - "" means new events, which wake all exporters.
+    """
     count = 0
     if found is None:
         queue.offered, queue.turn_ends_ns = "", NEVER_NS

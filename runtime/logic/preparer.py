@@ -96,12 +96,14 @@ class Preparer:
     _slices: int = field(default=0, init=False)
     """Numbers the slices, so that the supervisor can tell a stuck one from a series of them."""
     _leftovers: Leftovers = field(factory=Leftovers, init=False)
+    """The actors of former states and abandoned copies, which have yet to be freed."""
     _screened_after: bytes = field(default=b"", init=False)
-    """The active build for which `_objection` holds."""
+    """The active build for which `_objection` was computed. To *screen* a build is to look for
+    mistakes in its upcasters and migrations."""
     _objection: str = field(default="", init=False)
 
     def objection(self, machine: Machine) -> str:
-        """Why a leader should not propose the offered build; empty if there is no reason."""
+        """Return why a leader should not propose the offered build, or "" if there is no reason."""
         if self.files and self.files.keeps_restored_build(machine, self.offered):
             return RESTORED
         is_other_code = machine.build is not None and not self.offered.is_called(machine.build.name)
@@ -109,6 +111,7 @@ class Preparer:
             return ""
         if self._screened_after != machine.state.build:
             self._screened_after = machine.state.build
+            # This objection stands unless the screening below runs to its end.
             self._objection = "one of its upcasters hangs or crashes"
             if self.phase is not Phase.STOPPED:
                 saved = self.files and self.files.saved_schema()
@@ -155,7 +158,8 @@ class Preparer:
         return progress
 
     def _begin(self, machine: Machine, build: bytes, goal: Goal) -> None:
-        # An operator's entry is judged at the switch, so that its verdict names lost timers too.
+        # For an operator's `--back` or `--now`, dropped values do not fail the preparation. The
+        # entry that switches builds decides on them, so that its refusal can name lost timers too.
         may_drop = goal is not Goal.ROLLOUT
         try:
             preparation = machine.begin_preparing(build, may_drop=may_drop)

@@ -118,6 +118,7 @@ any number of them. Otherwise they would pile up, and lengthen the collection th
 fork."""
 RESTORE_RUN_BYTES = 1024 * 1024
 REPORT_NS = 100_000_000
+"""How often the progress of loading a snapshot is reported."""
 SLEEP_NS = 100_000_000
 READS = (slots.QUERY, slots.SUBSCRIBE)
 CATCHING_UP_AS_FOLLOWER = slots.CATCH_UP | slots.SILENT
@@ -171,6 +172,7 @@ class Logic:
     """The index of the last sweep that consensus was told of. A sweep is an entry that removes old
     events and replies from the state."""
     digests: array[int] = field(factory=lambda: array("I"), init=False)
+    """The digest after each entry from `digests_first` on, until it is reported to consensus."""
     digests_first: int = field(default=0, init=False)
     recent: RecentOutputs = field(factory=RecentOutputs, init=False)
     uncollected_bytes: int = field(default=0, init=False)
@@ -179,6 +181,7 @@ class Logic:
     cycles: DroppedCycles = field(init=False)
     cycle_pacer: CyclePacer = field(init=False)
     replaying: bool = field(default=True, init=False)
+    """Whether logic is still replaying the entries that were in its log at the start."""
     reports: OperatorReports = field(init=False)
     jobs: JobDriver = field(init=False)
     timer_pacer: TimerPacer = field(init=False)
@@ -262,6 +265,8 @@ class Logic:
         self.machine.stopwatch.enter(Activity.OVERHEAD)
 
     def _apply_run(self) -> int:
+        """Handle the next slots of the `apply` ring. Returns 1 if there were any, and otherwise
+        0."""
         if self.snapshots.has_children or self.digest_child.pid:
             self._collect_children()
         if not self.replaying and not self.replay.verdict.is_wrong:
@@ -393,6 +398,7 @@ class Logic:
         if entry.kind == EntryKind.TIME and not batch:
             self.timer_pacer.begin()
         began_ns = self.clock_ns()
+        # Admission control learns what each method costs from the time of these entries.
         is_priced = entry.kind == EntryKind.COMMANDS and not is_replayed
         if is_priced:
             self._request_costs.begin(began_ns)
@@ -476,6 +482,11 @@ class Logic:
             self._write(self.applied, verdict.pack(self.applied.capacity // 8))
 
     def _announce(self, build: ActiveBuild) -> None:
+        """Tell consensus which build is active.
+
+        If that build's cluster version is too old to serve, consensus also gets its whole record,
+        to propose it again with a newer version.
+        """
         if build.rules < OLDEST_LIVE:
             record = self.machine.state.build
             for part in pack_record(record, self.applied.capacity // 8, BUILD_OUTDATED):
@@ -571,7 +582,8 @@ class Logic:
             self._write(self.egress, self.query_guard.answer_one(self.machine, memoryview(query)))
 
     def _continue_reads(self) -> int:
-        """Continue the reads that wait, and return whether a subscription has made progress."""
+        """Continue the queries and subscriptions that wait, and return whether a subscription has
+        made progress."""
         had_slice = self.reads.has_subscriptions
         for answer in self.reads.work(self.machine):
             self._send(answer)
@@ -613,6 +625,7 @@ class Logic:
             self._write(self.applied, NO_STATE_DIGEST)
 
     def _write_to_journal(self, slot: bytes) -> None:
+        """Write to the `snapshot` ring, which leads to the journal process."""
         self._write(self.snapshot, slot)
 
     def _measure_resident_bytes(self) -> int:
@@ -628,6 +641,7 @@ class Logic:
         return free_bytes
 
     def _collect_children(self) -> None:
+        """Kill the forked children that hang, and report those that have ended."""
         for task, child in (
             ("snapshot", self.snapshots.regular),
             ("snapshot", self.snapshots.interim),

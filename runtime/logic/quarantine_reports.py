@@ -20,6 +20,7 @@ from ..replica.reporting import reporting
 lazy from ...actors.machine.machine import Machine
 
 Owner = tuple[int, bytes]
+"""An actor's type id and key."""
 NAMED_MAX = 8
 REPORT_NS = 1_000_000_000
 
@@ -32,9 +33,11 @@ class QuarantineReports:
     report: Callable[[dict[str, Any]], None]
     clock_ns: Callable[[], int] = monotonic_ns
     reported: int = field(default=0, init=False)
+    """The count in the last report."""
     named: list[tuple[Owner, Quarantine]] = field(
         factory=list[tuple[Owner, Quarantine]], init=False
     )
+    """The quarantines that the last report has named."""
     next_ns: int = field(default=0, init=False)
 
     def poll(self, machine: Machine) -> None:
@@ -59,7 +62,7 @@ class QuarantineReports:
             self.report({"quarantined": fields})
 
     def _count_later(self, named: list[tuple[Owner, Quarantine]]) -> int:
-        """How many of these were quarantined after all that the last report has named."""
+        """Count the quarantines in `named` that began after all those of the last report."""
         last = max(((each.index, each.ordinal) for _, each in self.named), default=(0, 0))
         return sum((each.index, each.ordinal) > last for _, each in named)
 

@@ -59,6 +59,7 @@ LARGE = (
     *(TrackQuery, QueryAs, ListParked, ListEffects, ListEffectsOf, ListGivenUp, FindSources),
     *(PrepareCall, PrepareCorrection, PrepareRows, ShowReply, ShowAnswer, ShowAnswerAs),
 )
+"""The system queries whose answers may be sent in parts."""
 NO_SESSION = bytes(16)
 _SHIPPED = tuple(SHIPPED)
 
@@ -148,7 +149,7 @@ class QueryGuard:
         return answers, at
 
     def answer_one(self, machine: Machine, query: memoryview) -> bytes:
-        """The ANSWER slot for a QUERY slot."""
+        """Run the query in a QUERY slot, and return its ANSWER slot."""
         index, running = machine.state.index, self.running
         if self.crashed and fingerprint(query) in self.crashed:
             return failed_answer(query, index, CRASHED)
@@ -203,6 +204,8 @@ class QueryGuard:
         return verdict
 
     def _ended_by(self, error: BaseException, query: memoryview, index: int) -> bytes:
+        """Return the answer to an interrupted query. One that has asked for the time gets no answer
+        yet, and goes into `aborted`."""
         if isinstance(error, TimeHidden):
             self.aborted.append(bytes(query))
             return b""
@@ -215,16 +218,18 @@ class QueryGuard:
         leftfold's own code is never interrupted, since it may be rolling a write back. The signal
         is then ignored, and the supervisor sends it again.
         """
-        running = self.running
-        if frame is None or not 0 != running.interruptible_number() == running.words[OVERDUE]:
+        # The supervisor names what is overdue, since that may have ended before the signal arrived.
+        running_number = self.running.interruptible_number()
+        if frame is None or not running_number or running_number != self.running.words[OVERDUE]:
             return
         module = str(frame.f_globals.get("__name__"))
+        # The apps that ship with leftfold are in its package, but count as an app's code.
         if module.partition(".")[0] != OWN or module.startswith(_SHIPPED):
             raise QueryInterrupted
 
 
 def _may_be_large(query: memoryview) -> bool:
-    """Whether this query's answer may be split into parts. The machine's other answers stay whole,
-    since older clients read all of them."""
+    """Return whether this query's answer may be split into parts. The answers to other system
+    queries stay whole, since older clients also send those queries."""
     _, _, id, *_, version = COMMAND.unpack_from(query)
     return id != SYSTEM or version in map(message_version, LARGE)

@@ -186,6 +186,8 @@ class Reads:
         return b"" if is_waiting else pack_refused(slot, slots.REFUSED_NOT_READY)
 
     def _continue(self, machine: Machine, subscription: _Subscription) -> bytes:
+        """Give a subscription one slice. Returns its answer, or b"" if it is queued again or waits
+        for the time."""
         slot, needed, check = subscription
         check = check or ReaderCheck()
         check.may_read = partial(self.guard.may_read, machine)
@@ -201,6 +203,8 @@ class Reads:
         return answer
 
     def _resume(self, machine: Machine, slot: bytes, obstacle: NeededTime | None) -> bytes:
+        """Run a read again after its wait for the time. `obstacle` says why no new entry came, or
+        is None if one did."""
         if obstacle is not None and obstacle.reason in ELSEWHERE:
             return pack_refused(slot, obstacle.reason, obstacle.hint)
         if slots.HEADER.unpack_from(slot)[1] == slots.SUBSCRIBE:

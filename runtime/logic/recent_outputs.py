@@ -27,6 +27,7 @@ FROM_ACTORS = (
     Status.QUARANTINED,
     Status.REPLY_TOO_LARGE,
 )
+"""The statuses of the replies that an actor has produced, as opposed to leftfold's own refusals."""
 
 
 @define(eq=False)
@@ -78,7 +79,7 @@ class RecentOutputs:
         return self._with_sources(index, outputs, digests, from_actors)
 
     def timers(self, index: int) -> list[Timer]:
-        """The timers that fired in this entry."""
+        """Return the timers that fired in this entry."""
         return [timer for at, timer in self.fired if at == index]
 
     def _with_sources(
@@ -88,6 +89,8 @@ class RecentOutputs:
         digests: array[int],
         from_actors: tuple[Status, ...],
     ) -> array[int]:
+        """Replace the lowest byte of each digest with the `OutputOrigin` of that ordinal's outputs.
+        For a timer, that byte includes a hash of its actor."""
         timers = self.timers(index)
         digests.extend([digests[-1] if digests else 0] * (len(timers) - len(digests)))
         sources = bytearray(len(digests))
@@ -114,11 +117,9 @@ def by_ordinal(index: int, run: bytes | bytearray) -> array[int]:
     chain = 0
     for kind, _, slot in slots.slots_of(memoryview(run)):
         if kind == SlotType.EVENT:
-            fields = EVENT.unpack_from(slot)
-            at, ordinal = fields[3], fields[4]
+            _, _, _, at, ordinal, *_ = EVENT.unpack_from(slot)
         else:
-            fields = REPLY.unpack_from(slot)
-            at, ordinal = fields[5], fields[6]
+            _, _, _, _, _, at, ordinal, _, _ = REPLY.unpack_from(slot)
             if at != index or ordinal + 1 < len(values):
                 # This is a cached reply that is sent again. It carries the position of its first
                 # run, so it counts as the next ordinal.

@@ -26,8 +26,8 @@ RESTART = (
 
 
 def diagnosed(digests: ReplayDigests, machine: Machine, changes: str) -> ReplayVerdict:
-    """The verdict of a difference, with its explanation and advice. `changes` names the libraries
-    that have changed since the build first ran."""
+    """Return the verdict on a differing replay, with an explanation and advice. `changes` names the
+    libraries that have changed since the build first ran."""
     verdict = digests.verdict
     failures = [
         failure

@@ -40,7 +40,8 @@ class ReplayDigests:
     """The entry whose difference the operator has accepted, or 0."""
     verdict: ReplayVerdict = field(factory=ReplayVerdict, init=False)
     agreed: int = field(default=0, init=False)
-    """Up to this entry the outputs are the acknowledged ones."""
+    """The last entry up to which the replay's outputs are known to be those that clients
+    received."""
     suspects: list[Route] = field(factory=list[Route], init=False)
     """The routes of the commands that the last difference was found among."""
     _skips: set[tuple[int, int]] = field(factory=set[tuple[int, int]], init=False)
@@ -48,9 +49,13 @@ class ReplayDigests:
     _digests: array[int] = field(
         factory=lambda: array("I", bytes(4 * (slots.DISTANCE_MAX + 1))), init=False
     )
+    """The digests after the latest entries, in a ring buffer that is indexed by the low bits of the
+    entry's index."""
     _bodies: deque[tuple[int, App, bytes]] = field(
         factory=lambda: deque[tuple[int, App, bytes]](maxlen=KEPT_ENTRIES_MAX), init=False
     )
+    """The index, the build and the beginning of each recent entry, by which an error names the
+    suspect commands."""
 
     def skip(self, index: int, ordinal: int) -> None:
         """Record that this command is left out of the replay."""
@@ -67,7 +72,8 @@ class ReplayDigests:
         self.verdict = ReplayVerdict(Finding.HALTED, index, message)
 
     def before(self, entry: slots.EntryHeader) -> None:
-        """Compare with the digest that the next entry records."""
+        """Before an entry is applied, compare the leader's digest in it with the replay's own. That
+        digest is of an entry `distance` before this one."""
         distance, digest = slots.read_outputs_note(entry.note)
         index = entry.index - distance
         if not distance or not self._is_comparable(index):
@@ -135,7 +141,7 @@ class ReplayDigests:
 
 
 def _commands(app: App, index: int, body: bytes) -> Iterator[tuple[Route, str]]:
-    """The commands in the beginning of an entry's body, for error messages."""
+    """Yield the route and a description of each command in the beginning of an entry's body."""
     at = ordinal = 0
     while at + COMMAND.size <= len(body):
         length, kind, message_id, _, _, _, key_bytes, _ = COMMAND.unpack_from(body, at)

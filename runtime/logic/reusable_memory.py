@@ -2,7 +2,8 @@
 
 Deleted actors leave holes between the others, so the kernel's figures may not fall at all. Python's
 allocator and malloc know the holes, and fill them first. Asking them takes time in proportion to the
-heap, so consensus asks only when memory is short. An allocator that does not tell counts as 0.
+heap, so the consensus process asks only when memory is short. An allocator that does not tell
+counts as 0.
 """
 
 import os
@@ -23,7 +24,7 @@ FREE_FIELD, FIELDS = 8, 10
 
 
 def reusable_bytes() -> int:
-    """The free bytes of both allocators."""
+    """Return the free bytes of both allocators."""
     free_bytes = 0
     with reporting("The measurement of freed memory"):
         free_bytes = _free_in_python() + _free_in_malloc()

@@ -67,7 +67,7 @@ def _event_of(lap: SlowLap, app: App) -> SlowEvent:
 
 
 def _route_of(lap: SlowLap, app: App) -> tuple[str, Route | None]:
-    """The kind of a lap, and its method if the active build has it."""
+    """Return the kind of a lap, and its method if the active build has it."""
     kinds = {
         "live query" if lap.is_live else "query": app.queries,
         "command": app.commands,

@@ -20,7 +20,8 @@ CONSENT = "--accept-build loads it anyway, drops those values and skips those mi
 
 
 def peek_schema(content: Iterable[bytes]) -> tuple[bytes, Iterator[bytes]]:
-    """The schema in a snapshot's header, and the whole content, which is still to be read."""
+    """Return the schema in a snapshot's header, and an iterator over the whole content from its
+    start."""
     chunks = iter(content)
     seen: list[bytes] = []
 

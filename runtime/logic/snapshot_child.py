@@ -97,7 +97,8 @@ class SnapshotChild:
         return None
 
     def ended(self) -> int | None:
-        """The child's exit status, once; None while it works, or when there is none."""
+        """Return the child's exit status, once. Returns None while it works, or if there is no
+        child."""
         code = self.process.ended()
         if code is None or code >= 0:
             return code

@@ -62,6 +62,7 @@ class Snapshots:
         Consensus asks only after the last snapshot has finished. But on busy cores, that snapshot's
         low-priority child may not have exited yet.
         """
+        # A regular child that has sent its snapshot only checks invariants, beside an interim one.
         may_stay = request.reason == slots.INTERIM and self.regular.cpu_ns is not None
         for child in (self.interim,) if may_stay else (self.interim, self.regular):
             if child.pid:

@@ -58,6 +58,7 @@ def start_logic(
     check = BuildCheck(build, Build(), config.accept_build)
 
     def rebuild(content: Iterable[bytes]) -> Machine:
+        # This is None unless leftfold's first release wrote the snapshot, and logged no sources.
         first = loader.first_record(check.build)
         schema, content = peek_schema(content)
         machine = Machine.restore(
@@ -150,7 +151,7 @@ def _report_on_sources(loader: BuildLoader, report: Callable[[dict[str, object]]
 
 
 def _what_the_log_lacks(loader: BuildLoader) -> str:
-    """A notice about the parts of the offered build that the log cannot keep, if there are any."""
+    """Return a notice about the parts of the offered build that the log cannot keep, or ""."""
     if loader.unkept:
         return (
             f"The log cannot keep the sources of this build of the app: {loader.unkept}. So the next build "

@@ -76,7 +76,8 @@ class TimedReads:
         return due
 
     def take_request(self) -> bytes:
-        """The slot that asks consensus for an entry, unless it has been asked."""
+        """Return the slot that asks consensus for a new entry, or b"" if it has already been
+        asked."""
         time_ns = max((read.needed.time_ns for read in self.waiting), default=self._requested_ns)
         if time_ns == self._requested_ns:
             return b""

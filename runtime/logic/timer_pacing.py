@@ -10,7 +10,8 @@ as time too.
 The choice is a *pace*: for each handler, the number of its timers that fill an entry.
 
 This module also tells the leader when the app's timers are due, and when they will be too many for
-the widest entry that may go ahead of requests (runtime/replica/timer_outlook.h).
+the *widest* entry, which is one that takes TURN_MAX_NS and may go ahead of requests
+(runtime/replica/timer_outlook.h).
 
 Nothing here is replicated state. The leader writes the pace into the entry, so every replica fires
 the same timers although the pace depends on a clock.
@@ -118,6 +119,8 @@ class TimerPacer:
         )
 
     def _size_forecast(self, machine: Machine) -> None:
+        """Tell the table of timers how many fit into the widest entry, so that it can forecast a
+        backlog."""
         count_max = machine.limits.timers_per_entry
         sizes = sizes_at(self._paces.widest)
         machine.state.timers.by_id.set_entry_room(ENTRY_ROOM, count_max, *sizes)
@@ -176,7 +179,8 @@ class TimerPacer:
 
 
 def _exempt_ids(app: App) -> list[int]:
-    """The requests that never wait for timers: the cache's reads, and the heartbeats of FIX sessions."""
+    """Return the ids of the requests that never wait for timers: the cache's reads, and the
+    heartbeats of FIX sessions."""
     reads = [id for id, route in app.queries.items() if _is_from(route, CACHE)]
     of_fix = ((id, route) for id, route in app.commands.items() if _is_from(route, FIX))
     return reads + [id for id, route in of_fix if route.method.function.__name__ == "fix_prompt"]

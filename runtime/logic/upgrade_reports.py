@@ -53,14 +53,14 @@ def upgrade_warnings(
     """
     new, warnings = machine.app, list[str]()
     with reporting("The report of an upgrade"):
-        if machine.state.withdrawn_build:
-            warnings += _of_data_files(machine)
-            warnings += _of_lost_methods(old, new, called)
-            warnings += _of_lost_arguments(old, new)
+        if machine.state.withdrawn_build:  # The switch was a rollback.
+            warnings += _data_file_warnings(machine)
+            warnings += _lost_method_warnings(old, new, called)
+            warnings += _lost_argument_warnings(old, new)
         warnings += widenings_between(old, new, machine.state) if widenings is None else widenings
         if machine.state.withdrawn_build or machine.release.undone:
             warnings += machine.release.warnings
-            warnings += _of_rollback(old, machine)
+            warnings += _migration_warnings(old, machine)
         else:
             warnings += machine.release.warnings + advice.advice_for(new)
             warnings += (each.sentence for each in release_findings(old, new, machine.migrated))
@@ -89,7 +89,7 @@ def describe_withdrawn_build(machine: Machine) -> str:
     )
 
 
-def _of_data_files(machine: Machine) -> Iterator[str]:
+def _data_file_warnings(machine: Machine) -> Iterator[str]:
     """Yield a warning if a rollback has changed only data files, and left the code as it was.
 
     The name of the withdrawn build then begins with the active build's name.
@@ -106,7 +106,7 @@ def _of_data_files(machine: Machine) -> Iterator[str]:
     )
 
 
-def _of_lost_methods(old: App, new: App, called: Collection[int]) -> Iterator[str]:
+def _lost_method_warnings(old: App, new: App, called: Collection[int]) -> Iterator[str]:
     """Name the methods that have been called, and that clients can no longer call."""
     kept = _client_methods(new)
     lost = sorted(
@@ -119,7 +119,7 @@ def _of_lost_methods(old: App, new: App, called: Collection[int]) -> Iterator[st
         )
 
 
-def _of_lost_arguments(old: App, new: App) -> Iterator[str]:
+def _lost_argument_warnings(old: App, new: App) -> Iterator[str]:
     if lost := sorted(added_arguments(new.shared_schema(), old.shared_schema())):
         yield (
             f"This build lacks {_listed(lost)}. A call that passes such an argument now fails, and "
@@ -137,7 +137,7 @@ def _client_methods(app: App) -> dict[int, str]:
     return {id: route.method.name for id, route in routes.items() if not route.method.internal}
 
 
-def _of_rollback(old: App, machine: Machine) -> Iterator[str]:
+def _migration_warnings(old: App, machine: Machine) -> Iterator[str]:
     """Say what the next build has to do about the migrations that were rolled back."""
     for name, route in old.migrations.items():
         if route.message_id not in machine.app.messages and name not in machine.release.undone:
