@@ -281,7 +281,8 @@ def _decorator(function: Any, mark: Mark) -> Any:
 
 
 def function_of(attribute: object) -> Any:
-    """The function that `make_method` has wrapped. Any other class attribute is returned as it is."""
+    """Return the function that `make_method` has wrapped. Any other class attribute is returned as
+    it is."""
     if isinstance(attribute, _native.Method):
         return cast(Any, attribute).declared.function
     return attribute
@@ -295,8 +296,9 @@ def make_method(
     owners: Iterable[str],
     key: type | None,
 ) -> _native.Method:
-    """Wrap a method of this class, or a function if `cls` is None. `owners` has the names that the
-    class has had, the current one first."""
+    """Create the message class of a method, or of a function if `cls` is None, and wrap the
+    function so that it builds such messages. `owners` has the names that the class has had, the
+    current one first."""
     names = [f"{owner}.{method_name}" for owner in owners for method_name in (name, *mark.was)] or [
         name,
         *mark.was,
@@ -308,9 +310,11 @@ def make_method(
     if cls is not None and not parameters:
         raise DefinitionError(f"{where} must take self")
     takes_context = cls is None and bool(parameters) and _is_context(parameters[0].annotation)
+    # The first parameter is no field if it is `self` or the context.
     parameters = parameters[cls is not None or takes_context :]
     body: dict[str, Any] = {"__module__": function.__module__, "__doc__": function.__doc__}
-    # A missing annotation is refused below, and the others are still checked.
+    # A missing annotation is refused below. `int` stands in for it, so that the other parameters
+    # are still checked.
     body["__annotations__"] = {
         each.name: int if each.annotation is each.empty else field_hint(each) for each in parameters
     }
@@ -392,9 +396,10 @@ def _with_own_defaults(function: FunctionType, signature: inspect.Signature) -> 
 def _with_constraints(
     function: Callable[..., Any], signature: inspect.Signature, message: type
 ) -> Callable[..., Any]:
-    """Rejects a call whose arguments violate a constraint, as its message would be."""
-    # A type that is not defined yet may have constraints. A type that is refused has been reported
-    # already.
+    """Wrap a function so that a direct call is rejected if its arguments violate a constraint, as a
+    message with those arguments would be."""
+    # Without constraints, no wrapper is needed. If the types cannot be examined yet, assume that
+    # they have some. A type that is invalid has been reported elsewhere.
     with suppress(NameError, AttributeError, ImportError, TypeError):
         if checker(message, True) is None:
             return function
@@ -441,10 +446,14 @@ def _check_parameter(parameter: inspect.Parameter, where: str, count: int) -> No
 
 
 def as_handler(method: Method) -> Callable[[Any, Any, Any], Any]:
-    """The method as the machine calls it: with the actor, the message and the context."""
+    """Make the function that the machine calls for a method. It takes the actor, the message and
+    the context, passes the message's fields as arguments, and wraps a plain reply in its *box*
+    (`box_of` in message.py)."""
     fields = attrs.fields(method.message)
     keywords = tuple(field.name for field in fields if field.kw_only)
-    has_own_init = is_handwritten(method.message.__init__)  # Finding a signature is slow.
+    # Only a method with its own `__init__` can have `*args`. The test saves finding its signature,
+    # which is slow.
+    has_own_init = is_handwritten(method.message.__init__)
     box = next(filter(is_boxed, reply_types(method.message)), None)
     holds = kinds_of(get_type_hints(box, include_extras=True)["value"]) if box else 0
     has_shape = box and not (holds_models(box) or holds_any(box))
@@ -466,6 +475,8 @@ def as_handler(method: Method) -> Callable[[Any, Any, Any], Any]:
 
 
 def _boxing(request: type, box: type, check: Callable[[Any], object]) -> Callable[[object], object]:
+    """Make the function that checks a method's reply and puts it into its box, for the replies that
+    C does not handle."""
     may_be_cut = "__record_types__" in vars(box)
 
     def checked(reply: object) -> object:
@@ -482,7 +493,9 @@ def _boxing(request: type, box: type, check: Callable[[Any], object]) -> Callabl
 
 
 def _readable(boxed: object, check: Callable[[Any], object]) -> object:
-    """Return a boxed reply that its client can decode. Raises WrongReply."""
+    """Return a boxed reply that its client can decode, or raise WrongReply. If the reply fails the
+    check only because it holds instances of subclasses, they are reduced to their declared
+    classes."""
     try:
         check(boxed)
     except TypeError as error:

@@ -1,12 +1,15 @@
-"""Which of the app's events each plain actor may emit, wherever they were built.
+"""Decides which of the app's events each plain actor (a subclass of `Actor`) may emit, including
+events that some other code has built.
 
 The app's events are the events that its own modules define. An actor *names* some of them in its
-code (mentions.py), and *borrows* all others. Declarations alone decide whether it may emit one:
+code (mentions.py), and *borrows* all others. Whether it may emit an event depends only on
+declarations:
 
 - The event's own guard must suit the actor's keys.
-- An event for pages needs a guard, and must say whether they may learn the actors' keys.
-- If it is borrowed, nothing says that the actor's guard was meant for it. So it needs its own, or `to=`.
-- Pages learn of no actor class only because it could borrow an event.
+- An event for pages needs a guard, and must say whether pages may learn the actors' keys.
+- A borrowed event for pages needs a guard of its own, or `to=`: nothing says that the actor's
+  guard was meant for it.
+- A class that pages know nothing of cannot borrow an event for pages, which would reveal it.
 
 Any other event is *withheld*, and emitting it fails the command. checks/mistakes/emit_calls.py refuses
 that at import where the source shows it.
@@ -58,19 +61,21 @@ def _marks_of(message: type) -> set[str | int | None]:
 
 @frozen
 class Emitter:
-    """A plain actor class, or the stand-in of the app's functions."""
+    """A class that emits events: a plain actor class, or the made-up class that hosts the app's
+    standalone functions."""
 
     cls: type
     declared: Declaration
     """The class's declaration, with the events that its code names."""
     listed: tuple[type, ...]
-    """The events in `emits=`. The App's checks refuse these where other events would only be
-    withheld."""
+    """The events in the class's `emits=`. They are never withheld: if one is unsuitable, the App's
+    checks refuse the whole App."""
     is_keyless: bool
     listed_for_web: Collection[type]
 
     def share_of(self, events: Iterable[type]) -> tuple[tuple[type, ...], SharedEvents]:
-        """Return the app's events that this class may emit, and what restricts it."""
+        """Return the events that this class may emit, and a record of which are borrowed and why
+        the others are withheld."""
         named = self.declared.emits
         objections = {each: self._objection(each) for each in named if each not in self.listed}
         kept = (each for each in named if not objections.get(each))
@@ -86,6 +91,7 @@ class Emitter:
         return bool(vars(message).get("__web__")) or message in self.listed_for_web
 
     def _objection(self, event: type) -> Objection | None:
+        """Return why this class may not emit an event that it names, or None if it may."""
         key = tuple if text_key_of(self.cls) else self.declared.key
         try:
             check_event_guard(event, self.cls.__qualname__, None if self.is_keyless else key)
@@ -98,6 +104,8 @@ class Emitter:
         return objection_of_pages(self.cls, event)
 
     def _objection_to_borrowing(self, event: type, is_exposed: bool) -> Objection | None:
+        """Return why this class may not borrow an event, or None if it may. `is_exposed` says
+        whether pages already know the class."""
         objection = self._objection(event)
         if not self._is_for_pages(event):
             return objection

@@ -1,9 +1,10 @@
-"""Values of any type that a message may hold, and copies of a value with other scalars in it.
+"""Generates values of any type that a message may hold, for a simulation, and copies of a value
+with other scalars in it.
 
-Hypothesis takes longer to draw a message than the machine takes to run fifty. So each type's strategy
-is drawn from once, into a pool, and histories combine the pools' values with a seeded generator.
-Hypothesis is fed seeded bytes: its own generator mixes in constants of whatever modules happen to be
-imported, so a test would get different histories alone and in a suite.
+Hypothesis takes longer to draw a message than the machine takes to run fifty. So each type's
+strategy is drawn from once, into a *pool* of values, and histories combine the pools' values with a
+seeded generator. Hypothesis is fed seeded bytes: its own generator mixes in constants of whatever
+modules happen to be imported, so a test would get different histories alone and in a suite.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -51,7 +52,9 @@ KEYS: dict[type, Sequence[Any]] = {
     bytes: (b"a", b"b", b"c"),
     UUID: [UUID(int=number, version=4) for number in (1, 2, 3)],
 }
+"""A few values of each type that a key may have. There are few, so that they collide."""
 PAUSES_S = (0, 1, 60, 3_600, 86_400)
+"""The common durations: none, a second, a minute, an hour and a day."""
 START = datetime.fromtimestamp(START_NS // SECOND_NS, UTC)
 POOL_SIZE = 64
 DRAWS_MAX = 4 * POOL_SIZE
@@ -66,7 +69,7 @@ UNTYPED: dict[object, object] = {
     frozenset: frozenset[str],
     tuple: tuple[Any, ...],
 }
-"""What is generated where a message leaves the type open."""
+"""The type that is generated in place of `Any`, and of each collection without item types."""
 
 
 class Values:
@@ -89,10 +92,11 @@ class Values:
         self._fields: dict[type, dict[str, Any]] = {}
 
     def message(self, cls: type, rng: Random) -> Any:
-        """A message or a result of this class."""
+        """Draw a message or an effect's result of this class."""
         if cls is NoneType:
             return None
         if is_boxed(cls):
+            # The class only wraps a plain result, such as an int, in its field `value`.
             return rng.choice(self.pool(self._fields_of(cls)["value"]))
         if cls not in self._strategies:
             fields = self._fields_of(cls).items()
@@ -101,7 +105,7 @@ class Values:
         return rng.choice(self.pool(cls))
 
     def simpler(self, message: Any) -> Iterator[Any]:
-        """Messages that differ from this one by a simpler value, the simplest first."""
+        """Yield messages that differ from this one by one simpler value, the simplest first."""
         cls: type = message.__class__
         if cls in self._strategies:
             yield from _simpler(message, self.pool(cls))
@@ -112,8 +116,8 @@ class Values:
                         yield attrs.evolve(message, **{name: value})
 
     def other_choices(self, message: Any, words: Sequence[str]) -> Iterator[Any]:
-        """Messages that differ from this one in a field that may hold a role: an enum, a Literal, a
-        bool, a string, or a collection of these. A string becomes each of `words`."""
+        """Yield messages that differ from this one in a field that may hold a role: an enum, a
+        Literal, a bool, a string, or a collection of these. A string becomes each of `words`."""
 
         def choices(hint: Any) -> list[Any]:
             origin, arguments = get_origin(hint), get_args(hint)
@@ -136,7 +140,7 @@ class Values:
         )
 
     def with_an_item_twice(self, message: Any) -> Iterator[Any]:
-        """Messages that differ from this one in a list, whose first item comes again at its end."""
+        """Yield copies of a message in which one list has its first item again at its end."""
 
         def longer(hint: Any, value: Any) -> list[Any]:
             cls: Any = value.__class__
@@ -149,8 +153,9 @@ class Values:
     def _with_one_field(
         self, record: Any, others: Callable[[Any, Any], list[Any]]
     ) -> Iterator[Any]:
-        """Copies of a record in which one field, possibly of a nested record, has another value.
-        `others` gets its type and value. What the user's strategies have generated stays."""
+        """Yield copies of a record in which one field, possibly of a nested record, has another
+        value. `others` takes a field's type and value, and returns the values to try. Values from
+        the user's strategies are never changed."""
         cls: Any = record.__class__
         if cls in self._strategies or not is_record(cls) or getattr(cls, "__parameters__", ()):
             return
@@ -163,7 +168,7 @@ class Values:
                     yield built
 
     def replace_ids(self, hint: Any, value: Any, replace: Callable[[Key], Key]) -> Any:
-        """A copy of a value, with `replace` applied to whatever may be an id."""
+        """Copy a value, with `replace` applied to each scalar that may be an id."""
         return self.replace(
             hint, value, lambda one, _name, _notes: replace(one) if type(one) in KEYS else one
         )
@@ -171,8 +176,9 @@ class Values:
     def replace(
         self, hint: Any, value: Any, replace: Replace, name: str = "", notes: Sequence[Any] = ()
     ) -> Any:
-        """A copy of a value, with `replace` applied to each scalar. What the user's strategies
-        have generated stays as it is."""
+        """Copy a value of the type `hint`, with `replace` applied to each scalar. Values from the
+        user's strategies stay as they are, and so does a record whose validator refuses the
+        change."""
         cls: Any = value.__class__
         if hint in self._strategies or cls in self._strategies:
             return value
@@ -208,7 +214,7 @@ class Values:
         return self._fields[cls]
 
     def pool(self, hint: Any) -> list[Any]:
-        """Values of this type."""
+        """Return the pool of this type, which is drawn at its first use."""
         if hint not in self._pools:
             self._pools[hint] = _draw(self._strategy(hint, ()), self._seed)
             if not self._pools[hint]:
@@ -218,7 +224,9 @@ class Values:
         return self._pools[hint]
 
     def _strategy(self, hint: Any, outer: tuple[type, ...]) -> Strategy:
-        """A few small values, so that they collide, and occasionally an unusual one."""
+        """Build the strategy for a type. It gives a few small values, so that they collide, and
+        occasionally an unusual one. `outer` has the enclosing classes, to end the recursion of a
+        class that contains itself."""
         if hint in self._strategies:
             return self._strategies[hint]
         if is_tagged_union(hint):
@@ -267,7 +275,7 @@ class Values:
         return st.from_type(hint)
 
     def _structure(self, cls: Any, outer: tuple[type, ...]) -> Strategy:
-        """A NamedTuple or a TypedDict."""
+        """Build the strategy for a NamedTuple or a TypedDict."""
         if outer.count(cls) > 1:
             return st.nothing()
         required: dict[str, Strategy] = {}
@@ -278,7 +286,9 @@ class Values:
         return st.fixed_dictionaries(required, optional=optional).map(lambda items: cls(**items))
 
     def _constrained(self, hint: Any, outer: tuple[type, ...]) -> Strategy:
-        """The machine refuses what violates a constraint, so it is enough to meet bounds often."""
+        """Build the strategy for an `Annotated` type: values of the base type, and numbers next to
+        its bounds. The values need not meet the constraints, since the machine refuses those that
+        do not."""
         base, *notes = get_args(hint)
         names = ("ge", "gt", "le", "lt")
         bounds = [at for note in notes for name in names if (at := getattr(note, name, None))]
@@ -289,7 +299,8 @@ class Values:
 
 
 def tests_in(notes: Sequence[Any]) -> Iterator[tuple[str, Any]]:
-    """The constraints in the metadata of a type."""
+    """Yield the constraints in the metadata of a type, each as a name and a limit, such as ("ge",
+    0)."""
     notes = [*notes, note_for(tuple(notes))]
     extras = (note.extra or {} for note in notes if isinstance(note, msgspec.Meta))
     return (test for extra in extras if KEY in extra for test in extra[KEY].tests)
@@ -331,7 +342,9 @@ LEAVES: dict[type, tuple[Strategy, ...]] = {
     time: (st.builds(time, st.integers(0, 23), st.sampled_from((0, 30))),),
     timedelta: (st.sampled_from(PAUSES_S).map(lambda seconds: timedelta(seconds=seconds)),),
 }
+"""The strategies of each scalar type. One that is listed several times is chosen more often."""
 _INVALID = object()
+"""The result of building a value that its class refuses."""
 
 
 def _built(cls: Any, fields: dict[str, Any]) -> Any:
@@ -353,6 +366,8 @@ def _is_valid(value: object) -> bool:
 
 
 def _draw(strategy: Strategy, seed: int) -> list[Any]:
+    """Fill a pool from a strategy, by feeding seeded bytes to Hypothesis's entry point for
+    fuzzers."""
     values: list[Any] = []
 
     @settings(database=None, deadline=None, suppress_health_check=cast(Any, list(HealthCheck)))

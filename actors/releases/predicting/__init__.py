@@ -1,8 +1,9 @@
-"""What can be said about a release outside the log. Nothing here is replicated, so it may read code
-and try samples, and any release of leftfold may correct it.
+"""Predicts what a release of the app will do, for its author and for operators. The *judge*
+(../judging/) gives the binding verdict inside a log entry. Nothing here is replicated, so it may
+read code and try samples, and any release of leftfold may correct it.
 
 screening.py            the mistakes in a strict build for which the leader refuses it
-refusal_reasons.py      the other reasons against a build that is stopped before its entry
+refusal_reasons.py      completes the refusal of a build that is stopped before its entry
 survey.py               what an operator's switch would drop, before the state is converted
 advice.py               warnings to the author
 skipped_hooks.py        the new fields that keep their default, although a hook assigns them

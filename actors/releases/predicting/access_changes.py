@@ -1,7 +1,9 @@
 """Names each way in which a release or a rollback admits someone new, or may do so.
 
-Two guard functions cannot be ranked, so every change to a guard function is reported, as is every
-change to a handler's check or to its `to=`. A change that only narrows access is not reported.
+It compares two records of who may call and receive what (declared_access.py). Keywords can be
+ranked: a change from `allow="owner"` to `allow="users"` widens access. Two guard functions cannot
+be ranked, so every change to a guard function is reported, as is every change to a handler's check
+or to its `to=`. A change that only narrows access is not reported.
 """
 
 from collections import defaultdict
@@ -33,12 +35,12 @@ from .handler_decisions import Decision
 
 WIDENS, MAY_WIDEN = "widens", "may widen"
 Change = tuple[str, str]
-"""WIDENS or MAY_WIDEN, and a description of what has changed."""
+"""A finding: WIDENS or MAY_WIDEN, and a description of what has changed."""
 
 SOME_USERS = 1
 REACH = {NOBODY: 0, OWNER: SOME_USERS, USERS: 2, UNGUARDED: 3, ANYONE: 4}
 """How many callers each rule admits, as a rank. A function admits SOME_USERS. UNGUARDED ranks below
-ANYONE, since a web server keeps pages from what has no guard."""
+ANYONE, since a web server does not let pages use what has no guard."""
 AUDIENCES = {
     NOBODY: "no client",
     OWNER: "the owner",
@@ -50,8 +52,11 @@ CORRECTIONS = "Access widens: operators may now change values and call internal 
 
 
 def widenings_between(old: App, new: App, state: State, *, is_return: bool = False) -> list[str]:
-    """Return the `widenings` between two Apps that have the ids of this state. With `is_return`,
-    `new` is still active, so it may emit more events before `old` replaces it for a while."""
+    """Return the `widenings` between two Apps that have the ids of this state.
+
+    `is_return` is for predicting a round trip: `new` is still active, will be replaced by `old` for
+    a while, and then comes back. It may emit more events before it is replaced.
+    """
     recorded = state.first_events.actor_types()
     emitting = {id for id, actor in new.actor_types.items() if actor.audience.is_current}
 
@@ -62,8 +67,8 @@ def widenings_between(old: App, new: App, state: State, *, is_return: bool = Fal
 
 
 def widenings(saved: Schema, app: App) -> list[str]:
-    """A sentence for each change from a saved schema to an App that has its ids. There is none if that
-    schema records no access."""
+    """Return a sentence for each widening from a saved schema to an App that has its ids. Return
+    none if that schema records no access."""
     if (old := saved_access(saved)) is None:
         return []
     subjects = defaultdict[Change, set[str]](set)
@@ -78,6 +83,8 @@ def widenings(saved: Schema, app: App) -> list[str]:
 
 
 def _of_calls(saved: Schema, old: Access, app: App) -> Iterator[tuple[str, Change]]:
+    """Yield the changes to each command and query, each after its name. The other `_of_` functions
+    do the same for their subjects."""
     has_guards = old.has_guards
     for id, route in calls_of(app).items():
         name = name_of_call(app.shared_schema(), id)
@@ -124,7 +131,8 @@ def _of_events(saved: Schema, old: Access, app: App) -> Iterator[tuple[str, Chan
 
 
 def _of_event(was: Permission, now: Permission) -> Iterator[Change]:
-    # NOBODY withholds an event only from pages, so it widens nothing to take it off the web.
+    # For an event, NOBODY restricts only pages. So an event that had it and is no longer offered to
+    # pages has not become more open.
     if now.web or was.allow != NOBODY:
         past = ", also for earlier events" if was.current else ""
         yield from ((verb, what + past) for verb, what in _of_rule(was, now))
@@ -133,6 +141,8 @@ def _of_event(was: Permission, now: Permission) -> Iterator[Change]:
         yield WIDENS, "pages can follow it without a key, and so learn the actors' keys"
     if now.current and not was.current and _reach(was) == SOME_USERS:
         yield WIDENS, 'with audience="current", those who get access later can fetch it too'
+    # Old events that store no callers go to whomever a guard function names. They reached nobody
+    # while the class had no such function, and a new one brings them back.
     if was.was_current and _reach(was) > _reach(now) == SOME_USERS and now.allow != OWNER:
         yield (
             MAY_WIDEN,
@@ -150,6 +160,7 @@ def _of_handlers(saved: Schema, old: Access, app: App) -> Iterator[tuple[str, Ch
 
 
 def _lost_checks(was: list[Decision], now: list[Decision]) -> Iterator[str]:
+    """Describe each check that a handler made in the old build, and that is gone or has changed."""
     kept = {each.code for each in now if each.check} - {UNKNOWN}
     shown = {_shown_check(each) for each in now if each.check}
     for check in (_shown_check(each) for each in was if each.check and each.code not in kept):
@@ -164,8 +175,8 @@ def _shown_check(decision: Decision) -> str:
 
 
 def _new_receivers(was: list[Decision], now: list[Decision], access: Access) -> Iterator[str]:
-    """Describe each event that a handler may send to new receivers. An event that is no longer
-    sent, or is now kept from an open audience, widens nothing."""
+    """Describe each event that a handler may send to new receivers. It widens nothing if an event
+    is no longer sent, or if `to=` now narrows an event that all users used to get."""
     events = {each.emits for each in now}
     renamed = {each.code for each in was if each.emits and each.emits not in events}
     for sent in (each for each in now if each.emits and each.code not in renamed):
@@ -190,13 +201,14 @@ def _receivers(to: str) -> str:
 
 
 def _is_open(event: str, access: Access) -> bool:
-    """Whether all users get the event of this name, from whichever class."""
+    """Return whether all users get the event of this name, from every class that emits it."""
     prefix = f"{event.rpartition('.')[2]} of "
     reaches = [_reach(each) for name, each in access.events.items() if name.startswith(prefix)]
     return min(reaches, default=SOME_USERS) > SOME_USERS
 
 
 def _of_rule(was: Permission, now: Permission) -> list[Change]:
+    """Compare who is admitted before and after."""
     what = f"from {_audience(was)} to {_audience(now)}"
     if (was.allow, now.allow) == (UNGUARDED, ANYONE):
         return [(WIDENS, 'with allow="anyone", guests can use it')] if was.web and now.web else []
@@ -209,6 +221,7 @@ def _of_rule(was: Permission, now: Permission) -> list[Change]:
 
 
 def _of_ways_in(was: Permission, now: Permission) -> Iterator[Change]:
+    """Yield a change for each new way to reach a method: pages, Redis clients or imports."""
     if now.web and not was.web:
         whom = "those in `to=`" if now.allow == NOBODY else _audience(now)
         yield WIDENS, f"it is now offered to pages, for {whom}"

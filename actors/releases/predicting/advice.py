@@ -9,7 +9,7 @@ from .older_clients import with_rename_kept
 
 
 def advice_for(app: App) -> list[str]:
-    """What the author should change, whichever build is active."""
+    """Return what the author should change in this App, whichever build is active."""
     return [f"{sentence}." for sentence in app.stray_migrations()]
 
 

@@ -1,7 +1,16 @@
-"""The parts of a function on which one of its expressions depends, so that reports can ignore the rest.
+"""Computes a *program slice*: the parts of a function on which one of its expressions depends.
 
-Those are the conditions around it, the conditions of earlier exits, and the statements that set the
-variables in any of these. This reads only the syntax tree, and knows nothing of what a name refers to.
+A release should report a change to a handler's check of access, and stay silent about any other
+edit. In this handler, the slice of the `raise` is the first three lines:
+
+    admins = self.admins
+    if self.context.caller not in admins:
+        raise Forbidden
+    self.count += 1
+
+The expression of interest is the *site*. Its slice has the conditions around it, the conditions of
+earlier exits, and the statements that set the variables in any of these. This reads only the syntax
+tree, and knows nothing of what a name refers to.
 """
 
 import ast
@@ -13,18 +22,21 @@ from ...access.function_source import Definition
 from ..inspecting.code_reading import EXCHANGING_METHODS, WRITING_METHODS
 
 EVERYWHERE = frozenset(("self", "cls", "context"))
-"""These variables occur in most statements, so they do not show that two of them are related."""
+"""The variables that occur in most statements. That two statements share one does not show that
+they are related."""
 
 Condition = list[ast.AST]
-"""A constant that names a branch, and then what decides whether that branch runs."""
+"""A condition: a constant that names a branch, such as "If.body", followed by the nodes that decide
+whether that branch runs."""
 
 
 class Slicer:
-    """Answers questions about the nodes in one function's body."""
+    """The finder of slices in one function's body."""
 
     def __init__(self, definition: Definition) -> None:
         body = [definition.body] if isinstance(definition, ast.Lambda) else definition.body
         self._parents: dict[ast.AST, tuple[ast.AST, str]] = {}
+        """Each node's parent, with the parent's field that holds it."""
         nodes: list[ast.AST] = [*body]
         for node in nodes:  # The list grows during the loop.
             for name, child in _children(node):
@@ -33,6 +45,7 @@ class Slicer:
         self.nodes = sorted((node for node in nodes if hasattr(node, "lineno")), key=_position)
         """The nodes of the body, in the order of the source."""
         self._setters = defaultdict[str, list[ast.AST]](list)
+        """The nodes that set each variable."""
         for node in self.nodes:
             if name := _variable_set_by(node):
                 self._setters[name].append(node)
@@ -52,7 +65,8 @@ class Slicer:
         return self.with_setters(site, [*inputs, *(part for each in conditions for part in each)])
 
     def with_setters(self, site: ast.AST, parts: list[ast.AST]) -> list[ast.AST]:
-        """The parts, and whatever gives their variables a value before `site`."""
+        """Return the parts, and whatever gives their variables a value before `site`, directly or
+        not."""
         found, waiting, seen = list[ast.AST](), deque(parts), set[str](EVERYWHERE)
         while waiting:
             found.append(waiting.popleft())
@@ -97,10 +111,11 @@ class Slicer:
                     yield node
 
     def _parts_of_setter(self, setter: ast.AST) -> list[ast.AST]:
-        """Return the statement of a node that sets a variable, without any block, and the
-        statement's conditions."""
+        """Return the statement that contains a node which sets a variable, and that statement's
+        conditions. Of a `for` loop, only the head is included."""
         for node in (setter, *(node for node, _ in self._ancestors(setter))):
-            if isinstance(node, ast.comprehension):  # Its variables are its own.
+            # A comprehension's variables are local to it, so no statement sets them.
+            if isinstance(node, ast.comprehension):
                 break
             if isinstance(node, ast.stmt | ast.NamedExpr | ast.withitem):
                 own = [node.target, node.iter] if isinstance(node, ast.For) else [node]
@@ -109,12 +124,13 @@ class Slicer:
 
 
 def variables_in(nodes: Iterable[ast.AST]) -> set[str]:
-    """The names that these nodes use, other than attributes."""
+    """Return the names that these nodes use, other than attributes."""
     return set(names_in_order(nodes))
 
 
 def names_in_order(nodes: Iterable[ast.AST]) -> list[str]:
-    """Return the names that `variables_in` does, in an order that does not depend on the names."""
+    """Return the same names as `variables_in`, in the order in which a walk of the nodes meets
+    them."""
     names = (each.id for node in nodes for each in ast.walk(node) if isinstance(each, ast.Name))
     return [*dict.fromkeys(names)]
 
@@ -143,7 +159,8 @@ def _variable_set_by(node: ast.AST) -> str:
 
 
 def _deciding(node: ast.AST, branch: str, inner: ast.AST) -> list[ast.AST]:
-    """The parts of a node that decide whether `inner`, in one of its fields, takes effect."""
+    """Return the parts of a node that decide whether `inner`, which lies in its field `branch`,
+    runs."""
     match node, branch:
         case ast.If() | ast.IfExp() | ast.While(), "body" | "orelse":
             return [node.test]

@@ -1,8 +1,15 @@
-"""Finds the conversions that a release would skip, repeat or run out of order.
+"""Finds the *conversions* (upcasters and migrations) that a release would skip, repeat or run out
+of order.
 
-A judge accepts these releases, since its verdict may not depend on source. So `schema check` and
-`upgrade --check` report them. A certain repetition is an error, and so is a conversion that would
-overtake one of an earlier release, which screening refuses too.
+A cluster knows an upcaster only by its version, and a migration only by its name. If an author
+edits one that has already run, the edit never reaches the stored data. And a cluster that skips a
+release runs two releases' conversions at once, upcasters first, which may not be the order that the
+author has tested.
+
+The replicated verdict may not depend on source, so it accepts these releases, and `schema check`
+and `upgrade --check` report them. Most findings are warnings. A conversion that would certainly run
+twice is an error. So is one that would overtake a conversion of an earlier release, which
+screening.py refuses too.
 """
 
 from collections.abc import Collection, Iterator
@@ -27,7 +34,8 @@ from .conversion_history import (
 
 
 def release_findings(old: App, new: App, migrated: list[str]) -> list[Incompatibility]:
-    """What two builds show, once `new` has taken over and run the migrations in `migrated`."""
+    """Return the findings for two builds, once `new` has taken over and run the migrations in
+    `migrated`."""
     return [
         *changed_conversions(conversions_of(old), conversions_of(new)),
         *undeclared_order(new, migrated),
@@ -48,7 +56,8 @@ def _step_of(app: App, migration: str) -> Step:
 
 
 def changed_conversions(old: Conversions, new: Conversions) -> Iterator[Incompatibility]:
-    """Yield each step that has had its turn with other code."""
+    """Yield a finding for each conversion that has already run, and whose code has changed
+    since."""
     for step, was in old.items():
         now = new.get(step)
         if now is None or now.code in ("", was.code):
@@ -60,6 +69,7 @@ def changed_conversions(old: Conversions, new: Conversions) -> Iterator[Incompat
                 "it again. If it now has another result, add a migration for those clusters.",
             )
         elif was.code:
+            # These are the new upcasters of the same class, which is the kind and the id of a step.
             later = [new[each] for each in new if each[:2] == step[:2] and each not in old]
             yield _changed_upcaster(step, was, now, later)
 
@@ -96,7 +106,8 @@ def _missing_migrations(old: App, new: App) -> Iterator[Incompatibility]:
 def skipped_migrations(
     old: Schema, app: App, running: Collection[str]
 ) -> Iterator[Incompatibility]:
-    """Yield the migrations that the old build lacks, and that still do not run."""
+    """Yield a warning for each migration that the old build lacks, and that nevertheless does not
+    run."""
     for name in app.migrations:
         if name not in running and not has_step(old, _step_of(app, name)):
             yield _warning(
@@ -109,7 +120,7 @@ def skipped_migrations(
 def rerun_migrations(
     ids: Collection[str], app: App, running: Collection[str]
 ) -> Iterator[Incompatibility]:
-    """Yield the migrations that run although a log with these names has run them."""
+    """Yield a warning for each migration that runs although the log already knows its name."""
     for name in running:
         if name in ids:
             yield _warning(
@@ -123,8 +134,8 @@ def rerun_migrations(
 
 
 def undeclared_order(app: App, running: list[str]) -> Iterator[Incompatibility]:
-    """Yield the neighbors among these migrations whose order comes from neither `after=` nor their
-    places in one file."""
+    """Yield a warning for each two consecutive migrations whose order follows neither from `after=`
+    nor from their positions in one file."""
     declared = predecessors(app.migrations)
     for first, second in pairwise(running):
         here, there = (place_of(app.migrations[name].method.function) for name in (first, second))
@@ -141,8 +152,10 @@ def undeclared_order(app: App, running: list[str]) -> Iterator[Incompatibility]:
 def reordered_conversions(
     saved: Schema | None, active: Schema, app: App, running: Collection[str]
 ) -> Iterator[Incompatibility]:
-    """Yield the conversions of one actor class that a cluster with the `active` build gets in another
-    order than a cluster that has taken each `saved` release in turn. The App has the ids of `active`.
+    """Yield the conversions of one actor class that would run in an unexpected order.
+
+    The order on a cluster with the `active` build is compared with that on a cluster that has taken
+    each `saved` release in turn. The App has the ids of `active`.
     """
     dated = dated_conversions(saved, app.numbered(saved.get("ids", {})) if saved else app)
     by_name = {record.name: record for record in dated.values()}
@@ -171,8 +184,9 @@ def reordered_conversions(
 
 
 def overtaken_migrations(saved: Schema, app: App) -> Iterator[Incompatibility]:
-    """Yield each new conversion that would run ahead of saved migrations of the same actors, in a
-    cluster that gets them all at once. Nothing is said if such a cluster would refuse the build."""
+    """Yield a warning for each new conversion that would run ahead of earlier migrations of the
+    same actors, on a cluster that has skipped their release. There is none if such a cluster would
+    refuse the build anyway."""
     steps = dated_conversions(saved, app)
     added = [step for step in steps if not has_step(saved, step)]
     required = set(app.past_migrations)
@@ -206,9 +220,10 @@ def _classes_of(app: App, step: Step) -> set[int]:
 
 
 def _overtaking(ahead: Record, behind: Record, is_at_once: bool) -> str:
-    """The warning if other clusters may have run `behind` first; otherwise empty."""
+    """Return a warning if other clusters may have run `behind` before `ahead`, or else "".
+    `is_at_once` says that both run in this release."""
     if behind.from_version is not None and ahead.from_version is not None:
-        return ""  # Their versions order them.
+        return ""  # Both are upcasters, so their versions fix their order.
     if ahead.release > behind.release:
         origin = "which comes from an earlier release"
     elif ahead.release == behind.release and ahead.branch != behind.branch:

@@ -1,8 +1,10 @@
-"""What a saved schema remembers of each upcaster and migration, which together are *conversions*.
+"""Records in a saved schema what is known of each upcaster and migration, which together are called
+*conversions*.
 
-A cluster knows only that a version or a name has had its turn. These records add what the code was,
-and which `leftfold schema freeze` first saw it. They are listed under "conversions" in the entry of
-their class, so that independent branches change different lines of the file.
+A cluster knows only that the upcaster of some version, or the migration of some name, has run.
+These records add what the code was, and which `leftfold schema freeze` first saw it. They are
+listed under "conversions" in the entry of their class, so that independent branches change
+different lines of the file.
 """
 
 import inspect
@@ -26,7 +28,8 @@ KINDS = "actor", "message"
 
 
 class Step(NamedTuple):
-    """What a cluster knows a conversion by."""
+    """The identity by which a cluster knows a conversion: "actor" or "message", the class's id, and
+    for an upcaster its version. A migration is identified by its message class."""
 
     kind: str
     id: int
@@ -45,14 +48,15 @@ class Record(msgspec.Struct, frozen=True, omit_defaults=True):
     """A number that rises with each freeze that adds conversions; 0 if nothing is known of their
     order."""
     branch: str = ""
-    """Tells apart two freezes that took the same number, and that git has merged."""
+    """A hash of the conversions that the freeze has added. It tells apart two freezes that took the
+    same number on different git branches."""
 
 
 Conversions = dict[Step, Record]
 
 
 def conversions_of(app: App) -> Conversions:
-    """The App's conversions, in the order in which one release would run them all."""
+    """Return the App's conversions, in the order in which one release would run them all."""
     found = {
         Step(kind, id, version): Record(name, _code_of_upcaster(function), version)
         for kind, id, versions in classes_of(app)
@@ -64,7 +68,7 @@ def conversions_of(app: App) -> Conversions:
 
 
 def saved_conversions(schema: Schema) -> Conversions:
-    """The conversions that a saved schema lists. Raises ValueError if that part of it is
+    """Return the conversions that a saved schema lists. Raise ValueError if that part of it is
     damaged."""
     return {
         Step(kind, int(id), record.from_version): record
@@ -75,7 +79,8 @@ def saved_conversions(schema: Schema) -> Conversions:
 
 
 def dated_conversions(old: Schema | None, app: App) -> Conversions:
-    """The App's conversions with their releases. Those that `old` lacks form the next one."""
+    """Return the App's conversions with their release numbers. Those that the saved schema `old`
+    lacks get the next number."""
     conversions = conversions_of(app)
     if old is None:
         return conversions
@@ -91,7 +96,7 @@ def dated_conversions(old: Schema | None, app: App) -> Conversions:
 
 
 def has_step(schema: Schema, step: Step) -> bool:
-    """Whether the build with this schema is past this conversion."""
+    """Return whether the build with this schema is past this conversion."""
     body = schema[f"{step.kind}s"].get(str(step.id))
     return body is not None and (step.from_version is None or step.from_version < body["version"])
 
@@ -104,7 +109,8 @@ def record_conversions(schema: Schema, conversions: Conversions) -> None:
 
 
 def forget_conversions(schema: Schema) -> None:
-    """Leave the schema as leftfold 0.6.0 would have saved it."""
+    """Remove the records of conversions, which leaves the schema as leftfold 0.6.0 would have saved
+    it."""
     for kind in KINDS:
         for body in schema[f"{kind}s"].values():
             body.pop(KEY, None)
@@ -116,7 +122,8 @@ def _code_of_upcaster(upcaster: Any) -> str:
     functions = with_helpers([inspect.unwrap(upcaster)])
     try:
         bodies = [identity_of(source_of(function)) for function in functions]
-    except SyntaxError, TokenError:  # A lambda may begin in the middle of a statement.
+    # The source of a lambda may begin in the middle of a statement, and then does not parse.
+    except SyntaxError, TokenError:
         return ""
     values = (value for function in functions for value in values_named_by(function))
     constants = {ascii(value) for value in values if type(value) in (int, float, str, Decimal)}

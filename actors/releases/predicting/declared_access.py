@@ -1,6 +1,11 @@
-"""Who may call and receive what, as far as an App's code shows it. A saved schema has this under "access".
+"""Records who may call and receive what, as far as an App's code shows it. A saved schema has this
+record under the key "access".
 
-It is no part of `App.schema()`, whose hash names the build. access_changes.py compares two of them.
+The record is no part of `App.schema()`, whose hash names the build. access_changes.py compares the
+records of two builds, to warn of a release that widens access.
+
+An event's audience is *current* if it is decided when the event is read (`audience="current"`), and
+*stored* if it is decided when the event is emitted.
 """
 
 import ast
@@ -27,16 +32,18 @@ UNGUARDED, NOBODY = "no guard", "no client"
 Rule = tuple[str, str]
 """The `allow` and the `code` of a `Permission`."""
 WasCurrent = Callable[[int, int], bool]
-"""Takes an actor type and an event's id, and says whether a build has had `current` for them."""
+"""A function that takes an actor type and an event's id, and says whether any build has given those
+events a current audience."""
 
 
 class Permission(msgspec.Struct, frozen=True, omit_defaults=True):
     """Who may call one method, or receive one class's events of one kind."""
 
     allow: str
-    """A keyword, UNGUARDED or NOBODY; or else a function, as its lambda or its name."""
+    """A keyword such as "owner", or UNGUARDED or NOBODY. For a function, it is the lambda's source
+    or the function's name."""
     code: str = ""
-    """The digest of that function."""
+    """The digest of that function (guard_digests.py)."""
     web: bool = False
     redis: bool = False
     imports: bool = False
@@ -46,8 +53,9 @@ class Permission(msgspec.Struct, frozen=True, omit_defaults=True):
     current: bool = False
     """Whether the event goes to its current audience, rather than a stored one."""
     was_current: bool = False
-    """Whether that held only under an earlier build. Such events reach nobody while no function
-    applies, and return with the next one."""
+    """Whether the event had a current audience only under an earlier build. The events from that
+    time reach nobody while the class has no guard function, and become readable again with the next
+    one."""
 
 
 class Access(msgspec.Struct, frozen=True):
@@ -99,15 +107,19 @@ def _read_access(app: App) -> Access:
 
 
 def recorded_events(actor: ActorType, app: App) -> dict[type, int]:
-    """The events that a class names. A borrowed one has a guard of its own or names its receivers, so it
-    counts only if no class that names it shows that guard."""
+    """Return the events whose permissions are recorded for a class.
+
+    These are the events that its code names. It may also emit others (plain/shared_events.py),
+    which need a guard of their own or `to=`. One of those is recorded here only if it has a guard,
+    and no class names it.
+    """
     unnamed = unnamed_events(app.actor_types.values())
     guarded = {cls: id for cls, id in actor.emits.items() if cls in unnamed and event_guard(cls)}
     return actor.named_events | guarded
 
 
 def with_access(schema: Schema, app: App, was_current: WasCurrent) -> Schema:
-    """A copy of the App's schema that also records access."""
+    """Return a copy of the App's schema that also records access."""
     access, events = access_of(app), dict[str, Permission]()
     for actor in app.actor_types.values():
         for id in recorded_events(actor, app).values():
@@ -146,7 +158,7 @@ def calls_of(app: App) -> dict[int, Route]:
 
 
 def handlers_of(schema: Schema, app: App) -> Iterator[tuple[str, Route]]:
-    """The App's handlers, each with the name that it has in this schema."""
+    """Yield the App's handlers, each with the name that it has in this schema."""
     for id, route in (calls_of(app) | app.timers).items():
         yield name_of_call(schema, id), route
     for (actor_type, id), route in app.results.items():
@@ -208,7 +220,7 @@ def _of_event(actor: ActorType, event: type, rule: Rule, app: App) -> Permission
 
 
 def rule_of(guard: Guard | None, actor: ActorType, app: App) -> Rule:
-    """How a `Permission` records this guard."""
+    """Return the `allow` and the `code` with which a `Permission` records this guard."""
     if guard is None:
         return UNGUARDED, ""
     if not guard.is_function:

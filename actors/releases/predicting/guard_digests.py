@@ -1,8 +1,14 @@
-"""A digest of all the code and the constants that decide whom a guard function names.
+"""Computes a digest of all the code and the constants that decide whom a guard function admits, so
+that a release can tell whether the guard has changed.
 
-It covers the function's statements, the globals, imports, helpers and methods that these use, at any
-depth, and the defaults of the fields that they read. It leaves out comments, formatting, the names of
-parameters, the version of Python, and the code of libraries. Parts of a handler get a digest alike.
+The guard `lambda club: club.admins()` changes its meaning if `admins` is edited, although its own
+text stays. So the digest covers the function's statements, the globals, imports, helpers and
+methods that these use, at any depth, and the defaults of the fields that they read. It leaves out
+comments, formatting, the names of parameters, the version of Python, and the code of libraries. A
+handler's own checks of access get a digest in the same way.
+
+Types are not inferred. An attribute such as `.admins` is looked up in every class and module that
+the code leads to, so the digest may cover too much.
 """
 
 import ast
@@ -68,8 +74,8 @@ def digest_of(function: object, cls: type, app: App) -> str:
 
 
 def digest_of_excerpts(excerpts: list[Excerpt], app: App, packages: set[str]) -> str:
-    """Return the digest of parts of functions, without the names of local variables. Raises
-    whatever the app's values raise."""
+    """Return the digest of parts of functions, ignoring the names of local variables. This raises
+    whatever the app's values raise when they are described."""
     reach = _Reach(app, packages, [excerpt.cls for excerpt in excerpts])
     parts: list[str] = []
     for function, _, nodes in excerpts:
@@ -87,14 +93,15 @@ def digest_of_excerpts(excerpts: list[Excerpt], app: App, packages: set[str]) ->
 
 
 def own_packages(app: App, *functions: object) -> set[str]:
-    """The packages of the App's classes and of these functions."""
+    """Return the packages of the App's classes and of these functions."""
     actors = [actor.cls for actor in app.actor_types.values()]
     return packages_of([*functions, *actors]) - packages_of([Actor])
 
 
 def scope_of(function: FunctionType, packages: set[str]) -> Mapping[str, object]:
-    """What the names in a function refer to. This carries out its imports of the app's own modules, as
-    its first call would, so the modules of its build must be those that `import` finds."""
+    """Return what the names in a function refer to. This runs the function's imports of the app's
+    own modules, as its first call would. So the modules of its build must be those that `import`
+    finds."""
     definition, imported = definition_of(function), dict[str, object]()
     for node in ast.walk(definition) if definition else ():
         if isinstance(node, ast.Import | ast.ImportFrom) and _imports_own(node, packages):
@@ -115,7 +122,8 @@ def _digest(parts: list[str]) -> str:
 
 
 class _Reach:
-    """Describes values, and collects the attributes and their possible owners on the way."""
+    """A describer of values. As it goes, it collects the attribute names that the code uses, and
+    the classes and modules that may own them."""
 
     def __init__(self, app: App, packages: set[str], actors: list[type]) -> None:
         self._app, self._packages = app, packages
@@ -128,7 +136,8 @@ class _Reach:
         id."""
 
     def members(self) -> list[str]:
-        """Describe what the attributes may refer to, including those that this finds."""
+        """Describe what each collected attribute may refer to in each owner. Doing so may collect
+        more attributes and owners, so this repeats until none is left."""
         found: dict[tuple[int, str], list[str]] = {}
         while waiting := self._unvisited(found):
             for number, name in waiting:
@@ -141,6 +150,8 @@ class _Reach:
         return [(at, name) for at in numbers for name in names if (at, name) not in found]
 
     def _lookup(self, owner: Any, name: str) -> list[object]:
+        """Return what an attribute may refer to in one owner: an enum's member, the definitions in
+        the owner and its bases, and a field's default."""
         if isinstance(owner, EnumType) and name in owner.__members__:
             return [owner[name]]
         bases = getattr(owner, "__mro__", (owner,))
@@ -154,7 +165,7 @@ class _Reach:
         return [value for value in values if not isinstance(value, MemberDescriptorType)]
 
     def _records_in(self, owner: Any, name: str) -> list[type]:
-        """The classes of what a stored field may hold."""
+        """Return the classes that a stored field may hold."""
         is_stored = "__actor__" in vars(owner) or owner in self._app.shapes.classes
         if not is_stored or not is_record(owner) or name not in field_names(owner):
             return []
@@ -165,7 +176,8 @@ class _Reach:
         return [cls for member in members if (cls := class_of(member.info))]
 
     def _add_owner(self, owner: type | ModuleType) -> None:
-        """An actor's class brings its subclasses along, which may override its methods."""
+        """Add one of the app's classes or modules to the owners. An actor class brings its
+        subclasses along, since they may override its methods."""
         actors = (actor.cls for actor in self._app.actor_types.values())
         if owner not in self._owners and self._is_own(owner):
             self._owners.append(owner)
@@ -199,7 +211,8 @@ class _Reach:
         return ADDRESS.sub("", ascii(value))
 
     def _parts_of(self, value: Any) -> list[object] | None:
-        """What a container, a wrapper or an object of the app consists of; None for any other."""
+        """Return the parts of a container, a wrapper or an object of the app. Return None for any
+        other value."""
         cls = cast(type[Any], type(value))
         if isinstance(value, Enum):
             return [cls, value.name, value.value]
@@ -213,7 +226,7 @@ class _Reach:
             return [value.__func__, value.__self__]
         if isinstance(value, property | cached_property):
             return [value.fget if isinstance(value, property) else cast(Any, value).func]
-        if wrapped := getattr(value, "__wrapped__", None):  # A cache, or a static method.
+        if wrapped := getattr(value, "__wrapped__", None):  # This is a cache or a static method.
             return [wrapped]
         if cls.__module__ == "builtins" or not self._is_own(cls):
             return None

@@ -1,8 +1,14 @@
-"""What handlers decide about access: where they raise `Forbidden`, make a guarded call, or name `to=`.
+"""Finds the *decisions* that handlers make about access: where they raise `Forbidden`, make a
+guarded call, or name an event's receivers in `to=`.
 
-This follows a handler into the app's functions and methods that it calls, its decorators among them. A
-decision's digest covers its slices (code_slices.py) and all that they use (guard_digests.py), so an edit
-elsewhere in the handler does not change it.
+A release that removes `if caller != self.owner: raise Forbidden` widens access, although no
+`allow=` has changed. So each decision gets a digest, and access_changes.py compares the digests of
+two builds.
+
+The search follows a handler into the app's functions and methods that it calls, including its
+decorators. A *trail* is one chain of calls from the handler to a decision. The digest covers the
+statements along the trail on which the decision depends (code_slices.py), and all that those use
+(guard_digests.py), so an edit elsewhere in the handler does not change it.
 """
 
 import ast
@@ -26,7 +32,8 @@ from .code_slices import Slicer, variables_in
 from .guard_digests import UNKNOWN, Excerpt, digest_of_excerpts, own_packages, scope_of
 
 TRAILS_MAX = 1_000
-"""A function with more ways to a decision counts as unknown."""
+"""The most trails from one function. With more, the handler counts as code that cannot be
+followed."""
 NESTED_GUARD = "the guard of "
 BUILTIN_METHODS = frozenset(name for cls in (list, set, dict, deque, str) for name in dir(cls))
 
@@ -39,7 +46,8 @@ class Decision(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     to: str = ""
     """The expression in `to=`; empty for the event's usual audience."""
     through: str = ""
-    """The function that the handler calls for this, if it does not decide by itself."""
+    """The function that the handler calls to make this decision, or "" if the handler makes it
+    itself."""
     code: str = ""
     """The decision's digest; empty for an event that the handler never sends with `to=`."""
 
@@ -60,7 +68,7 @@ class _Code:
 
 
 class _Trail(NamedTuple):
-    """The way from a function to one decision."""
+    """A chain of calls from a function to one decision."""
 
     decision: Decision
     inputs: list[ast.AST]
@@ -74,7 +82,7 @@ class _TooManyTrails(Exception):
 
 
 class DecisionReader:
-    """Reads the handlers of one App."""
+    """A reader of the decisions in one App's handlers."""
 
     def __init__(self, app: App) -> None:
         self._app = app
@@ -112,7 +120,8 @@ class DecisionReader:
             if not event:
                 yield self._digested(trail, with_all_conditions=True)
             elif event in addressed:
-                # Among several ways to send one event, the conditions choose its receivers.
+                # If the handler sends this event in several places, the conditions around them
+                # choose its receivers, so all conditions count.
                 yield self._digested(trail, with_all_conditions=emits[event] > 1)
             else:
                 yield trail.decision
@@ -133,7 +142,8 @@ class DecisionReader:
         if not isinstance(function, FunctionType) or not self._is_own(function):
             return []
         if (function, cls) not in self._trails:
-            self._trails[function, cls] = []  # A recursive call adds nothing.
+            # Enter an empty result first, so that a recursive call adds nothing.
+            self._trails[function, cls] = []
             if definition := definition_of(function):
                 code = _Code(function, cls, definition, self._packages)
                 self._trails[function, cls] = [*self._trails_in(code)]
@@ -157,7 +167,8 @@ class DecisionReader:
                     yield _Trail(named, inputs, (*steps, (code, site)))
 
     def _guarded_queries(self, code: _Code, site: ast.Call) -> Iterator[str]:
-        """Yield the names of the guarded queries that a call may run without `guarded=`."""
+        """Yield the names of the queries with a guard that this call may run. A call that passes
+        `guarded=` is left to `_guarded_call`."""
         for value, _ in self._values_called(code, site.func):
             message = value.message if isinstance(value, _native.Method) else value
             route = self._routes.get(message) if isinstance(message, type) else None
@@ -167,7 +178,7 @@ class DecisionReader:
                     yield route.method.name
 
     def _callees(self, code: _Code, called: ast.expr) -> Iterator[tuple[FunctionType, type]]:
-        """The functions that a call may run, each with the class of its `self`."""
+        """Yield the functions that a call may run, each with the class of its `self`."""
         for value, cls in self._values_called(code, called):
             match value:
                 case FunctionType():
@@ -193,7 +204,8 @@ class DecisionReader:
         return [(inspect.getattr_static(cls, name), cls) for cls in classes]
 
     def _classes_of_receiver(self, code: _Code, called: ast.Attribute) -> list[type]:
-        """The classes that the code names for it, as in `Account.at(key)`; or else all that fit."""
+        """Return the classes that the receiver of a method call may have: those that the code names
+        for it, as in `Account.at(key)`, or else all that have such a method."""
         fitting = self._classes_with[called.attr]
         if ast.unparse(called.value) == "self" and code.cls in fitting:
             return [code.cls]
@@ -211,6 +223,7 @@ Found = tuple[Decision, list[ast.AST]]
 
 
 def _refusal(code: _Code, site: ast.AST) -> Found | None:
+    """Return the decision at this node, if it creates or raises `Forbidden`."""
     match site:
         case ast.Call(error) | ast.Raise(ast.expr() as error):
             value = code.value_of(error)
@@ -223,6 +236,7 @@ def _refusal(code: _Code, site: ast.AST) -> Found | None:
 
 
 def _guarded_call(site: ast.AST) -> Found | None:
+    """Return the decision at this node, if it is a call with `guarded=` that may be true."""
     guarded = _keyword(site, "guarded")
     if not isinstance(site, ast.Call) or not site.args or guarded is None:
         return None
@@ -230,12 +244,14 @@ def _guarded_call(site: ast.AST) -> Found | None:
         return None
     *key, message = site.args
     name = _name_of(message)
-    # Only by its name, or every edit of the method would change the digest.
+    # The called method counts only by its name. Otherwise every edit of it would change this
+    # digest.
     inputs: list[ast.AST] = [*key, ast.Constant(name), guarded]
     return Decision(check=f"{name}, guarded={ast.unparse(guarded)}"), inputs
 
 
 def _emit(code: _Code, site: ast.AST) -> Found | None:
+    """Return the decision at this node, if it emits an event."""
     match site:
         case ast.Call(ast.Attribute(_, "emit") | ast.Name("emit"), [event]):
             to = _keyword(site, "to")
@@ -257,7 +273,8 @@ def _name_of(message: ast.expr) -> str:
 
 
 def _inputs_of(call: ast.Call, callee: Excerpt) -> list[ast.AST]:
-    """A call's receiver and its arguments, except those that are known not to reach the excerpt."""
+    """Return the parts of a call that may affect the callee's excerpt: the receiver, and the
+    arguments except those that the excerpt is known not to use."""
     code = callee.function.__code__
     parameters = [*code.co_varnames[: code.co_argcount]]
     unused = set(parameters) - variables_in(callee.nodes)

@@ -1,5 +1,9 @@
-"""Completes the refusal of a strict build that is stopped before its entry, by screening or by a
-preparation. The author then learns of all reasons at once, as from the entry itself.
+"""Finds all reasons against a build that is refused before its log entry.
+
+Screening (screening.py) or the preparation of the state (converting/preparation.py) may stop a
+build at its first mistake. The author would fix that, deploy again, and only then meet the next. So
+this asks the *judge*, which would have decided at the entry, for everything else that it would
+refuse.
 """
 
 from collections.abc import Callable, Mapping
@@ -22,12 +26,13 @@ from ..judging.build_pair import BuildPair
 from ..judging.strict_judge import StrictJudge
 
 BATCH_ACTORS = 256
-"""How many actors are examined between two signs of life."""
+"""How many actors `search` examines between two calls of `on_batch`, with which the process shows
+that it is not stuck."""
 
 
 @frozen
 class RefusalReasons:
-    """Asks a judge about the state as it is now. Use it with the new build loaded."""
+    """A way to ask a judge about the state as it is now. Use it with the new build loaded."""
 
     builds: BuildPair
     state: State
@@ -36,8 +41,8 @@ class RefusalReasons:
     def of(
         cls, old: App, new: App, state: State, record: BuildRecord, load: LoadBuild | None
     ) -> RefusalReasons | None:
-        """Make the reasons for a release, or return None if its judge stops at the first reason.
-        Both Apps have the ids of the log."""
+        """Create an instance for a release, or return None under older rules, whose judge stops at
+        the first reason. Both Apps have the ids of the log."""
         rules = Rules(record.rules)
         if not (new.is_strict_under(rules) and compares_values(state, rules)):
             return None
@@ -49,18 +54,18 @@ class RefusalReasons:
         return cls(builds, state)
 
     def unconvertible_types(self) -> list[int]:
-        """The actor types whose class alone is a reason."""
+        """Return the actor types that the new build cannot take, whatever their actors hold."""
         return self._judge().unconvertible_types
 
     def new_checks(self) -> dict[int, ActorCheck]:
-        """The checks that a verdict needs, by actor type. They have examined no actor yet."""
+        """Return new checks for the actor types that a verdict needs examined."""
         judge = self._judge()
         hopeless = judge.unconvertible_types
         return {id: check for id, check in judge.checks.items() if id not in hopeless}
 
     def given(self, findings: Mapping[int, Any], broken_indexes: list[str] | None) -> str:
-        """The judge's refusal, if it has one. It examines no type that has `findings`, and no unique
-        index if it is told which are broken."""
+        """Return the judge's refusal, or "". The judge uses these `findings` instead of examining
+        their types again, and uses `broken_indexes` unless that is None."""
         try:
             self._judge().judge(findings, broken_indexes)
         except ActorsError as refused:
@@ -68,7 +73,8 @@ class RefusalReasons:
         return ""
 
     def search(self, on_batch: Callable[[], None]) -> str:
-        """The judge's refusal, if it has one. This examines all actors, and keeps no copy of them."""
+        """Examine all actors, without keeping a copy of them, and return the judge's refusal, or
+        ""."""
         checks = self.new_checks()
         for id, check in checks.items():
             stored = self.state.actors.get(id, Instances())

@@ -1,8 +1,11 @@
-"""What could prevent the rollback of a release, as far as the two schemas tell.
+"""Predicts what could prevent the rollback of a release, as far as the two schemas tell.
 
-This is judging/type_changes.py in reverse, over the actors and the inventory, and without any data.
-A schema shows that a class has a validator or a hook, but not what that accepts. So one that a release
-removes is noticed, and one that it only relaxes is not.
+If a release adds the field `Order.note`, a rollback would lose it, and so needs `--drop-values` as
+soon as an order has a note. To find such conditions, this compares the classes as a judge would for
+the switch from the new build to the old one (judging/type_changes.py). It covers the actors and all
+stored messages, but looks at no data. A schema shows that a class has a validator or a hook, but
+not what that accepts. So it is noticed if a release removes a validator, but not if it only relaxes
+one.
 """
 
 from collections.abc import Iterator
@@ -32,7 +35,7 @@ class Condition:
 
     when: str
     flag: str | None = None
-    """The option of `leftfold upgrade --back` that overcomes it, if there is one."""
+    """The option of `leftfold upgrade --back` that overcomes this condition, if there is one."""
     blocks: bool = True
     """If false, the rollback goes ahead, and `when` says with what loss."""
     loses: str = ""
@@ -46,9 +49,12 @@ class Condition:
 
 
 def full_schema(app: App) -> Schema:
-    """The App's schema, in which each actor lists the fields of its `unique` indexes, if any. An
-    actor whose keys are tuples or enums also has their `key_type`. A class with inverses names the
-    lowest version that they lead to, and a migration says whether it has one."""
+    """Return the App's schema, with the additions that a rollback depends on.
+
+    Each actor lists the fields of its unique indexes under "unique", and has a "key_type" if its
+    keys are tuples or enums. A class with inverses has the lowest version that they lead to under
+    "inverts_to". A migration with an inverse has "has_inverse".
+    """
     schema = app.schema()
     for id, actor in app.actor_types.items():
         indexes = cast(dict[str, DeclaredIndex], actor.indexes).values()
@@ -70,6 +76,8 @@ def _inverses_of(versions: Versions) -> Schema:
 
 
 def _is_inverted(active: Schema, previous: Schema) -> bool:
+    """Return whether a class's version has risen, and its inverses lead back to the previous
+    one."""
     return active.get("inverts_to", active["version"]) <= previous["version"] < active["version"]
 
 
@@ -107,8 +115,8 @@ def summary(conditions: list[Condition], old: Schema, new: Schema) -> str:
 
 
 def rollback_conditions(old: Schema, new: Schema) -> list[Condition]:
-    """The conditions for a return from `new` to `old`, with those that no flag overcomes first.
-    Both schemas come from `full_schema`."""
+    """Return the conditions for a rollback from `new` to `old`, beginning with those that no flag
+    overcomes. Both schemas come from `full_schema`."""
     previous = StoredClasses(old)
     active = StoredClasses(new)
     conditions = [*_of_actors(active, previous), *_of_messages(active, previous)]
@@ -157,7 +165,7 @@ def _of_actors(active: StoredClasses, previous: StoredClasses) -> Iterator[Condi
 
 
 def _of_keys(active: Schema, previous: Schema) -> Iterator[Condition]:
-    if "key_type" in previous:  # A file of 0.3.0 lacks it, whatever the keys were.
+    if "key_type" in previous:  # A file of leftfold 0.3.0 lacks this key, whatever the type was.
         for risk in sorted(key_risks(active, previous)):
             yield Condition(f"while an actor of {active['name']} {_has(risk)}")
 
@@ -187,7 +195,8 @@ def _of_removed_fields(changes: TypeChanges) -> Iterator[Condition]:
 
 
 def _risks(changes: TypeChanges) -> set[Problem]:
-    """The risks of the types, and those of the checks that only the old build makes."""
+    """Return the risks of the changed types, and those of the validators and hooks that only the
+    previous build has."""
     risks = set(changes.risks)
     for active, previous in changes.class_pairs:
         heirs = heirs_of(previous.body, active.body)
@@ -204,7 +213,9 @@ def _risks(changes: TypeChanges) -> set[Problem]:
 def _of_messages(active: StoredClasses, previous: StoredClasses) -> Iterator[Condition]:
     parts = {part: part.classes(active.schema) for part in PARTS if part.stake is not Stake.SPARE}
     events = {id for actor in active.schema["actors"].values() for id in actor["emits"]}
-    parts[EFFECTS] -= events - effect_classes(active.schema)  # An event is rarely also a result.
+    # A schema does not say which classes are results of effects. An event rarely is one, so leave
+    # those out.
+    parts[EFFECTS] -= events - effect_classes(active.schema)
     new_messages: dict[tuple[str, str | None], list[str]] = {}
     for id, message in active.schema["messages"].items():
         if _is_inverted(message, previous.schema["messages"].get(id, message)):

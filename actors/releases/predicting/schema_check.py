@@ -1,7 +1,9 @@
-"""The verdict on a release, as far as it follows from a saved schema and the new code.
+"""Predicts the verdict on a release from a saved schema and the new code alone, for
+`leftfold schema check`.
 
 A schema says nothing about the data, so every class, field and timer counts as being in use, and
-upcasters are tried on samples. Each error says what settles it.
+upcasters are tried on samples. Each error says how to fix it. To *freeze* a schema is to save it
+beside the code.
 
 A saved schema has three keys besides those of `full_schema`: "migrations", with an `AppliedMigration`
 by name, the App's "past_migrations", and its "access". conversion_history.py adds a key to the classes.
@@ -53,7 +55,8 @@ SAVED_NAME = "schema.json"
 
 
 def to_freeze(old: Schema | None, app: App) -> Schema:
-    """The App's schema in the form to save, which remembers what `old` does."""
+    """Return the App's schema in the form to save, including the history that the saved schema
+    `old` has."""
     schema = with_access(kept(old, full_schema(app)), app, current_in(old))
     own = {name: described(app, route) for name, route in app.migrations.items()}
     if migrations := applied_migrations(old or {}) | own:
@@ -65,8 +68,8 @@ def to_freeze(old: Schema | None, app: App) -> Schema:
 
 
 def is_frozen(old: Schema, app: App) -> bool:
-    """Whether the saved schema is that of the App. One from before conversions or access were
-    recorded still counts."""
+    """Return whether the saved schema is that of the App. A file from before conversions or access
+    were recorded is compared without them."""
     schema = to_freeze(old, app)
     if not saved_conversions(old):
         forget_conversions(schema)
@@ -76,12 +79,13 @@ def is_frozen(old: Schema, app: App) -> bool:
 
 
 def applied_migrations(schema: Schema) -> dict[str, AppliedMigration]:
-    """The migrations that a saved schema lists. Raises ValueError if that part of it is damaged."""
+    """Return the migrations that a saved schema lists. Raise ValueError if that part of it is
+    damaged."""
     return msgspec.convert(schema.get("migrations", {}), dict[str, AppliedMigration])
 
 
 def check_saved(schema: Schema) -> None:
-    """Raises ValueError if one of the keys that `to_freeze` adds is damaged."""
+    """Raise ValueError if one of the keys that `to_freeze` adds is damaged."""
     applied_migrations(schema)
     saved_conversions(schema)
     saved_access(schema)
@@ -89,13 +93,15 @@ def check_saved(schema: Schema) -> None:
 
 
 def findings_for(old: Schema, app: App) -> list[Incompatibility]:
-    """What a cluster with the saved schema would make of this App, which has that schema's ids."""
+    """Return the errors and warnings for deploying this App to a cluster with the saved schema. The
+    App has that schema's ids."""
     findings = _refusals(old, app)
     findings = (with_rename_kept(finding, old, app.shared_schema()) for finding in findings)
     return [*findings, *_changed_keys(old, full_schema(app)), *_conversion_findings(old, app)]
 
 
 def _refusals(old: Schema, app: App) -> Iterator[Incompatibility]:
+    """Yield the findings for which a cluster could refuse the build."""
     changes = list(_changed_types(old, app))
     unnamed = list(_unnamed_problems(old, app))
     yield from (_with_reinterprets(each, unnamed) for each in changes)
@@ -129,7 +135,8 @@ def _refusals(old: Schema, app: App) -> Iterator[Incompatibility]:
 
 
 def _changed_types(old: Schema, app: App) -> Iterator[Incompatibility]:
-    """The comparison of the two schemas, apart from lost fields and from all that the App names."""
+    """Yield the differences between the two schemas. Lost fields are left to `_unnamed_problems`,
+    and whatever the App declares as removed is skipped."""
     new = app.shared_schema()
     movable = TIMERS.classes(old) if app.migrations_after(old.get("ids", {})) else set[int]()
     for finding in compare(old, new):
@@ -152,7 +159,8 @@ def _changed_types(old: Schema, app: App) -> Iterator[Incompatibility]:
             remedy = f"To remove it, write {removal_of(name, new)}."
             yield evolve(finding, sentence=f"{finding.sentence} {remedy}")
         elif finding.kind == "message" and finding.id in movable:
-            yield evolve(finding, breaks=False)  # A new migration may take these timers.
+            # A new migration may take these timers, so this is only a warning.
+            yield evolve(finding, breaks=False)
         else:
             yield finding
 
@@ -160,7 +168,8 @@ def _changed_types(old: Schema, app: App) -> Iterator[Incompatibility]:
 def _with_reinterprets(
     finding: Incompatibility, unnamed: list[tuple[str, int, Problem]]
 ) -> Incompatibility:
-    """Complete the advice to add an upcaster, if that will have to name fields."""
+    """Extend the advice to add an upcaster, if that upcaster will have to list fields in
+    `reinterprets`."""
     misread = {
         f'"{problem.subject}"'
         for kind, id, problem in unnamed
@@ -175,7 +184,8 @@ def _with_reinterprets(
 
 
 def _missing_name(finding: Incompatibility, old: Schema, app: App) -> str:
-    """The name in `removed` for the class, method or member whose absence this finding reports."""
+    """Return the name that `removed` must list for the missing class, method or member that this
+    finding reports. Return "" for any other finding."""
     was = old[f"{finding.kind}s"].get(str(finding.id))
     if finding.lost_member or was is None:
         return finding.lost_member
@@ -191,7 +201,8 @@ def _missing_name(finding: Incompatibility, old: Schema, app: App) -> str:
 
 def _is_missing_effect(id: int, old: Schema, app: App) -> bool:
     is_missing = id not in app.messages and id in effect_classes(old)
-    return is_missing and "taken" not in old["messages"][str(id)]  # That is a posted command.
+    # A message that a method takes is a posted command, and no effect.
+    return is_missing and "taken" not in old["messages"][str(id)]
 
 
 def _unnamed_problems(old: Schema, app: App) -> Iterator[tuple[str, int, Problem]]:
@@ -212,7 +223,8 @@ def _unnamed_problems(old: Schema, app: App) -> Iterator[tuple[str, int, Problem
         if change.declared.is_upcast:
             for sample, upcast in upcast_samples(old, was.body, versions):
                 found = change.problems_after(sample, [upcast])
-                # The made-up keys of a sample's dicts may have ended up as fields.
+                # Ignore unknown fields, since the made-up keys of a sample's dicts may have ended
+                # up as fields.
                 problems.update(each for each in found if each.change != UNKNOWN)
         for problem in sorted(problems):
             if not problem.is_named and (problem.is_loss or problem.harm is Harm.MISREAD):
@@ -262,7 +274,8 @@ def _conversion_findings(old: Schema, app: App) -> Iterator[Incompatibility]:
     yield from reordered_conversions(old, old, app, running)
     yield from overtaken_migrations(old, app)
     undeclared = [name for name in returning if not mark_of(app.migrations[name]).on_return]
-    # A cluster skips a past one, unless something that was removed returns with it.
+    # A cluster skips a returning migration that was listed as past, unless something that was
+    # removed returns with it.
     skipped = () if _gains_fields(old, app) else old.get("past_migrations", ())
     refused = [name for name in undeclared if name not in skipped]
     for name in refused:
@@ -272,12 +285,14 @@ def _conversion_findings(old: Schema, app: App) -> Iterator[Incompatibility]:
 
 
 def _gains_fields(old: Schema, app: App) -> bool:
-    """A saved schema does not list what was removed, so any new field or class may be returning."""
+    """Return whether the App has a field or a class that the saved schema lacks. That schema does
+    not list what was removed, so any of them may be returning."""
     reverse = compare(app.shared_schema(), old)
     return any(each.kind == "actor" and (each.lost_field or each.breaks) for each in reverse)
 
 
 def _returning(old: Schema, app: App) -> list[str]:
+    """Return the migrations that the saved build lacks, although an earlier build had them."""
     new = set(app.migrations_after(old.get("ids", {}))).difference(old.get("past_migrations", ()))
     routes = app.migrations.items()
     return [
@@ -288,6 +303,8 @@ def _returning(old: Schema, app: App) -> list[str]:
 
 
 def _unmet_requirements(old: Schema, app: App) -> Iterator[Incompatibility]:
+    """Yield an error for each migration that the App relies on, and that the saved schema does not
+    know."""
     required = [("app", 0, "The App", name) for name in app.past_migrations]
     for kind, id, versions in classes_of(app):
         if was := old[f"{kind}s"].get(str(id)):
@@ -304,7 +321,8 @@ def _unmet_requirements(old: Schema, app: App) -> Iterator[Incompatibility]:
 
 
 def _overtaking_migrations(old: Schema, app: App) -> Iterator[Incompatibility]:
-    """Only a cluster knows whether a migration starts a job, so these are warnings."""
+    """Yield a warning for each new migration that follows one which may start a job. Only a cluster
+    knows whether it does, so these are no errors."""
     backfills: list[str] = []
     for name in app.migrations_after(old.get("ids", {})):
         route = app.migrations[name]

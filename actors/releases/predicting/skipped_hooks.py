@@ -1,7 +1,11 @@
 """Finds a new field that will keep its default, although a hook assigns it.
 
-A hook does not overwrite the stored value of a field with `init=False` (fields/hooks.py). In a stored
-message, and in a class that was renamed, it cannot tell such a value from a new field's default.
+Suppose that a release adds `total: int = field(init=False, default=0)`, and that `__post_init__`
+computes it. When an object is loaded, its hook is not allowed to overwrite the stored value of such
+a field (fields/hooks.py). In a stored message, and in a class that was renamed, loading cannot tell
+a stored value from the new field's default. So `total` would stay 0.
+
+This reads the hook's bytecode, to see whether it assigns the field before it reads it.
 """
 
 import dis
@@ -45,13 +49,13 @@ class SkippedField(NamedTuple):
 
 
 def skipped_hook_mistakes(builds: BuildPair, state: State) -> list[str]:
-    """The reasons to refuse this release, given the state before it."""
+    """Return the reasons to refuse this release, given the state before it."""
     fields = _skipped_fields(builds, state) or []
     return [f"in {field}" for field in fields if not field.is_doubtful]
 
 
 def skipped_hook_warnings(builds: BuildPair, state: State) -> list[str]:
-    """The warnings for a release that was not refused, or for a rollback."""
+    """Return the warnings for a release that was not refused, or for a rollback."""
     if (fields := _skipped_fields(builds, state)) is None:
         return ["leftfold could not check whether hooks will fill this release's new fields."]
     return [f"In {field}." for field in fields]
@@ -99,8 +103,8 @@ def _in_renamed_classes(builds: BuildPair, state: State) -> Iterator[SkippedFiel
 def _added_fields(
     old: StoredClass, new: StoredClass, is_upcast: bool
 ) -> Iterator[tuple[str, bool]]:
-    """The new fields with `init=False` that the hook seems to assign before it reads them, each
-    with its `is_doubtful`."""
+    """Yield the new fields with `init=False` that the hook seems to assign before it reads them,
+    each with its `is_doubtful`."""
     stored = {name for field in old.body["fields"] for name in names_of(field)}
     added = [field["name"] for field in new.body["fields"] if stored.isdisjoint(names_of(field))]
     hook = hook_of(new.cls) if added and "hooks" in new.body else None
@@ -133,7 +137,8 @@ def _instructions_of(
 
 
 def _is_assignment(code: list[dis.Instruction], at: int) -> bool:
-    """Whether this use of a field assigns it a value that does not depend on the field."""
+    """Return whether the instruction at `at` assigns the field a value that does not depend on the
+    field."""
     if code[at].opname == "STORE_ATTR":
         return True
     before = code[:at][-SETTER_DISTANCE_MAX:]

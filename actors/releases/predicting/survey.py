@@ -1,8 +1,9 @@
-"""Finds out whether an operator's switch would be refused without consent, before the state is converted.
+"""Forecasts whether a switch of builds that an operator has asked for would be refused without
+consent to lose values. The operator can then be told before the state has been converted.
 
-To examine an actor takes a fraction of the time to convert it. So a preparation begins with this pass,
-in slices of its own. The result is only a forecast: commands change actors meanwhile, and the entry has
-the verdict.
+To examine an actor takes a fraction of the time to convert it. So the preparation for the switch
+(converting/preparation.py) begins with this *survey*, in slices between log entries. The result is
+only a forecast: commands change actors meanwhile, and the verdict is given at the switch.
 """
 
 from collections.abc import Callable, Mapping
@@ -18,14 +19,14 @@ from .refusal_reasons import RefusalReasons
 
 @define(eq=False)
 class _Walk:
-    """Examines the actors of one type, in their order of creation."""
+    """A pass that examines the actors of one type, in their order of creation."""
 
     check: ActorCheck
     source: Instances
     shape: _native.Shape
     left: int
-    """How many actors are still to be examined at most, so that the walk ends while commands create
-    more."""
+    """The most actors that are still to be examined. Without this limit, the pass might never end
+    while commands create more."""
     is_complete: bool = True
     """False if the walk has passed over some actors."""
     _latest: Instances = Factory(Instances)
@@ -33,7 +34,8 @@ class _Walk:
 
     def step(self) -> int:
         """Examine a few more actors, and return their cost."""
-        # A key that was deleted and is in use again has moved to the end.
+        # Resume after the last actor of the previous step that still exists. One that was deleted
+        # and created again does not count, since its key has moved to the end.
         kept = [key for key, actor in self._latest.items() if self.source.get(key) is actor]
         if self._latest and not kept:
             self.is_complete, self.left = False, 0
@@ -41,7 +43,9 @@ class _Walk:
         batch, cost = Instances(), 0
         for key in _native.keys_after(self.source, kept[-1] if kept else None, STEP_MIN):
             values = _native.count_values(self.shape, self.source[key], HUGE_VALUES)
-            if values >= HUGE_VALUES:  # Clients would have to wait for it twice.
+            # Give up at a huge actor: clients would have to wait for it here, and again at the
+            # switch.
+            if values >= HUGE_VALUES:
                 self.is_complete, self.left = False, 0
                 return cost
             batch[key] = self.source[key]
@@ -63,7 +67,8 @@ class _Walk:
 
 
 class Survey:
-    """Covers the types that need not be converted to be judged. Use it with the new build loaded."""
+    """A survey of the actor types that can be judged without converting them. Use it with the new
+    build loaded."""
 
     def __init__(self, reasons: RefusalReasons) -> None:
         self._reasons = reasons
@@ -80,7 +85,7 @@ class Survey:
         return sum(walk.left for walk in self._walks.values())
 
     def advance(self, budget: int, is_late: Callable[[], bool]) -> int:
-        """Examine about this many actors, or fewer if time runs out. Returns the unused budget."""
+        """Examine about `budget` actors, or fewer if time runs out. Return the unused budget."""
         for walk in self._walks.values():
             while walk.left and budget > 0:
                 budget -= walk.step()
@@ -89,8 +94,11 @@ class Survey:
         return budget
 
     def forecast(self, converted: Mapping[int, Findings]) -> str:
-        """The refusal, given the findings about the other types. It is empty unless the actors are
-        a reason, and unless it names all that an operator's consent would drop."""
+        """Return the forecast refusal, given the findings about the types that have been converted.
+
+        Return "" if the actors give no reason for one. Also return "" if some actors were skipped,
+        since the text has to name everything that an operator's consent would drop.
+        """
         if not all(walk.is_complete for walk in self._walks.values()):
             return ""
         findings = {**converted, **{id: walk.findings() for id, walk in self._walks.items()}}
@@ -98,5 +106,7 @@ class Survey:
         lost_classes = builds.old.actor_types.keys() - builds.new.actor_types.keys()
         tables = (table for each in findings.values() for table in each.tables)
         if not (any(tables) or any(map(actors.get, lost_classes))):
-            return ""  # The judge would pause for the stored messages, as it does at the switch.
+            # Asking the judge only about the stored messages would make clients wait, and the
+            # switch does that anyway.
+            return ""
         return self._reasons.given(findings, broken_indexes=[])
