@@ -122,6 +122,8 @@ class PreparedCall:
     method: str
     is_query: bool = False
     is_internal: bool = False
+    unbuilt_arguments: list[str] | None = None
+    """The arguments as typed, if the sender has to build them. The command's body is then empty."""
 
 
 @system_message(104, since=8)
@@ -131,6 +133,10 @@ class PrepareCall(Command[PreparedCall]):
     words: list[str]
     has_key: bool = True
     """Whether the words include a key. They do not for a job."""
+    builds_models: bool = False
+    """Whether the sender builds the arguments of a method that takes a pydantic class. A validator
+    may be slow, or draw a salt, so it does not belong in the logic process. Only the tools of 0.12.0
+    leave this out."""
 
 
 @system_message()

@@ -3,6 +3,7 @@
 import json
 
 from leftfold import Rejected
+from leftfold.actors.machine.requests.terminal_queries import with_arguments
 from leftfold.actors.message import message_version
 from leftfold.actors.protocol.slot_layout import REPLY, EntryKind, SlotType, pack_command, padded
 from leftfold.actors.schema.routes import encode_body
@@ -31,8 +32,13 @@ def send(fold, wrapper):
     return fold.ask_system(requests.ShowReply(id, version, reply[REPLY.size : length])).text
 
 
+def prepare_call(fold, *words):
+    prepared = fold.ask_system(requests.PrepareCall([*words], builds_models=True))
+    return prepared if prepared.unbuilt_arguments is None else with_arguments(prepared, fold.app)
+
+
 def call_text(fold, *words, caller="", reason=""):
-    prepared = fold.ask_system(requests.PrepareCall([*words]))
+    prepared = prepare_call(fold, *words)
     if reason:
         why = requests.Attribution(f"call {prepared.method}", "ann@desk", reason)
         return send(fold, requests.CallAsOperator(why, caller, prepared.command))

@@ -1,8 +1,11 @@
-"""`leftfold call`: sends one command or query, whose types the cluster supplies."""
+"""`leftfold call`: sends one command or query, whose types the cluster supplies.
+
+Only a method that takes a pydantic class needs the app's code, since its validators run here.
+"""
 
 import json as json_module
 from collections.abc import Generator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from itertools import groupby
 from typing import Annotated
 
@@ -22,15 +25,26 @@ from ...actors.system_messages.operator_requests import (
 )
 from ...actors.system_messages.system_requests import NO_KEY
 from ...runtime.errors import OperatorError
-from ..replicas.find_cluster import find_cluster
-from ..replicas.operator_client import OperatorClient, attribution, operator_client, print_json
+from ...runtime.replica.identity import load_identity
+from ...runtime.replica.settings_file import SettingsFile
+from ..replicas.find_cluster import Target, find_cluster
+from ..replicas.operator_client import (
+    OperatorClient,
+    attribution,
+    operator_client,
+    print_json,
+    reading_typed_text,
+)
 from ..terminal.spellings import Directory
+lazy from ...actors.machine.requests.terminal_queries import with_arguments
+lazy from ...runtime.builds.load_app import load_app
 
 
 def call(
     *words: Annotated[str, Parameter(name="CLASS KEY METHOD NAME=VALUE")],
     directory: Directory = None,
     connect: str | None = None,
+    app: str | None = None,
     caller: str = "",
     each: bool = False,
     reason: str = "",
@@ -42,6 +56,7 @@ def call(
     cents=5` a function. Without a method, it lists those of the class, or of the whole app.
     Values are JSON as `leftfold state` prints it; a string needs no quotes.
 
+    If the method takes a pydantic model, this command imports the app and runs the validators.
     An internal command and `--each` need an operator's token and `--reason`.
 
     Parameters
@@ -52,6 +67,9 @@ def call(
         The data directory of a replica, or of `leftfold up`. Default: the project's.
     connect
         Connect to the replicas at these addresses instead: HOST:PORT, separated by commas.
+    app
+        The app to import for a pydantic model, as module:attribute. Default: that of the data
+        directory, or else of the project.
     caller
         The user to call as, for `allow=` checks and `context.caller`.
     each
@@ -62,9 +80,11 @@ def call(
     json
         Print the reply as one line of JSON. When listing methods, print the list as JSON.
     """
-    connect = find_cluster(directory, connect).address_list(changes=True)
-    with operator_client(connect) as client, _naming_the_option(caller):
-        prepared = client.prepare(PrepareCall([*words], has_key=not each))
+    target = find_cluster(directory, connect)
+    with operator_client(target.address_list(changes=True)) as client, _naming_the_option(caller):
+        prepared = client.prepare(PrepareCall([*words], has_key=not each, builds_models=True))
+        if prepared.unbuilt_arguments is not None:
+            prepared = _validated(prepared, app or _app_name(target))
         if prepared.command is None:
             _list(_methods(client, prepared.method), json)
         elif each:
@@ -78,6 +98,27 @@ def call(
             print_json(client.query_encoded(prepared.command, caller), is_compact=json)
         else:
             client.print_reply(_send(client, prepared, caller, reason), is_compact=json)
+
+
+def _app_name(target: Target) -> str:
+    """Return the name of the cluster's app, or "" if nothing on this machine has it."""
+    if not target.connect:
+        with suppress(OperatorError):
+            return load_identity(target.one_replica().directory).app
+    return str(SettingsFile.find().table("run").get("app", ""))
+
+
+def _validated(prepared: PreparedCall, app_name: str) -> PreparedCall:
+    """Build the arguments of a method that takes a pydantic class."""
+    need = f"{prepared.method} takes a pydantic class, whose validators run in this command"
+    if not app_name:
+        raise OperatorError(f"{need}: name the app, as in --app shop:app.")
+    try:
+        app = load_app(app_name)
+    except OperatorError as error:
+        raise OperatorError(f"{need}, so run it in the app's directory. {error}") from None
+    with reading_typed_text():
+        return with_arguments(prepared, app)
 
 
 @contextmanager

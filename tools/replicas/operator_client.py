@@ -61,10 +61,8 @@ class OperatorClient(SystemClient):
 
     def prepare(self, request: Command[R]) -> R:
         """Have the cluster read what the operator has typed. A mistake in it is no rejection."""
-        try:
+        with reading_typed_text():
             return self.query(NO_KEY, request)
-        except Rejected as mistake:
-            raise OperatorError(_sentence(mistake.reason)) from None
 
     def query_encoded(self, query: EncodedCommand, caller: str) -> Json:
         """The answer to a query."""
@@ -111,6 +109,15 @@ def print_json(shown: Json, *, is_compact: bool) -> None:
     text = zlib.decompress(shown.compressed) if shown.compressed else shown.text.encode()
     text = text if is_compact else msgspec.json.format(text, indent=2)
     print(json_for_terminals(text).decode())
+
+
+@contextmanager
+def reading_typed_text() -> Generator[None]:
+    """Report a rejection as a mistake in what the operator has typed."""
+    try:
+        yield
+    except Rejected as mistake:
+        raise OperatorError(_sentence(mistake.reason)) from None
 
 
 def _sentence(text: str) -> str:

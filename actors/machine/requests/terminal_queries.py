@@ -1,7 +1,8 @@
 """Turns what an operator has typed into commands and corrections, by the active build's types.
 
 These are queries, so nothing here is replicated, and a release may read or word things otherwise.
-Values are JSON as `leftfold state` prints it, and a string needs no quotes.
+Values are JSON as `leftfold state` prints it, and a string needs no quotes. `leftfold call` builds
+pydantic's classes in its own process, with `with_arguments`.
 """
 
 import difflib
@@ -15,7 +16,7 @@ from itertools import chain, islice
 from typing import Any
 
 import msgspec
-from attrs import define
+from attrs import define, evolve
 from msgspec import inspect
 
 from ...app import App
@@ -27,6 +28,7 @@ from ...codec.json_input import (
     from_plain,
     type_info,
 )
+from ...codec.json_values import STATE, to_plain
 from ...codec.parser_limits import describe_with_limit, too_deep, with_digit_limit
 from ...codec.records import is_record
 from ...codec.shown_values import read_shown
@@ -35,8 +37,9 @@ from ...codec.unfolding import OPEN, TooManyValues, holds_objects, may_be_in_gra
 from ...codec.unknown_fields import unknown_field
 from ...errors import Rejected
 from ...fields.arguments import built_from_plain, check_validated
-from ...fields.constructors import constructor_of, needs_constructors
+from ...fields.constructors import constructor_of, needs_constructors, pydantic_classes
 from ...fields.hooks import DataOrigin, decoding_from
+from ...fields.tuple_enums import tuple_enum_in
 from ...limits import ANSWER_BYTES_MAX
 from ...machine_state.state import State
 from ...message import is_boxed
@@ -78,7 +81,7 @@ class TerminalQueries:
             _short_name(route): route for route in self._routes() if route.actor.is_keyless
         }
         if first in functions and first not in self._actors():
-            return _prepared(functions[first], NO_KEY, rest)
+            return _prepared(functions[first], NO_KEY, rest, request)
         if not first:
             return requests.PreparedCall(None, "")
         actor = self.actor_named(first, functions)
@@ -94,7 +97,7 @@ class TerminalQueries:
             raise Rejected(
                 f"{actor.name} has no command or query {rest[0]}{_hint(rest[0], routes)}"
             )
-        return _prepared(route, key, rest[1:])
+        return _prepared(route, key, rest[1:], request)
 
     def show_reply(self, request: requests.ShowReply) -> requests.Json:
         """A reply as JSON."""
@@ -102,7 +105,7 @@ class TerminalQueries:
             reply = self.app.decode(request.message_id, request.body, request.version)
         except Exception as error:  # noqa: BLE001 (a validator may raise anything)
             raise Rejected(describe_with_limit(error)) from None
-        text = _json(reply, _reply_type(self.app.messages.get(request.message_id)))
+        text = _json_in_message(reply, _reply_type(self.app.messages.get(request.message_id)))
         if len(encoded := text.encode()) > ANSWER_BYTES_MAX // 2:
             return requests.Json("", zlib.compress(encoded, 1))
         return requests.Json(text)
@@ -213,6 +216,12 @@ def _json(value: object, info: inspect.Type) -> str:
     return msgspec.json.encode(to_state(value, info)).decode()
 
 
+def _json_in_message(value: object, info: inspect.Type) -> str:
+    """Show a member of an enum of tuples by its value, as `call` takes it. Only the state names it."""
+    is_member = value is not None and tuple_enum_in(info)
+    return msgspec.json.encode(to_plain(value, STATE)).decode() if is_member else _json(value, info)
+
+
 def _type_text(info: inspect.Type) -> str:
     return text_of(Description().type(info))
 
@@ -292,9 +301,39 @@ def _reply_type(cls: type | None) -> inspect.Type:
     return _fields(cls)["value"].type if is_boxed(cls) else inspect.type_info(cls)
 
 
-def _prepared(route: Route, key: bytes, arguments: list[str]) -> requests.PreparedCall:
-    """Build a call from its arguments as typed. An argument without a name fills the next
-    parameter."""
+def _prepared(
+    route: Route, key: bytes, arguments: list[str], request: requests.PrepareCall
+) -> requests.PreparedCall:
+    """Address a call, and build its arguments unless that is left to the sender."""
+    method = route.method
+    key_type: Any = route.actor.key.__name__
+    command = EncodedCommand(key_type, key, route.message_id, route.versions.current, b"")
+    is_query = method.kind == "query"
+    call = requests.PreparedCall(command, method.name, is_query, method.internal, arguments)
+    if request.builds_models and pydantic_classes(route.message):
+        return call
+    return _built(call, route)
+
+
+def with_arguments(call: requests.PreparedCall, app: App) -> requests.PreparedCall:
+    """Build the arguments that a replica has left to the sender, with the sender's copy of the app.
+    Raises Rejected."""
+    routes = *app.commands.values(), *app.queries.values()
+    route = next((route for route in routes if route.method.name == call.method), None)
+    if route is None:
+        raise Rejected(f"the app here has no {call.method}: use the code that the cluster runs")
+    return _built(call, route)
+
+
+def _built(call: requests.PreparedCall, route: Route) -> requests.PreparedCall:
+    assert call.command is not None and call.unbuilt_arguments is not None
+    body = _body_of(route, _values_of(route, call.unbuilt_arguments))
+    command = evolve(call.command, version=route.versions.current, body=body)
+    return evolve(call, command=command, unbuilt_arguments=None)
+
+
+def _values_of(route: Route, arguments: list[str]) -> dict[str, Any]:
+    """Read the arguments as typed. An argument without a name fills the next parameter."""
     fields, method = _fields(route.message), route.method
     values: dict[str, Any] = {}
     for argument in arguments:
@@ -311,10 +350,7 @@ def _prepared(route: Route, key: bytes, arguments: list[str]) -> requests.Prepar
         values[name] = first_fitting(_readings(text, info), info, name, built_from_plain)
     if missing := [name for name, field in fields.items() if field.required and name not in values]:
         raise Rejected(f"{_usage(route)} needs {', '.join(missing)}")
-    key_type: Any = route.actor.key.__name__
-    body = _body_of(route, values)
-    command = EncodedCommand(key_type, key, route.message_id, route.versions.current, body)
-    return requests.PreparedCall(command, method.name, method.kind == "query", method.internal)
+    return values
 
 
 def _body_of(route: Route, values: dict[str, Any]) -> bytes:
@@ -343,7 +379,7 @@ def _default_text(field: inspect.Field) -> str:
         return ""
     if field.default is msgspec.NODEFAULT:
         return " = ..."
-    return f" = {_json(field.default, field.type)}"
+    return f" = {_json_in_message(field.default, field.type)}"
 
 
 def _usage(route: Route) -> str:

@@ -14,7 +14,6 @@ from attrs import frozen
 from fix_engines.peers import SocketPeer
 
 from leftfold import BlockingClient
-from leftfold.actors.system_messages.operator_requests import PrepareCall
 from leftfold.runtime.fix.wire import frame
 from leftfold.testing import FixMember
 from leftfold.tools.input_files.csv_table import SEPARATORS, csv_line
@@ -109,10 +108,10 @@ def _call(world, call):
     pairs = zip(dict(type_.fields), type_.children(message), strict=True)
     words += [f"{name}={argument(world, *child, as_argument)}" for name, child in pairs]
     if world.case.mode == "in-process":
-        world.scenario.ask_system(PrepareCall(words))  # A refusal here is not the handler's.
+        operating.prepare_call(world.scenario, *words)  # A refusal here is not the handler's.
         answer = attempt(operating.call_text, world.scenario, *words, caller=USER)
         return Answer("OK", parse_json(answer.reply), REPLIES) if answer.status == "OK" else answer
-    options = "--connect", world.address, "--caller", USER
+    options = "--connect", world.address, "--caller", USER, "--app", world.app_name
     done = leftfold("call", *options, "--", *words, codes=(0, 1))
     return Answer("OK", parse_json(done.stdout), REPLIES) if done.stdout else None
 

@@ -1,10 +1,12 @@
 """`leftfold call` and `leftfold set` against a replica with tokens, and clients that name callers."""
 
 import asyncio
+import hashlib
 import json
 
 import pytest
 from apps.clinic import Overdrawn, Patient, owner_of
+from paths import APPS
 from processes.command import leftfold
 from processes.replica import replica, wait_until
 
@@ -52,6 +54,24 @@ def test_call_needs_no_copy_of_the_app_and_no_more_than_a_clients_token(clinic):
     assert "has the role client" in call("Patient", "bo", "waive", "--reason", "why")[1]
     assert "has the role client" in call("Patient", "bo", "secret", "--caller", "bo")[1]
     assert call("Patient", "bo", "secret", "--caller", "bo", role="gateway") == (0, '"bo: 100"')
+
+
+def test_call_runs_validators_itself_and_says_how_to_find_the_app(tmp_path):
+    def sign_up(password, *options, cwd=APPS):
+        form = json.dumps({"password": password, "at": "2026-12-24T18:00+01:00"})
+        return leftfold("call", "User", "ann", "sign_up", form, *options, cwd=cwd)
+
+    with replica(tmp_path / "data", "signups:app") as running:
+        stored, at = json.loads(sign_up("open sesame", "--dir", running.directory).stdout)
+        salt, digest = stored.split(":")
+        assert digest == hashlib.sha256(bytes.fromhex(salt) + b"open sesame").hexdigest()
+        assert at == "2026-12-24T18:00:00+01:00"
+
+        connect = f"--connect=127.0.0.1:{running.port}"
+        assert "too short" in sign_up("sesame", connect, "--app=signups:app").stderr
+        assert "name the app, as in --app" in sign_up("open sesame", connect, cwd="/").stderr
+        assert "has no User.sign_up" in sign_up("open sesame", connect, "--app=clinic:app").stderr
+        assert "in the app's directory" in sign_up("open sesame", connect, "--app=no:app").stderr
 
 
 @pytest.mark.later_cases_long

@@ -6,6 +6,7 @@ from decimal import Decimal
 
 import jsonschema
 import pytest
+from operating import prepare_call
 from samples.releases import release  # noqa: F401 (a fixture)
 
 from leftfold import DefinitionError, Folded
@@ -83,9 +84,7 @@ def imported(module, value):
 
 
 def called(module, value):
-    prepared = Folded(module.app).ask_system(
-        PrepareCall(["Account", "a", "take", json.dumps(value)])
-    )
+    prepared = prepare_call(Folded(module.app), "Account", "a", "take", json.dumps(value))
     return route_of(module).decode(prepared.command.body).value
 
 
@@ -348,3 +347,10 @@ def test_a_reply_shows_the_computed_fields_of_its_declared_class(release):
 def test_a_time_may_lack_seconds_and_is_never_rounded_up(release, send, hint, text, expected):
     module = taking(release, "from datetime import time", hint)
     assert send(module, json.dumps(text) if send is over_http else text).isoformat() == expected
+
+
+def test_a_replica_leaves_the_validators_of_a_call_to_the_tool(release):
+    module = taking(release, ORDER, hint="Line")
+    words = ["Account", "a", "take", '{"euros": -1}']
+    prepared = Folded(module.app).ask_system(PrepareCall(words, builds_models=True))
+    assert (prepared.unbuilt_arguments, prepared.command.body) == (words[3:], b"")
