@@ -67,7 +67,10 @@ def compare(
                 was = was | {"name": now["name"]}
             elif is_named(old, kind, id):
                 subject = was["name"]
-            comparison = FieldComparison(old, new, guesses_renames or kind != "actor")
+            is_message = kind == "message"
+            comparison = FieldComparison(
+                old, new, guesses_renames or is_message, is_message=is_message
+            )
             for fault in rules(comparison, was, now):
                 remedy = f"; {fault.remedy}" if fault.remedy else ""
                 problem = _of_reply(fault.problem, was["name"]) if "boxed" in was else fault.problem

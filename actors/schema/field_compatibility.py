@@ -58,6 +58,8 @@ class FieldComparison:
     seen: set[tuple[str, str]] = Factory(set[tuple[str, str]])
     # Whether a number in an enum, and an item of a NamedTuple, must also keep its name.
     compares_names: bool = False
+    # A message holds a member of an enum of tuples by its value, and the state by its name.
+    is_message: bool = False
 
     # Fields
 
@@ -105,7 +107,7 @@ class FieldComparison:
 
     def _may_be(self, removed: Schema, new: Schema) -> bool:
         """Whether a new field's type could decode the data of a removed field."""
-        comparison = FieldComparison(self.old, self.new, self.guesses_renames, set(self.seen))
+        comparison = evolve(self, seen=set(self.seen), compares_names=False)
         return not any(fault.breaks for fault in comparison.types(removed["type"], new["type"], ""))
 
     def _field(self, before: Schema, after: Schema, where: str) -> Iterator[Fault]:
@@ -177,6 +179,10 @@ class FieldComparison:
             case "enum", "enum":
                 faults = self._enum(inner, others, where)
                 yield from (evolve(fault, is_about_names=True) for fault in faults)
+            case "any", "any" if self.is_message and "members" in limits and "members" in wider:
+                yield from self._enum(limits["members"], wider["members"], where)
+            case "any", "any" if self.is_message and ("members" in limits or "members" in wider):
+                yield changed
             case "literal", "literal":
                 if not all(_is_among(value, others) for value in inner):
                     yield changed

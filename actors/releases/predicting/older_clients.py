@@ -156,13 +156,15 @@ class _Walk:
                 f"{UPDATE_FIRST}"
             )
         for was, now in pairs:
-            (kind, inner), (other, others) = split_type(was)[:2], split_type(now)[:2]
+            (kind, inner, limits), (other, others, new_limits) = split_type(was), split_type(now)
             if kind == other == "class" and (inner, others) not in self._seen:
                 self._seen.add((inner, others))
                 bodies = self._old["classes"][inner], self._new["classes"][others]
                 yield from self.fields(*bodies, others)
             elif kind == other == "enum" and self._is_read:
                 yield from self._new_members(inner, others)
+            elif "members" in limits and "members" in new_limits and self._is_read:
+                yield from self._new_members(limits["members"], new_limits["members"])
             elif kind in CONTAINERS and other in CONTAINERS:
                 yield from self._types(inner, others, where)
             elif kind == other and kind in ("dict", "tuple"):

@@ -4,12 +4,15 @@ import json
 import textwrap
 
 import pytest
+from operating import call
 from samples.releases import release  # noqa: F401 (a fixture)
 
 from leftfold import Folded
 from leftfold.actors.codec.integers import decode_any, encode
 from leftfold.actors.codec.json_values import encode_json
 from leftfold.actors.protocol.slot_layout import SlotType
+from leftfold.actors.releases.predicting.older_clients import client_warnings
+from leftfold.actors.schema.compatibility import compare
 from leftfold.actors.system_messages.operator_requests import PrepareCall
 from leftfold.runtime.web.config import WebConfig
 from leftfold.runtime.web.http.json_requests import Problem, message_of_body
@@ -176,3 +179,41 @@ def test_a_release_may_change_the_values_that_no_timer_holds(release):
     fold.advance(seconds=1)
     assert fold.actor(new.Account, "a").terms.plan is new.Plan.FREE
     fold.check_replay()
+
+
+READER = """
+    @query
+    def read(self) -> Terms | None:
+        return self.terms
+"""
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "problem"),
+    [
+        ("9.90", "12.00", "Plan.PAID ('[1,\"9.90\"]') is gone"),
+        ("FREE = (0, Decimal(0))\n    PAID", "PAID = (0, Decimal(0))\n    FREE", "another member"),
+        ("plan: Plan | None", "plan: typing.Any", "was Plan and is now any"),
+    ],
+    ids=["changed", "swapped", "untyped"],
+)
+def test_two_schemas_differ_in_the_values_of_messages_only(release, old, new, problem):
+    source = "import typing\n" + subscription(PLANS)
+    schemas = release(source).app.schema(), release(source.replace(old, new)).app.schema()
+    found = compare(*schemas)
+    assert {(each.kind, each.breaks) for each in found} == {("message", True)}
+    assert all(problem in each.sentence for each in found)
+
+
+def test_a_new_member_only_warns_of_older_clients(release):
+    old = release(subscription(PLANS) + READER).app.schema()
+    new = release(subscription(PLANS + "\nGOLD = (2, Decimal(20))") + READER).app.schema()
+    assert compare(old, new) == []
+    (warning,) = client_warnings(old, new)
+    assert warning.sentence.startswith("Plan.GOLD is new")
+
+
+def test_call_prints_a_member_as_it_takes_it(release):
+    echo = "\n    @command\n    def echo(self, plan: Plan) -> Plan:\n        return plan\n"
+    fold = Folded(release(subscription(PLANS) + echo).app)
+    assert call(fold, "Account", "a", "echo", '[1, "9.90"]') == [1, "9.90"]
