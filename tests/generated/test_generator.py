@@ -20,7 +20,7 @@ from generated_apps.readers import READERS
 from generated_apps.routes import ROUTES
 from generated_apps.shrinking import as_test, shrink
 from generated_apps.sources import SOURCES
-from generated_apps.undeclared import DIARIES, ENTRY_CHANGES, BareDict, BareList
+from generated_apps.undeclared import DIARIES, ENTRY_CHANGES, BareDict, BareList, TupleEnum
 from generated_apps.values import source
 from paths import SUPPORT
 
@@ -54,7 +54,8 @@ def test_every_supported_type_is_drawn():
     sent = {row.name for row in FIELD_TYPES} - {"SecretStr"}  # Only a diary may hold one.
     assert {type_.kind for type_ in types} == sent == KINDS.keys()
     assert {type_.flavor for type_ in types if type_.kind == "class"} == {*FLAVORS, "model"}
-    assert {Itself, BareDict, BareList} <= {*map(type, types)}
+    assert {Itself, BareDict, BareList, TupleEnum} <= {*map(type, types)}
+    assert any(getattr(type_, "has_computed", False) for type_ in types)
     diaries = [actor.diary for actor in actors if actor.diary]
     assert {diary.declared_as for diary in diaries} == DIARIES.keys()
     assert {diary.change for diary in diaries} == {*ENTRY_CHANGES}

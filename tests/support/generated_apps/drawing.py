@@ -36,7 +36,16 @@ from .scalars import SCALARS
 from .searches import has_items
 from .sources import SOURCES
 from .text_keys import PARTS, text_of_key
-from .undeclared import DIARIES, ENTRY_CHANGES, BareDict, BareList, BaseModel, Diary, Untyped
+from .undeclared import (
+    DIARIES,
+    ENTRY_CHANGES,
+    BareDict,
+    BareList,
+    BaseModel,
+    Diary,
+    TupleEnum,
+    Untyped,
+)
 
 FIELD, NESTED, KEY, MEMBER = "a field", "a nested value", "a dict's key", "a set's member"
 MODELLED, UNTYPED, JSON = "a field of a model", "a value under Any", "a value of JSON"
@@ -73,6 +82,9 @@ class TypeDrawer:
         values = self.constants()
         base = self.rng.choice(["Enum", "StrEnum" if isinstance(values[0], str) else "IntEnum"])
         members = tuple(zip(("RED", "red", "default"), values, strict=False))
+        if place in SENT and base == "Enum" and len(values) > 1:
+            tuples = tuple((name, (value, name, None)) for name, value in members)
+            return TupleEnum(self.names.of_class(), base, tuples)
         return Enumeration(self.names.of_class(), base, members)
 
     def tuple(self, place, depth):
@@ -80,7 +92,8 @@ class TypeDrawer:
 
     def record(self, place, depth, fields_min=1):
         if place == MODELLED or (place == NESTED and self.rng.random() < 0.25):
-            return self.structure(BaseModel, MODELLED, depth)
+            model = self.structure(BaseModel, MODELLED, depth)
+            return evolve(model, has_computed=len(model.fields) != 2)
         flavor, scope = "frozen" if place == MEMBER else self.rng.choice(list(FLAVORS)), []
         types = [self.draw(place, depth) for _ in range(self.rng.randint(fields_min, 3))]
         fields = tuple((self.names.of_member(scope), type_) for type_ in types)
@@ -131,7 +144,7 @@ class TypeDrawer:
             part = self.draw(place, depth)
             if place in (KEY, MEMBER) and part.kind == "enum" and part.base == "IntEnum":
                 part = evolve(part, base="Enum")  # Its 1 would be the same key as True or 1.0.
-            if part.kind in COLLECTIONS:
+            if part.kind in COLLECTIONS or isinstance(part, TupleEnum):
                 return Union((part, NONE))
             taken = {other.family for other in parts} | {"union", "None"}
             if part.family not in taken and not {"class", "object"} <= {*taken, part.family}:
@@ -292,6 +305,8 @@ def _draw_field(rng, names, scope, is_plain):
 
 def can_be_indexed(type_):
     value = without_none(type_).item if has_items(type_) else without_none(type_)
+    if any(isinstance(part, TupleEnum) for part in value.walk()):
+        return False
     if value.kind in ("tuple", "NamedTuple"):
         return all(part.kind in (*PARTS, "enum", "literal") for part in value.parts)
     return value.kind in LEAVES.keys() - {"None", "ZoneInfo"}

@@ -27,6 +27,8 @@ class Format:
     """Whether the place is one that no annotation describes."""
     is_for_people: bool = False
     """Whether it may leave out those names."""
+    has_computed: bool = False
+    """Whether a model has its computed fields, which only the web server adds."""
 
     def under_any(self):
         """Such values are the same JSON in a column and in a page as anywhere else."""
@@ -55,7 +57,8 @@ MESSAGES = Format(bytes_as=("base64",))
 JSONB = evolve(MESSAGES, is_jsonb=True)
 SQL = Format(bytes_as=("hex", "escaped"), is_text=True, is_sql=True, is_state=True)
 MIRROR = Format(is_sql=True, is_jsonb=True, has_nul=True, is_state=True)
-JAVASCRIPT = Format(is_javascript=True)
+HTTP = evolve(MESSAGES, has_computed=True)
+JAVASCRIPT = Format(is_javascript=True, has_computed=True)
 
 
 def parse_json(text):

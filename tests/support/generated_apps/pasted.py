@@ -27,7 +27,7 @@ from .field_types import (
     TypedDict,
     Union,
 )
-from .undeclared import BareDict, BareList, BaseModel, Diary, Untyped
+from .undeclared import BareDict, BareList, BaseModel, Diary, TupleEnum, Untyped
 from .values import Member, Record
 from .values import Url as HttpUrl
 
@@ -55,6 +55,7 @@ __all__ = [
     "Record",
     "Scalar",
     "Tuple",
+    "TupleEnum",
     "TypedDict",
     "Union",
     "Untyped",

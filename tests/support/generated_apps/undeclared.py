@@ -1,5 +1,5 @@
-"""The types whose values are stored as what they are: `Any` and its relatives, pydantic's models, and
-a diary of plain objects.
+"""The types whose values are stored as what they are: `Any` and its relatives, enums of tuples,
+pydantic's models, and a diary of plain objects.
 
 A *diary* is a field that no message names. Each write to its actor adds an entry, which is linked to its
 neighbors in both directions, holds a copy of the written value, reads the clock and draws. It also has a
@@ -13,11 +13,34 @@ from zoneinfo import ZoneInfo
 
 from attrs import evolve, frozen
 
-from .field_types import INT, Class, Items, Mapping, Type
+from .field_types import INT, Class, Enumeration, Items, Mapping, Type
 from .findings import Wrong, expect
 from .values import Entry, is_json
 
 JSON_ALIAS = "type Json = None | bool | int | float | str | list[Json] | dict[str, Json]"
+COMPUTED = "starts_blank"
+COMPUTED_SOURCE = f"""
+    @pydantic.computed_field
+    @property
+    def {COMPUTED}(self) -> bool:
+        return self.{{first}} is None"""
+
+
+@frozen
+class TupleEnum(Enumeration):
+    """An enum whose values are tuples. Messages hold a member's value, and the state its name."""
+
+    family = "union"
+    is_open = True
+
+    def to_json(self, value):
+        return [*super().to_json(value)]
+
+    def unmarked(self, value, shown):
+        is_value = isinstance(
+            shown, list
+        )  # As in a column of declared tuples, which hold no object.
+        return shown if is_value else [*super().unmarked(value, shown)]
 
 
 @frozen
@@ -101,9 +124,21 @@ class BaseModel(Class):
     """A model of pydantic's."""
 
     flavor: str = "model"
+    has_computed: bool = False
+    """Whether a computed field tells if the first field is None."""
+
+    def is_shown(self, value, shown, format):
+        if self.has_computed and format.has_computed:
+            (_, first), *_ = self.children(value)
+            if not isinstance(shown, dict) or shown.get(COMPUTED) is not (first is None):
+                return False
+            shown = {name: item for name, item in shown.items() if name != COMPUTED}
+        return super().is_shown(value, shown, format)
 
     def definition(self):
         lines = [f"    {name}: {type_.annotation()}" for name, type_ in self.fields]
+        if self.has_computed:
+            lines.append(COMPUTED_SOURCE.format(first=self.fields[0][0]))
         head = f"class {self.name}(pydantic.BaseModel, allow_inf_nan=True):"
         return "\n".join([head, *(lines or ["    pass"])])
 

@@ -10,7 +10,7 @@ from pathlib import Path
 from urllib.parse import quote
 
 from .findings import Refused, Wrong, gist
-from .formats import JAVASCRIPT, MESSAGES, parse_json
+from .formats import HTTP, JAVASCRIPT, parse_json
 from .programs import DEADLINE_S, Program
 from .worlds import Answer, rejection_of
 
@@ -55,10 +55,8 @@ class Web:
             raise Wrong("status 500", f"{path} {body}: {text}")
         shown = parse_json(text)
         if status == 200:
-            return Answer("OK", shown, MESSAGES)
-        return Answer(
-            STATUSES[status], shown["detail"], MESSAGES, rejection_of(shown.get("rejection"))
-        )
+            return Answer("OK", shown, HTTP)
+        return Answer(STATUSES[status], shown["detail"], HTTP, rejection_of(shown.get("rejection")))
 
     def events(self, actor, event, count, user):
         """The first server-sent events of a class, from the start of the log."""

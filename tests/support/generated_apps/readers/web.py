@@ -11,7 +11,7 @@ from ..app_source import ECHOING_READER
 from ..cases import CONFIDANT
 from ..field_types import Mapping, without_none
 from ..findings import expect
-from ..formats import JAVASCRIPT, MESSAGES, parse_json
+from ..formats import HTTP, JAVASCRIPT, parse_json
 from ..model import Model
 from ..programs import leftfold
 from ..routes import reply_of, reply_type
@@ -99,7 +99,7 @@ def _server_sent(world):
     for names, events in _by_class(world, CONFIDANT):
         with world.checking():
             shown = world.web.events(*names, len(events), CONFIDANT)
-            _check_events(events, [(data["key"], data["event"]) for data in shown], MESSAGES)
+            _check_events(events, [(data["key"], data["event"]) for data in shown], HTTP)
 
 
 @reader("JavaScript client", "web", replicas=1)
