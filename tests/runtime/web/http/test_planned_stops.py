@@ -59,9 +59,9 @@ class Site:
         """A TCP connection, which the server has had no chance to accept."""
         return socket.create_connection(("127.0.0.1", self.port))
 
-    async def connect(self, dialed=None):
+    async def connect(self, dialed=None, **options):
         tls = {"ssl": self.client_tls, "server_hostname": "127.0.0.1"} if self.client_tls else {}
-        reader, writer = await asyncio.open_connection(sock=dialed or self.dial(), **tls)
+        reader, writer = await asyncio.open_connection(sock=dialed or self.dial(), **tls, **options)
         self.cleanup.callback(writer.transport.abort)
         self.cleanup.callback(writer.close)
         return Connection(reader, writer)
@@ -229,11 +229,18 @@ def test_a_download_is_not_idle(serve, monkeypatch, headers):
     monkeypatch.setattr(http_connection, "STOP_IDLE_S", 0)
 
     async def talk(site):
-        client = await site.connect()
-        await client.head(request("GET /large", *headers))
+        # If a connection ends while its reader is paused, uvloop discards the TLS records that it
+        # has received but not decrypted. With this limit, the reader never pauses by itself.
+        client = await site.connect(limit=len(LARGE))
+        client.writer.transport.pause_reading()
+        await client.send(request("GET /large", *headers))
+        await until(lambda: site.requests)
         idle = await site.connect()
         stopping = await site.begin_stop()
         assert await idle.reader.read() == b""
+        assert not site.requests[0].connection.closed.done()
+        client.writer.transport.resume_reading()
+        await client.head()
         assert len(await client.reader.read()) == len(LARGE)
         await stopping
 
