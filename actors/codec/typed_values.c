@@ -18,7 +18,7 @@ static PyObject *last_moment, *last_timestamp;
 
 /* Recent decimals and their text, by address. A price that a command brings is often in its event and its reply too,
  * and formatting costs more than all else that is done with it. */
-enum { NUMERALS = 8, NUMERAL_BYTES_MAX = 23 };
+enum { NUMERALS = 64, NUMERAL_BYTES_MAX = 23 };
 static struct numeral {
     PyObject *decimal; /* a reference */
     uint8_t length, text[NUMERAL_BYTES_MAX];
