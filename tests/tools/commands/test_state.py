@@ -14,6 +14,7 @@ from typing import Any
 import keyed
 import pytest
 from counting import Add
+from object_book import Venue
 from processes.cluster import STEADY, Cluster
 from processes.command import leftfold
 from processes.replica import APPS, DEADLINE_S, RunningReplica, replica, shm_leftovers, wait_until
@@ -180,6 +181,28 @@ def test_a_running_replica_is_asked_and_its_log_does_not_grow(directory: Path) -
 
     stopped = state_json("Counter", "a", "--dir", directory, cwd=APPS)
     assert stopped["state"] == {"value": 5, "commands": 1}
+
+
+@pytest.mark.long
+def test_a_path_shows_one_object_of_a_running_actor_that_is_too_large_to_print(directory: Path):
+    path = 'book.orders["o7"]'
+    with replica(directory, "object_book:app") as running:
+        with BlockingClient("127.0.0.1", running.port, deadline_s=DEADLINE_S) as client:
+            client.at(Venue, "ACME").offer_many(0, 20_000)
+        address = f"127.0.0.1:{running.port}"
+
+        whole = state("Venue", "ACME", "--dir", directory)
+        by_directory = state_json("Venue", "ACME", path, "--dir", directory)
+        by_address = state_json("Venue", "ACME", "book.levels[107][1].name", "--connect", address)
+        missing = state("Venue", "ACME", 'book.orders["x"]', "--connect", address)
+    replayed = state_json("Venue", "ACME", path, "--dir", directory)
+
+    assert "a path prints a part" in whole.stderr
+    expected = {"$class": "Order", "name": "o7", "price": 107, "size": 5, "note": None}
+    assert by_directory["state"].items() >= expected.items()
+    assert (by_directory["path"], by_directory["state"]) == (path, replayed["state"])
+    assert by_address["state"] == "o57"
+    assert 'book.orders["x"] does not exist' in missing.stderr
 
 
 def test_an_address_where_nobody_listens_is_named() -> None:
