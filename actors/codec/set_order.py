@@ -52,7 +52,7 @@ def install() -> None:
 def in_order(members: list[Any]) -> list[Any]:
     """Sort a set's members. Members that no field could hold have no order, and stay as they
     are."""
-    if _native.runs_open_app():
+    if _native.runs_app_with_undeclared():
         return in_total_order(members)
     try:
         return strictly_in_order(members)
@@ -136,7 +136,7 @@ def least(members: set[Any]) -> Any:
         try:
             return local_sets.take_first(members)
         except TypeError:
-            if _native.runs_open_app():  # Any other app leaves such members as they are.
+            if _native.runs_app_with_undeclared():  # Any other app leaves such members as they are.
                 raise
     listed = [*_iterate_unsorted(members)]
     kinds = set(map(type, listed))

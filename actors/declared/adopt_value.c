@@ -87,7 +87,7 @@ int adopt_keys(const struct shape *shape, PyObject *container, size_t depth)
     for (Py_ssize_t at = 0; done && at < Py_SIZE(new_keys); at++) {
         PyObject *key = PyList_GetItem(new_keys, at);
         differs |= key != PyList_GetItem(new_adopted, at);
-        done = shape->kind == SET || adopt_entry(value_place(shape, key), container, key, depth);
+        done = shape->kind == SET || adopt_entry(value_location(shape, key), container, key, depth);
     }
     for (Py_ssize_t at = 0; done && differs && at < Py_SIZE(new_keys); at++) {
         PyObject *key = PyList_GetItem(new_keys, at), *adopted = PyList_GetItem(new_adopted, at);
@@ -247,7 +247,7 @@ static int is_adopted(const struct shape *shape, PyObject *object, size_t depth)
 
 static int adopt_converted(const struct shape *declared, PyObject *value, size_t depth, PyObject **new_value)
 {
-    PyObject *new_converted = declared->open_shapes ? new_stand_in(value) : convert_value(declared, value);
+    PyObject *new_converted = declared->undeclared_shapes ? new_stand_in(value) : convert_value(declared, value);
     if (!new_converted) /* it was written to an object that has left the state since */
         return ignore_wrong_value();
     if (new_converted == value) {
@@ -293,10 +293,10 @@ int adopt_value(const struct shape *declared, PyObject *value, size_t depth, PyO
     if (is_settled(declared, value) || declared->kind == ANYTHING || depth >= DEPTH_MAX)
         return 1;
     const struct shape *shape = shape_for(declared, value);
-    if (!shape && declared->open_shapes && is_buffer(value))
+    if (!shape && declared->undeclared_shapes && is_buffer(value))
         return !adoption.owner || adopt_buffer(value, new_value);
     if (!shape) {
-        int needs_conversion = declared->open_shapes ? adoption.owner && has_stand_in(value) : !is_placeholder(value);
+        int needs_conversion = declared->undeclared_shapes ? adoption.owner && has_stand_in(value) : !is_placeholder(value);
         return !needs_conversion || adopt_converted(declared, value, depth, new_value);
     }
     if (shape->traits & STAYS_BARE && !has_identity(shape))
@@ -315,7 +315,7 @@ int adopt_value(const struct shape *declared, PyObject *value, size_t depth, PyO
     if (shape->kind == FROZENSET)
         return adopt_frozenset(shape, value, depth + 1, new_value);
     /* A copy would lack what a hook has put into an open __dict__. */
-    int needs_copy = shape->flags & (IS_MUTABLE | IS_RECURSIVE) || (copies_constants && !(shape->flags & HAS_OPEN_DICT));
+    int needs_copy = shape->flags & (IS_MUTABLE | IS_RECURSIVE) || (copies_constants && !(shape->flags & HAS_ENCODED_DICT));
     /* A declared place holds a value, also as a key or a default. A restart would not give it the module's own object. */
     int is_constant = Py_REFCNT(value) > 1 && shape->kind == OBJECT && is_of_current_build(value);
     int may_be_shared = Py_REFCNT(value) > 1 && !needs_copy && !is_constant;
@@ -323,7 +323,7 @@ int adopt_value(const struct shape *declared, PyObject *value, size_t depth, PyO
         return may_be_shared > 0;
     if (Py_REFCNT(value) > 1 && !(*new_value = copy_of(shape, value)))
         return 0;
-    int has_all = !is_constant || !(shape->flags & HAS_OPEN_DICT) || PyDict_Merge(attributes_of(*new_value), attributes_of(value), 0) == 0;
+    int has_all = !is_constant || !(shape->flags & HAS_ENCODED_DICT) || PyDict_Merge(attributes_of(*new_value), attributes_of(value), 0) == 0;
     if (has_all && adopt_inside(shape, *new_value ? *new_value : value, depth + 1))
         return 1;
     Py_CLEAR(*new_value);
@@ -353,7 +353,7 @@ int set_tracking(const struct shape *shape, PyObject *value, int tracks, size_t 
     } else if (shape->kind == DICT) {
         PyObject *key, *item;
         for (Py_ssize_t at = 0; done && PyDict_Next(value, &at, &key, &item);)
-            done = track_value(value_place(shape, key), item, tracks, depth);
+            done = track_value(value_location(shape, key), item, tracks, depth);
     } else if (shape->kind == DEQUE) {
         PyObject *new_items = PySequence_List(value);
         done = new_items != NULL;

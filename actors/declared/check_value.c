@@ -20,18 +20,18 @@ enum { FITTING_DEPTH_MAX = 16 };
 
 static int unsettled_fits(const struct shape *declared, PyObject *value, size_t depth)
 {
-    if (declared->constraint || declared->kind != PLACE || depth == FITTING_DEPTH_MAX)
+    if (declared->constraint || declared->kind != LOCATION || depth == FITTING_DEPTH_MAX)
         return 0;
     const struct shape *shape = shape_for(declared, value);
     return shape ? shape->kind == LEAF || fits_throughout(shape, value, depth + 1) : is_settled_moment(declared, value);
 }
 
-static inline int place_fits(const struct shape *declared, PyObject *value, size_t depth)
+static inline int location_fits(const struct shape *declared, PyObject *value, size_t depth)
 {
     return is_settled(declared, value) || unsettled_fits(declared, value, depth);
 }
 
-int fits_exactly(const struct shape *declared, PyObject *value) { return place_fits(declared, value, 0); }
+int fits_exactly(const struct shape *declared, PyObject *value) { return location_fits(declared, value, 0); }
 
 /* An iterator would cost more than a few items do. */
 static int sequence_fits(const struct shape *shape, PyObject *sequence, size_t depth)
@@ -39,7 +39,7 @@ static int sequence_fits(const struct shape *shape, PyObject *sequence, size_t d
     int fits = 1;
     for (Py_ssize_t at = 0; fits && at < Py_SIZE(sequence); at++) {
         PyObject *new_item = Py_NewRef(PySequence_Fast_GET_ITEM(sequence, at));
-        fits = place_fits(shape->parts[shape->kind == TUPLE ? at : 0].shape, new_item, depth);
+        fits = location_fits(shape->parts[shape->kind == TUPLE ? at : 0].shape, new_item, depth);
         Py_DECREF(new_item);
     }
     return fits && !PyErr_Occurred();
@@ -54,12 +54,12 @@ static int items_fit(const struct shape *shape, PyObject *container, size_t dept
     if (shape->kind == DICT) {
         PyObject *key, *value;
         for (Py_ssize_t at = 0; fits && PyDict_Next(container, &at, &key, &value);)
-            fits = place_fits(shape->parts[0].shape, key, depth) && place_fits(shape->parts[1].shape, value, depth);
+            fits = location_fits(shape->parts[0].shape, key, depth) && location_fits(shape->parts[1].shape, value, depth);
         return fits;
     }
     PyObject *new_iterator = fits ? PyObject_GetIter(container) : NULL, *new_item;
     for (Py_ssize_t at = 0; fits && new_iterator && (new_item = PyIter_Next(new_iterator)); at++) {
-        fits = place_fits(shape->parts[shape->kind == TUPLE ? at : 0].shape, new_item, depth);
+        fits = location_fits(shape->parts[shape->kind == TUPLE ? at : 0].shape, new_item, depth);
         Py_DECREF(new_item);
     }
     Py_XDECREF(new_iterator);
@@ -72,7 +72,7 @@ static int typed_dict_fits(const struct shape *shape, PyObject *dict, size_t dep
     int fits = PyDict_GET_SIZE(dict) == shape->count - 2;
     PyObject *key, *value;
     for (Py_ssize_t at = 0; fits && PyDict_Next(dict, &at, &key, &value);)
-        fits = PyUnicode_CheckExact(key) && place_fits(value_place(shape, key), value, depth);
+        fits = PyUnicode_CheckExact(key) && location_fits(value_location(shape, key), value, depth);
     return fits;
 }
 
@@ -88,7 +88,7 @@ int fits_throughout(const struct shape *shape, PyObject *value, size_t depth)
     PyObject *new_fields = NULL;
     for (Py_ssize_t at = 0; fits && at < shape->count; at++) {
         PyObject *new_field = Py_XNewRef(next_field(value, &shape->parts[at], &new_fields));
-        fits = new_field && place_fits(shape->parts[at].shape, new_field, depth);
+        fits = new_field && location_fits(shape->parts[at].shape, new_field, depth);
         Py_XDECREF(new_field);
     }
     Py_XDECREF(new_fields);
@@ -122,7 +122,7 @@ static int meets_constraint(const struct check *check, const struct shape *shape
 
 int check_container(const struct check *check, const struct shape *shape, PyObject *container)
 {
-    if (check->placement)
+    if (check->conflict_search)
         return 1;
     /* Only a TypedDict can come to fail its validation while it is in the state. */
     if (shape->function && (Py_TYPE(container) != shape->tracked || is_typed_dict(shape))) {
@@ -170,7 +170,7 @@ static int failed_at(struct check *check, const char *format, ...)
 }
 
 /* No code of the dict's class runs. `are_attributes`: it is the __dict__ of an object. */
-static int check_open_entries(struct check *check, const struct shape *shape, PyObject *dict, int are_attributes)
+static int check_undeclared_entries(struct check *check, const struct shape *shape, PyObject *dict, int are_attributes)
 {
     PyObject *key, *value;
     for (Py_ssize_t at = 0; PyDict_Next(dict, &at, &key, &value);) {
@@ -184,9 +184,9 @@ static int check_open_entries(struct check *check, const struct shape *shape, Py
     return 1;
 }
 
-static int check_open_object(struct check *check, const struct shape *shape, PyObject *object)
+static int check_undeclared_object(struct check *check, const struct shape *shape, PyObject *object)
 {
-    if (shape->function && !check->placement) {
+    if (shape->function && !check->conflict_search) {
         PyObject *new_none = PyObject_CallOneArg(shape->function, object);
         if (!new_none)
             return 0;
@@ -197,15 +197,15 @@ static int check_open_object(struct check *check, const struct shape *shape, PyO
         if (value && !check_value(check, field->shape, value, 0))
             return failed_at(check, "O", field->name);
     }
-    if (shape->traits & HAS_ATTRIBUTES && !check_open_entries(check, shape->open_dict, attributes_of(object), 1))
+    if (shape->traits & HAS_ATTRIBUTES && !check_undeclared_entries(check, shape->undeclared_dict, attributes_of(object), 1))
         return 0;
-    return !(shape->traits & HAS_ENTRIES) || check_open_entries(check, shape->open_dict, object, 0);
+    return !(shape->traits & HAS_ENTRIES) || check_undeclared_entries(check, shape->undeclared_dict, object, 0);
 }
 
 int check_object(struct check *check, const struct shape *shape, PyObject *object, size_t depth)
 {
     if (shape->traits & IS_UNDECLARED)
-        return check_open_object(check, shape, object);
+        return check_undeclared_object(check, shape, object);
     for (Py_ssize_t at = 0; at < shape->count; at++) {
         const struct part *field = &shape->parts[at];
         PyObject *value = get_field(object, field);
@@ -232,7 +232,7 @@ static int check_items(struct check *check, const struct shape *shape, PyObject 
         is_valid = check_value(check, declared, new_item, depth);
         if (is_valid && is_mapping) {
             PyObject *new_value = PyObject_GetItem(container, new_item);
-            is_valid = new_value && check_value(check, value_place(shape, new_item), new_value, depth);
+            is_valid = new_value && check_value(check, value_location(shape, new_item), new_value, depth);
             Py_XDECREF(new_value);
         }
         if (!is_valid && is_mapping)
@@ -254,7 +254,7 @@ int check_parts(struct check *check, const struct shape *shape, PyObject *value)
     if (shape->kind == METHOD)
         return check_value(check, shape->parts[0].shape, bound_object(value), 0);
     if (shape->kind == DICT && shape->traits & IS_UNDECLARED)
-        return check_open_entries(check, shape, value, 0);
+        return check_undeclared_entries(check, shape, value, 0);
     return check_items(check, shape, value, 0);
 }
 
@@ -366,15 +366,15 @@ int check_value(struct check *check, const struct shape *declared, PyObject *val
 {
     if (is_settled(declared, value) || declared->kind == ANYTHING)
         return 1;
-    if (check->placement)
-        return place_written(check->placement, declared, value);
+    if (check->conflict_search)
+        return search_written(check->conflict_search, declared, value);
     check->has_mutable |= declared->flags & IS_MUTABLE;
     const struct shape *shape = shape_for(declared, value);
     if (!shape && check->is_new && is_placeholder(value)) {
         PyErr_SetNone(PyExc_TypeError);
         return 0;
     }
-    if (!shape && check->graph && declared->open_shapes && is_closure(value)) {
+    if (!shape && check->graph && declared->undeclared_shapes && is_closure(value)) {
         /* A closure may hold itself, and each conversion makes another stand-in. */
         if (find_object(&check->graph->seen, value, 0, NULL))
             return meets_constraint(check, declared, value);
@@ -397,7 +397,7 @@ int check_root(struct check *check, const struct shape *shape, PyObject *value)
     struct graph_check graph = {0};
     int may_be_graph = owner_number(value) || (active_log ? active_log->keeps_graphs : (shape->flags & HAS_UNDECLARED) != 0);
     check->graph = may_be_graph && shape->flags & NEEDS_OWNER ? &graph : NULL;
-    int is_valid = shape->kind == PLACE ? check_value(check, shape, value, 0) : check_object(check, shape, value, 0);
+    int is_valid = shape->kind == LOCATION ? check_value(check, shape, value, 0) : check_object(check, shape, value, 0);
     check->graph = NULL;
     if (graph.seen.all)
         free_objects(&graph.seen);

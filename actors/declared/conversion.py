@@ -91,7 +91,7 @@ def converter(
     is_field: bool = True,
     makes_floats: bool = False,
     needs_zone: bool = False,
-    place: _native.Shape | None = None,
+    location: _native.Shape | None = None,
 ) -> Callable[[Any], Any]:
     """Make a function that returns a value as a snapshot would restore it, or raises TypeError. The
     function returns the value itself if a snapshot would not change it.
@@ -136,7 +136,7 @@ def converter(
         stored = restored(value)
         if stored is value:
             return value
-        may_be_mistaken = place is None or place.deviations(value) & OTHER_VALUE
+        may_be_mistaken = location is None or location.deviations(value) & OTHER_VALUE
         # Outside of a command, there is nothing to fail.
         if (is_state or may_be_mistaken) and (creation.actor or running_handler()):
             if is_state:

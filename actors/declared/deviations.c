@@ -69,7 +69,7 @@ static inline int is_sought(const struct search *search, const struct shape *dec
 }
 
 /* `value` is NULL for a field that is not set. */
-static inline void search_place(struct search *search, const struct shape *declared, PyObject *value, size_t depth)
+static inline void search_location(struct search *search, const struct shape *declared, PyObject *value, size_t depth)
 {
     if (!value || declared->kind == ANYTHING)
         search->found |= possible_deviations(declared);
@@ -81,10 +81,10 @@ static void search_entries(struct search *search, const struct shape *shape, PyO
 {
     PyObject *key, *value;
     for (Py_ssize_t at = 0; !(search->found & OTHER_RECORD) && PyDict_Next(dict, &at, &key, &value);) {
-        const struct shape *declared = value_place(shape, key);
+        const struct shape *declared = value_location(shape, key);
         Py_INCREF(value);
-        search_place(search, shape->parts[0].shape, key, depth);
-        search_place(search, declared, value, depth);
+        search_location(search, shape->parts[0].shape, key, depth);
+        search_location(search, declared, value, depth);
         Py_DECREF(value);
     }
 }
@@ -96,7 +96,7 @@ static void search_sequence(struct search *search, const struct shape *shape, Py
             search->found |= possible_deviations(shape);
             return;
         }
-        search_place(search, shape->parts[shape->kind == TUPLE ? at : 0].shape, PySequence_Fast_GET_ITEM(sequence, at), depth);
+        search_location(search, shape->parts[shape->kind == TUPLE ? at : 0].shape, PySequence_Fast_GET_ITEM(sequence, at), depth);
     }
 }
 
@@ -104,7 +104,7 @@ static void search_collection(struct search *search, const struct shape *shape, 
 {
     PyObject *new_iterator = PyObject_GetIter(collection), *new_item;
     while (new_iterator && !(search->found & OTHER_RECORD) && (new_item = PyIter_Next(new_iterator))) {
-        search_place(search, shape->parts[0].shape, new_item, depth);
+        search_location(search, shape->parts[0].shape, new_item, depth);
         Py_DECREF(new_item);
     }
     Py_XDECREF(new_iterator);
@@ -131,10 +131,10 @@ static void search_fields(struct search *search, const struct shape *shape, PyOb
     for (Py_ssize_t at = 0; !(search->found & OTHER_RECORD) && at < shape->count; at++) {
         const struct part *field = &shape->parts[at];
         if (is_sought(search, field->shape))
-            search_place(search, field->shape, next_field(object, field, &new_fields), depth);
+            search_location(search, field->shape, next_field(object, field, &new_fields), depth);
     }
     Py_XDECREF(new_fields);
-    if (shape->flags & HAS_OPEN_DICT && !has_only_fields(shape, object))
+    if (shape->flags & HAS_ENCODED_DICT && !has_only_fields(shape, object))
         search->found |= OTHER_ATTRIBUTE;
 }
 
@@ -157,8 +157,8 @@ static void search_inside(struct search *search, const struct shape *shape, PyOb
 unsigned int deviations_of(const struct shape *shape, PyObject *value, unsigned int flags)
 {
     struct search search = {.flags = flags};
-    if (shape->kind == PLACE)
-        search_place(&search, shape, value, 0);
+    if (shape->kind == LOCATION)
+        search_location(&search, shape, value, 0);
     else if (shape->kind == OBJECT && Py_TYPE(value) == shape->type)
         search_fields(&search, shape, value, 0);
     else

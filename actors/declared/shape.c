@@ -92,8 +92,8 @@ void set_class(PyObject *container, PyTypeObject *type)
 struct shape *find_class_shape(struct undo_log *log, PyTypeObject *type)
 {
     struct shape *shape = (struct shape *)PyDict_GetItem(log->classes, (PyObject *)type);
-    if (!shape && log->open_dict) {
-        PyObject *open = PyDict_GetItem(log->open_dict->parts[0].shape->open_shapes, (PyObject *)type);
+    if (!shape && log->undeclared_dict) {
+        PyObject *open = PyDict_GetItem(log->undeclared_dict->parts[0].shape->undeclared_shapes, (PyObject *)type);
         if (open && open != Py_None && ((struct shape *)open)->kind == OBJECT)
             shape = (struct shape *)open;
     }
@@ -122,10 +122,10 @@ struct shape *find_shape_for(const struct shape *declared, PyObject *value)
     return NULL;
 }
 
-int is_declared_in(const struct shape *place, const struct shape *part)
+int is_declared_in(const struct shape *location, const struct shape *part)
 {
-    for (Py_ssize_t at = 0; at < place->declared_count; at++)
-        if (place->parts[at].shape == part)
+    for (Py_ssize_t at = 0; at < location->declared_count; at++)
+        if (location->parts[at].shape == part)
             return 1;
     return 0;
 }
@@ -197,30 +197,30 @@ static PyObject *shape_constrain(PyObject *object, PyObject *constraint)
     Py_RETURN_NONE;
 }
 
-static int open_place(struct shape *self, PyObject *shapes)
+static int undeclared_location(struct shape *self, PyObject *shapes)
 {
-    if (self->open_shapes) {
+    if (self->undeclared_shapes) {
         PyErr_SetString(PyExc_ValueError, "the place is open already");
         return 0;
     }
-    self->open_cache = calloc(OPEN_CACHE_SIZE, sizeof *self->open_cache);
-    if (!self->open_cache) {
+    self->undeclared_cache = calloc(UNDECLARED_CACHE_SIZE, sizeof *self->undeclared_cache);
+    if (!self->undeclared_cache) {
         PyErr_NoMemory();
         return 0;
     }
-    self->open_shapes = Py_NewRef(shapes);
+    self->undeclared_shapes = Py_NewRef(shapes);
     return 1;
 }
 
 static PyObject *shape_extend(PyObject *object, PyObject *arguments, PyObject *named)
 {
-    static char *parameters[] = {"traits", "open_shapes", "open_dict", "declared_count", "guarded_field", "factory", NULL};
+    static char *parameters[] = {"traits", "undeclared_shapes", "undeclared_dict", "declared_count", "guarded_field", "factory", NULL};
     struct shape *self = (struct shape *)object;
-    PyObject *open_shapes = NULL, *open_dict = NULL, *factory = NULL;
+    PyObject *undeclared_shapes = NULL, *undeclared_dict = NULL, *factory = NULL;
     unsigned int traits = 0;
     Py_ssize_t declared_count = self->declared_count, guarded = -1;
-    if (!PyArg_ParseTupleAndKeywords(arguments, named, "|$IO!O!nnO", parameters, &traits, &PyDict_Type, &open_shapes, shape_type,
-                                     &open_dict, &declared_count, &guarded, &factory))
+    if (!PyArg_ParseTupleAndKeywords(arguments, named, "|$IO!O!nnO", parameters, &traits, &PyDict_Type, &undeclared_shapes, shape_type,
+                                     &undeclared_dict, &declared_count, &guarded, &factory))
         return NULL;
     if (declared_count < 0 || declared_count > self->count || guarded >= self->count)
         return PyErr_Format(PyExc_ValueError, "the shape has no such part");
@@ -230,12 +230,12 @@ static PyObject *shape_extend(PyObject *object, PyObject *arguments, PyObject *n
         self->parts[guarded].is_guarded = 1;
     if (factory)
         Py_XSETREF(self->factory, Py_NewRef(factory));
-    if (open_shapes && !open_place(self, open_shapes))
+    if (undeclared_shapes && !undeclared_location(self, undeclared_shapes))
         return NULL;
-    if (open_dict && open_dict != object)
-        Py_INCREF(open_dict);
-    if (open_dict)
-        self->open_dict = (struct shape *)open_dict;
+    if (undeclared_dict && undeclared_dict != object)
+        Py_INCREF(undeclared_dict);
+    if (undeclared_dict)
+        self->undeclared_dict = (struct shape *)undeclared_dict;
     Py_RETURN_NONE;
 }
 
@@ -254,7 +254,7 @@ static PyObject *shape_check(PyObject *object, PyObject *arguments)
     PyObject *value;
     if (!PyArg_ParseTuple(arguments, "O|O!", &value, &PyList_Type, &check.path))
         return NULL;
-    int is_valid = (self->kind == PLACE || is_instance(self, value)) && check_root(&check, self, value);
+    int is_valid = (self->kind == LOCATION || is_instance(self, value)) && check_root(&check, self, value);
     return is_valid ? PyLong_FromSize_t(check.height) : NULL;
 }
 
@@ -336,19 +336,19 @@ static PyObject *shape_check_graph(PyObject *object, PyObject *arguments)
     return is_valid ? Py_NewRef(Py_None) : NULL;
 }
 
-static PyObject *shape_check_places(PyObject *object, PyObject *instance)
+static PyObject *shape_check_conflicts(PyObject *object, PyObject *instance)
 {
     if (!is_instance((struct shape *)object, instance))
         return NULL;
     PyObject *new_actors = Py_BuildValue("[(OOO)]", Py_TYPE(instance), object, instance);
-    int done = new_actors && check_places(new_actors);
+    int done = new_actors && check_conflicts(new_actors);
     Py_XDECREF(new_actors);
     return done ? Py_NewRef(Py_None) : NULL;
 }
 
-static PyObject *shape_needs_heap(PyObject *object, PyObject *instance)
+static PyObject *shape_needs_graph_format(PyObject *object, PyObject *instance)
 {
-    int result = is_instance((struct shape *)object, instance) ? needs_heap((struct shape *)object, instance) : -1;
+    int result = is_instance((struct shape *)object, instance) ? needs_graph_format((struct shape *)object, instance) : -1;
     return result < 0 ? NULL : PyBool_FromLong(result);
 }
 
@@ -379,10 +379,10 @@ static PyObject *shape_adopt_all(PyObject *object, PyObject *instances)
 /* A heap is tracked when it is read, and never lends its containers to another build. One without a number was not read. */
 static int track_actor(const struct shape *shape, PyObject *instance, int tracks)
 {
-    int is_heap = owner_number(instance) || shape->flags & HAS_UNDECLARED ? needs_heap(shape, instance) : 0;
-    if (!is_heap)
+    int is_graph = owner_number(instance) || shape->flags & HAS_UNDECLARED ? needs_graph_format(shape, instance) : 0;
+    if (!is_graph)
         return set_tracking(shape, instance, tracks, 0);
-    return is_heap > 0 && (owner_number(instance) || adopt_whole(shape, instance));
+    return is_graph > 0 && (owner_number(instance) || adopt_whole(shape, instance));
 }
 
 static PyObject *shape_track(PyObject *object, PyObject *arguments)
@@ -407,10 +407,10 @@ static int shape_traverse(PyObject *object, visitproc visit, void *arg)
     Py_VISIT(Py_TYPE(object));
     Py_VISIT(self->owned);
     Py_VISIT(self->constraint);
-    Py_VISIT(self->open_shapes);
+    Py_VISIT(self->undeclared_shapes);
     Py_VISIT(self->factory);
-    if (self->open_dict != self)
-        Py_VISIT((PyObject *)self->open_dict);
+    if (self->undeclared_dict != self)
+        Py_VISIT((PyObject *)self->undeclared_dict);
     Py_VISIT((PyObject *)self->tracked);
     return 0;
 }
@@ -424,11 +424,11 @@ static void shape_end(PyObject *object)
     free(self->parts);
     Py_XDECREF(self->owned);
     Py_XDECREF(self->constraint);
-    Py_XDECREF(self->open_shapes);
+    Py_XDECREF(self->undeclared_shapes);
     Py_XDECREF(self->factory);
-    free(self->open_cache);
-    if (self->open_dict != self)
-        Py_XDECREF((PyObject *)self->open_dict);
+    free(self->undeclared_cache);
+    if (self->undeclared_dict != self)
+        Py_XDECREF((PyObject *)self->undeclared_dict);
     Py_XDECREF((PyObject *)self->tracked);
     end_instance(object);
 }
@@ -441,8 +441,8 @@ static PyMethodDef methods[] = {
     {"constrain", shape_constrain, METH_O, "(function of a value and of whether a whole actor is checked): it may raise."},
     {"extend", (PyCFunction)(void (*)(void))shape_extend, METH_VARARGS | METH_KEYWORDS, "What graphs need to know; see shape.h."},
     {"check_graph", shape_check_graph, METH_VARARGS, "(actor, list for the path): check its values, and run no validator."},
-    {"check_places", shape_check_places, METH_O, "(actor): raise for a conflict in it."},
-    {"needs_heap", shape_needs_heap, METH_O, "(actor): whether it is more than a tree of declared types."},
+    {"check_conflicts", shape_check_conflicts, METH_O, "(actor): raise for a conflict in it."},
+    {"needs_graph_format", shape_needs_graph_format, METH_O, "(actor): whether it is more than a tree of declared types."},
     {"adopt_loaded", shape_adopt_loaded, METH_O, "(actor): make what was read from a heap a graph."},
     {"adopt_anew", shape_adopt_anew, METH_O, "(actor): the same, with copies of what anything else may refer to."},
     {"check", shape_check, METH_VARARGS, "(value[, list for the path]): its height; raises if no snapshot can hold it."},

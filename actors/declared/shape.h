@@ -18,15 +18,15 @@ enum { DEPTH_MAX = 8000 };
 enum { DEPTH_MAX = 1600 };
 #endif
 
-/* A PLACE is a field, an item or a key: its parts are the kinds of values that it may hold. */
-enum shape_kind { ANYTHING, PLACE, LEAF, LIST, DICT, SET, FROZENSET, TABLE, TUPLE, SEQUENCE, OBJECT, DEQUE, METHOD };
+/* A LOCATION is a field, an item or a key: its parts are the kinds of values that it may hold. */
+enum shape_kind { ANYTHING, LOCATION, LEAF, LIST, DICT, SET, FROZENSET, TABLE, TUPLE, SEQUENCE, OBJECT, DEQUE, METHOD };
 
 enum {
     IS_MUTABLE = 1,     /* it or something inside can change */
     HAS_CONTAINERS = 2, /* it or something inside has to be tracked */
     IS_RECURSIVE = 4,   /* it contains a recursive class, so its depth is unbounded */
     HAS_RECORDS = 8,    /* it or something inside is an object or a TypedDict */
-    HAS_OPEN_DICT = 16, /* it is an object, and an encoder writes whatever is in its __dict__ */
+    HAS_ENCODED_DICT = 16, /* it is an object, and an encoder writes whatever is in its __dict__ */
     IS_FROZEN = 32,     /* it is an object whose own fields cannot change */
     HAS_UNDECLARED = 64, /* it or something inside may be of a class that its place does not name */
     NEEDS_OWNER = 128,   /* an actor that holds it is always a graph (graph.h) */
@@ -49,23 +49,23 @@ enum {
 };
 
 /* So large that an app's classes rarely displace each other. */
-enum { OPEN_CACHE_SIZE = 251 };
+enum { UNDECLARED_CACHE_SIZE = 251 };
 
 struct shape {
     PyObject_HEAD
     enum shape_kind kind;
     unsigned int flags;
-    unsigned int holds;    /* of a PLACE: the plain values that need no further check (message_codec.h). OBJECT: its flag */
-    PyTypeObject *type;    /* the class of the values, as a snapshot gives them back. PLACE: datetime, or NULL */
+    unsigned int holds;    /* of a LOCATION: the plain values that need no further check (message_codec.h). OBJECT: its flag */
+    PyTypeObject *type;    /* the class of the values, as a snapshot gives them back. LOCATION: datetime, or NULL */
     PyTypeObject *tracked; /* the class of a list, dict or set while it is in the state */
-    PyObject *function;    /* PLACE: converts a value, or raises. LEAF: the allowed values, or see STAYS_BARE. Others: validates one */
-    PyObject *constraint;  /* of a PLACE or a container: a StateCheck (fields/constraints.py), or NULL */
+    PyObject *function;    /* LOCATION: converts a value, or raises. LEAF: the allowed values, or see STAYS_BARE. Others: validates one */
+    PyObject *constraint;  /* of a LOCATION or a container: a StateCheck (fields/constraints.py), or NULL */
     unsigned int traits;
-    PyObject *open_shapes;   /* of an open PLACE: the shapes by class, or NULL */
-    struct cached_shape *open_cache; /* OPEN_CACHE_SIZE of those, which never change */
+    PyObject *undeclared_shapes;   /* of an open LOCATION: the shapes by class, or NULL */
+    struct cached_shape *undeclared_cache; /* UNDECLARED_CACHE_SIZE of those, which never change */
     PyObject *factory;       /* of a declared defaultdict: the one that it gets when it is stored, or NULL */
-    struct shape *open_dict; /* of an undeclared value: the shape of a dict in an open place, or NULL */
-    Py_ssize_t declared_count; /* of a PLACE: its parts after these are subclasses that it does not name */
+    struct shape *undeclared_dict; /* of an undeclared value: the shape of a dict in an open place, or NULL */
+    Py_ssize_t declared_count; /* of a LOCATION: its parts after these are subclasses that it does not name */
     Py_ssize_t length_min, length_max, count;
     struct part {
         struct shape *shape;
@@ -130,7 +130,7 @@ static inline int is_limited(const struct shape *shape)
 static inline int is_typed_dict(const struct shape *shape) { return shape->kind == DICT && shape->count > 2; }
 
 /* The place of the value under this key. */
-static inline const struct shape *value_place(const struct shape *shape, PyObject *key)
+static inline const struct shape *value_location(const struct shape *shape, PyObject *key)
 {
     for (Py_ssize_t at = 2; at < shape->count; at++)
         if (shape->parts[at].name == key) /* most keys are interned */
@@ -155,29 +155,29 @@ PyObject *shape_adopt(PyObject *shape, PyObject *instance);
 
 struct shape *find_shape_for(const struct shape *declared, PyObject *value);
 /* For a value in an open place. NULL, never with an exception: the place's function has to look at it. */
-struct shape *open_shape_of(const struct shape *place, PyObject *value);
+struct shape *undeclared_shape_of(const struct shape *location, PyObject *value);
 /* Whether an open place replaces this value with an object of another class (undeclared/storable/stand_ins.py). */
 int has_stand_in(PyObject *value);
 /* That object. It has the parts, and the value has the identity until the commit. */
 PyObject *new_stand_in(PyObject *value);
 /* Whether a place names this part of it. */
-int is_declared_in(const struct shape *place, const struct shape *part);
+int is_declared_in(const struct shape *location, const struct shape *part);
 
 /* The part of a place that describes this value; NULL: it has to be converted. */
 static inline struct shape *shape_for(const struct shape *declared, PyObject *value)
 {
     if (!declared->count)
-        return declared->open_shapes ? open_shape_of(declared, value) : NULL;
+        return declared->undeclared_shapes ? undeclared_shape_of(declared, value) : NULL;
     struct shape *first = declared->parts[0].shape;
     return first->type == Py_TYPE(value) && !first->function ? first : find_shape_for(declared, value);
 }
 
 /* Whether an adoption leaves this value as it is, and need not look inside. */
-static inline int is_plain_leaf(const struct shape *place, PyObject *value)
+static inline int is_plain_leaf(const struct shape *location, PyObject *value)
 {
-    if (is_settled(place, value))
+    if (is_settled(location, value))
         return 1;
-    const struct shape *shape = shape_for(place, value);
+    const struct shape *shape = shape_for(location, value);
     return shape && shape->kind == LEAF && !(shape->traits & STAYS_BARE);
 }
 
@@ -229,7 +229,7 @@ int fits_exactly(const struct shape *declared, PyObject *value);
 int fits_throughout(const struct shape *shape, PyObject *value, size_t depth);
 /* What concerns a container as a whole, such as its length. */
 int check_container(const struct check *check, const struct shape *shape, PyObject *container);
-/* The same as `check_object`, or as `check_value` for a PLACE, for what may be a whole graph. */
+/* The same as `check_object`, or as `check_value` for a LOCATION, for what may be a whole graph. */
 int check_root(struct check *check, const struct shape *shape, PyObject *value);
 /* The fields of an object, and its validators. */
 int check_object(struct check *check, const struct shape *shape, PyObject *object, size_t depth);

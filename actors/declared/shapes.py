@@ -51,20 +51,20 @@ from ..transaction.tracked_collections import NEW_COUNTERS, check_counter
 from ..undeclared.hashing import own_code
 from ..undeclared.naming.names import Names
 from ..undeclared.ownership import conflicts
-from ..undeclared.tracking.undeclared_shapes import OpenShapes
+from ..undeclared.tracking.undeclared_shapes import UndeclaredShapes
 from .conversion import converter, has_own_behavior, takes_moments, zones_needed
 from .definitions import (
     CONTAINERS,
     HAS_CONTAINERS,
     HAS_DATETIMES,
-    HAS_OPEN_DICT,
+    HAS_ENCODED_DICT,
     HAS_RECORDS,
     HAS_UNDECLARED,
     IS_FROZEN,
     IS_MUTABLE,
     IS_RECURSIVE,
     NEEDS_OWNER,
-    OPEN_FLAGS,
+    UNDECLARED_FLAGS,
     Kind,
     Part,
     Trait,
@@ -91,7 +91,7 @@ class Shapes:
     ) -> None:
         """Make the shapes. If the classes are an App's actors, `names` are that App's names."""
         self.classes: dict[type, Shape] = {}
-        self.has_constraints = self.has_open_places = self.has_undeclared_sets = False
+        self.has_constraints = self.has_undeclared_locations = self.has_undeclared_sets = False
         self._names = names
         classes = [*classes]
         self._holds_undeclared = any(map(holds_undeclared, classes))
@@ -116,7 +116,7 @@ class Shapes:
         if names is not None:
             self._guard_fields()
             self._prepare_own_code()
-        if self.has_open_places:
+        if self.has_undeclared_locations:
             self._settle_collections()
 
     def __deepcopy__(self, _memo: object) -> Shapes:
@@ -133,9 +133,9 @@ class Shapes:
         return self._names
 
     @cached_property
-    def open(self) -> OpenShapes:
+    def undeclared(self) -> UndeclaredShapes:
         """The shapes of undeclared values."""
-        return OpenShapes(self.names, self.classes)
+        return UndeclaredShapes(self.names, self.classes)
 
     def needs_owner(self, actor: type) -> bool:
         """Return whether the actors of a class are always graphs (graph.h)."""
@@ -148,10 +148,10 @@ class Shapes:
 
     def is_open(self, actor: type, field: str) -> bool:
         """Return whether a field has an undeclared location, at any depth."""
-        place = next(place for place, name, _ in self._fields[actor] if name == field)
+        location = next(location for location, name, _ in self._fields[actor] if name == field)
         return holds_undeclared(actor) and any(
-            self._flags[each] == OPEN_FLAGS and not self._inside[each]
-            for each in (place, *self._below(place))
+            self._flags[each] == UNDECLARED_FLAGS and not self._inside[each]
+            for each in (location, *self._below(location))
         )
 
     def has_identity(self, cls: type) -> bool:
@@ -222,7 +222,7 @@ class Shapes:
         """Log writes to the fields of all these classes from now on, in the whole process."""
         if self._names is not None:
             self._prepare_own_code()  # A class may be defined below the App.
-        if self.has_open_places:
+        if self.has_undeclared_locations:
             _ = self.names.inner_functions
         for cls, fields in self._fields.items():
             for declared, name, owner in fields:
@@ -254,19 +254,19 @@ class Shapes:
                 shape.extend(traits=Trait.STAYS_BARE)
 
     def _prepare_own_code(self) -> None:
-        if self.has_open_places:
+        if self.has_undeclared_locations:
             own_code.hide_addresses(self.names)
         if any(flags & NEEDS_OWNER for flags in self._flags.values()):
             own_code.admit_probes(self.names)
 
     def _declared(self, info: inspect.Type, *, is_field: bool = False) -> Shape:
         hint = hint_of(info)
-        key = Kind.PLACE, hint, is_field, zones_needed(info)
+        key = Kind.LOCATION, hint, is_field, zones_needed(info)
         if key in self._known:
             return self._known[key]
         choices = members(info)
         if self._names is not None and isinstance(choices[0].info, inspect.AnyType):
-            return self._known.setdefault(key, self._open_place(info))
+            return self._known.setdefault(key, self._undeclared_location(info))
         declared = self._known[key] = Shape()
         holds, values = 0, list[Shape]()
         containers: list[tuple[inspect.Type, Shape]] = []
@@ -298,7 +298,7 @@ class Shapes:
             is_field=is_field,
             makes_floats=bool(takes_floats),
             needs_zone=needs_zone,
-            place=declared,
+            location=declared,
         )
         if self._names is not None:
             found = (
@@ -306,7 +306,7 @@ class Shapes:
                 for each, shape in containers
             )
             convert = shallow_first(convert, [*filter(None, found)], self._keeps_graphs)
-        self._define(declared, Kind.PLACE, moment, parts, holds, convert)
+        self._define(declared, Kind.LOCATION, moment, parts, holds, convert)
         if any(isinstance(choice.info, inspect.DateTimeType) for choice in choices):
             self._flags[declared] |= HAS_DATETIMES
         if subclasses:
@@ -315,23 +315,23 @@ class Shapes:
         return declared
 
     def _keeps_graphs(self) -> bool:
-        return self.has_open_places or RUNNING_ENTRY.rules.graphs_kept
+        return self.has_undeclared_locations or RUNNING_ENTRY.rules.graphs_kept
 
     def _holds_objects(self, container: Shape) -> bool:
         flags = IS_MUTABLE | IS_RECURSIVE | HAS_UNDECLARED
         return any(self._flags[part] & flags for part in self._inside[container])
 
-    def _open_place(self, info: inspect.Type) -> Shape:
-        note, place = note_on(info), self.open.place
+    def _undeclared_location(self, info: inspect.Type) -> Shape:
+        note, location = note_on(info), self.undeclared.location
         if note is not None and note.classes:
-            place = self.open.new_place()
-            place.constrain(note)
-        return self._opened(place)
+            location = self.undeclared.new_location()
+            location.constrain(note)
+        return self._opened(location)
 
     def _opened(self, shape: Shape) -> Shape:
         """Note a shape that undeclared_shapes.py has made."""
-        self.has_open_places = True
-        self._inside[shape], self._flags[shape] = [], OPEN_FLAGS
+        self.has_undeclared_locations = True
+        self._inside[shape], self._flags[shape] = [], UNDECLARED_FLAGS
         return shape
 
     def _subclasses(self, choices: list[Member]) -> list[Shape]:
@@ -355,7 +355,7 @@ class Shapes:
         if is_declared_subclass(cls):
             self.has_undeclared_sets |= "__holds_sets__" in vars(cls)
             return self._value(inspect.type_info(cls))
-        shape = self.open[cls]
+        shape = self.undeclared[cls]
         self.has_undeclared_sets |= shape is not None
         return shape and self._opened(shape)
 
@@ -421,11 +421,11 @@ class Shapes:
         is_value = is_frozen(cls) and not (may_share and cls.__eq__ is object.__eq__)
         self._flags[shape] = flag | HAS_RECORDS | (IS_FROZEN if is_value else IS_MUTABLE)
         if cls.__dictoffset__ and attrs.has(cls):
-            self._flags[shape] |= HAS_OPEN_DICT
+            self._flags[shape] |= HAS_ENCODED_DICT
         return shape
 
     def _typed_dict(self, shape: Shape, info: TypedDictType) -> Shape:
-        """Define the shape of a TypedDict, whose parts `value_place` in shape.h explains."""
+        """Define the shape of a TypedDict, whose parts `value_location` in shape.h explains."""
         names = tuple(field.name for field in info.fields)
         required = [field.name for field in info.fields if field.required]
 
@@ -465,7 +465,7 @@ class Shapes:
         return shape
 
     def _spread_flags(self) -> None:
-        """Give each shape the flags of everything inside it, except HAS_OPEN_DICT and IS_FROZEN."""
+        """Give each shape the flags of everything inside it, except HAS_ENCODED_DICT and IS_FROZEN."""
         below = {shape: self._below(shape) for shape in self._inside}
         own = {
             shape: flags | (IS_RECURSIVE if shape in below[shape] else 0)
@@ -480,23 +480,24 @@ class Shapes:
                 own[shape] |= NEEDS_OWNER
         for shape, others in below.items():
             for other in (shape, *others):
-                self._flags[shape] |= own[other] & ~(HAS_OPEN_DICT | IS_FROZEN)
+                self._flags[shape] |= own[other] & ~(HAS_ENCODED_DICT | IS_FROZEN)
             shape.set_flags(self._flags[shape])
 
     def _guard_fields(self) -> None:
         """Mark the mutable fields whose changes a record's hook or validator has to see. Actors
         need no marks, since every way into an actor passes its hook."""
         for cls, fields in self._fields.items():
-            for number, (place, name, _) in enumerate(fields):
+            for number, (location, name, _) in enumerate(fields):
                 is_seen = is_validated(cls, name) or may_be_validated_by_others(cls)
-                if "__actor__" in vars(cls) or not (is_seen and self._flags[place] & IS_MUTABLE):
+                if "__actor__" in vars(cls) or not (is_seen and self._flags[location] & IS_MUTABLE):
                     continue
                 self.classes[cls].extend(guarded_field=number)
-                inside = {place, *self._below(place)}
+                inside = {location, *self._below(location)}
                 if any(
-                    self._flags[each] == OPEN_FLAGS and not self._inside[each] for each in inside
+                    self._flags[each] == UNDECLARED_FLAGS and not self._inside[each]
+                    for each in inside
                 ):
-                    inside.add(self.open.dict)  # This shape stands for all undeclared values.
+                    inside.add(self.undeclared.dict)  # This shape stands for all undeclared values.
                 for shape in inside:
                     shape.extend(traits=Trait.IS_GUARDED)
 

@@ -249,7 +249,7 @@ static int is_later_write(const struct hash_table *firsts, const struct change *
 /* A query may write there, to move an iterator or to fill a cache. The rollback undoes that. */
 static int is_in_plain_object(struct undo_log *log, PyObject *owner)
 {
-    if (!log->open_dict)
+    if (!log->undeclared_dict)
         return 0;
     if (PyDict_Check(owner) && !is_tracked(owner))
         return 1;

@@ -216,7 +216,7 @@ def _adopt_page(state: State, name: tuple[int, bytes], page: DroppedPage) -> Non
     if name in state.quarantined:
         state.timers.forget_dropped_if(name, page.replaces)
         for item in page.items:
-            state.timers.shelve(item)
+            state.timers.add_dead_letter(item)
 
 
 def _with_state(

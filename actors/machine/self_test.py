@@ -19,7 +19,7 @@ from ..declared.shapes import prepare_process
 from ..determinism import handler_calls
 from ..protocol.failure import RefusedCall
 from ..undeclared.naming.names import Names
-from ..undeclared.tracking.undeclared_shapes import OpenShapes
+from ..undeclared.tracking.undeclared_shapes import UndeclaredShapes
 
 REPEATS = 20
 """Often enough for the interpreter to specialize an instruction."""
@@ -147,8 +147,8 @@ class _Slotted:
     value: Any
 
 
-def _open_shapes() -> OpenShapes:
-    shapes = OpenShapes(Names((), lambda _: True), {})
+def _open_shapes() -> UndeclaredShapes:
+    shapes = UndeclaredShapes(Names((), lambda _: True), {})
     for cls in _Plain, _Slotted:
         shapes[cls] = shapes.object_shape(cls)
     return shapes

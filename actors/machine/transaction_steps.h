@@ -53,7 +53,7 @@ PyObject *list_touched(const struct visits *touched);
 /* The objects that were changed from this mark on, with repetitions. */
 PyObject *list_written(const struct undo_log *log, size_t mark);
 /* See undeclared/ownership/shared_objects.c. */
-int check_single_places(struct transaction *self);
+int check_single_references(struct transaction *self);
 /* See finalizers.py. The exception stays set. */
 void release_locals(struct transaction *self);
 /* Keep only this many changes and outputs. An exception that is set stays set. */

@@ -5,7 +5,7 @@ sessions.py, .c      clients' sessions; each request is applied at most once
 session_table.c      the table of sessions as a Python object
 timers.py            messages scheduled for later
 timer_causes.py      what identifies a timer in the keys of its effects
-shelves.py           dropped timers and results, and given-up effects
+dead_letter_queue.py dropped timers and results, and given-up effects
 ticks.py             which timers recur so often that requests do not wait for them
 timer_table.c        finds timers by id, actor and deadline
 timer_ids.c          converts their ids

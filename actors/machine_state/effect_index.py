@@ -22,7 +22,7 @@ REGROUPED_MAX = 200
 """The most effects that one slice moves, which takes a few milliseconds."""
 
 
-def _shelf() -> defaultdict[int, Groups]:
+def _groups_by_class() -> defaultdict[int, Groups]:
     return defaultdict(Turns)
 
 
@@ -33,9 +33,9 @@ class EffectIndex:
 
     by_key: Table[str, int] = Factory(Table[str, int])
     """The ids of the timers."""
-    ready: defaultdict[int, Groups] = Factory(_shelf)
+    ready: defaultdict[int, Groups] = Factory(_groups_by_class)
     """The effects that are waiting for a worker."""
-    held: defaultdict[int, Groups] = Factory(_shelf)
+    held: defaultdict[int, Groups] = Factory(_groups_by_class)
     """The effects that would be ready, but for a pause. Here a paused receiver is a group of its
     own."""
     limits: dict[int, Table[str, int]] = Factory(dict[int, Table[str, int]])

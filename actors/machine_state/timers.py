@@ -22,10 +22,10 @@ from ..effect import options_by_id
 from ..limits import LARGE_DROPPED_BYTES_MAX
 from ..protocol.rules import Rules
 from ..table import Table
+from .dead_letter_queue import DeadLetterQueue
 from .effect_index import EffectIndex
 from .effect_throttles import Throttles
 from .pending_effects import CANCELLED_NS, EFFECT, NEVER_NS, PendingEffect, Phase, decode_effect
-from .shelves import Shelf
 from .timer_causes import cause_of, with_cause
 
 ORDINAL_SHIFT = 14
@@ -168,20 +168,20 @@ class _TimersView(ValuesView[Timer]):
         return chain.from_iterable(self._mapping.pages())
 
 
-_decode_shelved = msgspec.msgpack.Decoder(tuple[int, Dropped]).decode
+_decode_dead_letter = msgspec.msgpack.Decoder(tuple[int, Dropped]).decode
 
 
-def _new_shelf() -> Shelf[Any]:
-    return Shelf(_decode_shelved)
+def _new_dead_letter_queue() -> DeadLetterQueue[Any]:
+    return DeadLetterQueue(_decode_dead_letter)
 
 
-def _forget_oldest_large(shelf: Shelf[Any], small_bytes_max: int) -> None:
+def _forget_oldest_large(queue: DeadLetterQueue[Any], small_bytes_max: int) -> None:
     large_bytes = 0
-    for name in reversed([*shelf]):
-        if (size_bytes := len(shelf[name].timer.body)) > small_bytes_max:
+    for name in reversed([*queue]):
+        if (size_bytes := len(queue[name].timer.body)) > small_bytes_max:
             large_bytes += size_bytes
             if large_bytes > LARGE_DROPPED_BYTES_MAX:
-                del shelf[name]
+                del queue[name]
 
 
 @define(repr=False)
@@ -199,11 +199,13 @@ class Timers:
     """How the recurring timers recur, by timer id."""
     parked: dict[int, Parked] = field(factory=dict[int, Parked])
     """Why timers are parked, by timer id. These timers stay in `by_id`, and are never due."""
-    dropped: Shelf[int] = field(factory=_new_shelf, kw_only=True)
+    dropped: DeadLetterQueue[int] = field(factory=_new_dead_letter_queue, kw_only=True)
     """The dropped results and returned posts, by timer id, oldest first."""
-    dropped_timers: Shelf[int] = field(factory=_new_shelf, kw_only=True)
+    dropped_timers: DeadLetterQueue[int] = field(factory=_new_dead_letter_queue, kw_only=True)
     """The dropped timers, in the same way. A schedule has only its last dropped run."""
-    given_up: dict[int, Shelf[str]] = field(factory=dict[int, Shelf[str]], kw_only=True)
+    given_up: dict[int, DeadLetterQueue[str]] = field(
+        factory=dict[int, DeadLetterQueue[str]], kw_only=True
+    )
     """The effects that were given up, by message id and key, oldest first. No class is empty."""
 
     def __repr__(self) -> str:
@@ -261,26 +263,26 @@ class Timers:
 
     def drop(self, item: Dropped, rules: Rules) -> None:
         """Keep a timer, a result or an effect, which was taken out."""
-        shelf = self.shelve(item)
+        queue = self.add_dead_letter(item)
         if rules.owed_work_kept:
             return
-        if len(shelf) > (GIVEN_UP_MAX if item.is_given_up else DROPPED_MAX):
-            shelf.forget_oldest()
-        small_bytes_max = SMALL_DROPPED_BYTES_MAX * (2 if shelf is self.dropped else 1)
+        if len(queue) > (GIVEN_UP_MAX if item.is_given_up else DROPPED_MAX):
+            queue.forget_oldest()
+        small_bytes_max = SMALL_DROPPED_BYTES_MAX * (2 if queue is self.dropped else 1)
         if rules.messages_enlarged and len(item.timer.body) > small_bytes_max:
-            _forget_oldest_large(shelf, small_bytes_max)
+            _forget_oldest_large(queue, small_bytes_max)
 
-    def shelve(self, item: Dropped) -> Shelf[Any]:
+    def add_dead_letter(self, item: Dropped) -> DeadLetterQueue[Any]:
         """Append an item to the dead-letter queue for its kind, and return that queue."""
         if not item.is_given_up:
-            shelf = self.dropped if item.timer.message_id == EFFECT else self.dropped_timers
-            shelf.pop(item.timer.id, None)
-            shelf[item.timer.id] = item
-            return shelf
+            queue = self.dropped if item.timer.message_id == EFFECT else self.dropped_timers
+            queue.pop(item.timer.id, None)
+            queue[item.timer.id] = item
+            return queue
         effect = decode_effect(item.timer.body)
         self.forget_given_up(effect.key)  # A named key may be used again.
         if effect.message_id not in self.given_up:
-            self.given_up[effect.message_id] = _new_shelf()
+            self.given_up[effect.message_id] = _new_dead_letter_queue()
         self.given_up[effect.message_id][effect.key] = item
         return self.given_up[effect.message_id]
 
@@ -298,20 +300,20 @@ class Timers:
                 return True
         return False
 
-    def _shelves(self) -> list[Shelf[Any]]:
+    def _dead_letter_queues(self) -> list[DeadLetterQueue[Any]]:
         """Return the queues of all dropped items, in the same order on every replica."""
         given_up = (self.given_up[id] for id in sorted(self.given_up))
         return [self.dropped, self.dropped_timers, *given_up]
 
     def orphan_dropped(self, owner: tuple[int, bytes]) -> None:
         """Mark the dropped items of an actor that was deleted."""
-        for shelf in self._shelves():
-            shelf.orphan(owner)
+        for queue in self._dead_letter_queues():
+            queue.orphan(owner)
 
     def forget_orphaning(self) -> None:
         """Remove the marks of `orphan_dropped`, which older cluster versions do not record."""
         for item in [*self.all_dropped()]:
-            self.shelve(evolve(item, is_orphaned=msgspec.UNSET))
+            self.add_dead_letter(evolve(item, is_orphaned=msgspec.UNSET))
 
     def forget_causes(self) -> None:
         """Make each timer its own cause, since older cluster versions record no other."""
@@ -323,27 +325,29 @@ class Timers:
 
     def all_dropped(self) -> Iterator[Dropped]:
         """Yield the dropped results, the dropped timers, and the effects that were given up."""
-        return chain.from_iterable(shelf.values() for shelf in self._shelves())
+        return chain.from_iterable(queue.values() for queue in self._dead_letter_queues())
 
     def forget_dropped_of(self, owner: tuple[int, bytes]) -> None:
         """Remove the dropped items of all actors that have had this key."""
-        for shelf in self._shelves():
-            shelf.forget_all_of(owner)
+        for queue in self._dead_letter_queues():
+            queue.forget_all_of(owner)
         self._forget_empty_classes()
 
     def dropped_of(self, owner: tuple[int, bytes]) -> list[Dropped]:
         """The dropped items of all actors that have had this key, by timer id."""
-        items = (item for shelf in self._shelves() for item in shelf.items_of(owner).values())
+        items = (
+            item for queue in self._dead_letter_queues() for item in queue.items_of(owner).values()
+        )
         return sorted(items, key=lambda item: item.timer.id)
 
     def forget_dropped_if(
         self, owner: tuple[int, bytes], is_chosen: Callable[[Dropped], bool]
     ) -> None:
         """Remove one actor's dropped items for which `is_chosen` is true."""
-        for shelf in self._shelves():
-            for name, item in shelf.items_of(owner).items():
+        for queue in self._dead_letter_queues():
+            for name, item in queue.items_of(owner).items():
                 if is_chosen(item):
-                    del shelf[name]
+                    del queue[name]
         self._forget_empty_classes()
 
     def _forget_empty_classes(self) -> None:
@@ -351,28 +355,28 @@ class Timers:
 
     def earliest_dropped(self) -> Dropped | None:
         """The dropped item with the earliest deadline."""
-        items = filter(None, (shelf.earliest() for shelf in self._shelves()))
+        items = filter(None, (queue.earliest() for queue in self._dead_letter_queues()))
         return min(items, key=lambda item: item.timer.deadline_ns, default=None)
 
     def oldest_owed_ns(self) -> int:
         """Return the earliest deadline among the first items of the queues, or NEVER_NS if all are
         empty."""
-        items = filter(None, (shelf.oldest() for shelf in self._shelves()))
+        items = filter(None, (queue.oldest() for queue in self._dead_letter_queues()))
         return min((item.timer.deadline_ns for item in items), default=NEVER_NS)
 
     def oldest_orphan_ns(self) -> int:
         """The earliest deadline of a deleted actor's dropped item; NEVER_NS if there is none."""
-        orphans = filter(None, (shelf.oldest_orphan() for shelf in self._shelves()))
+        orphans = filter(None, (queue.oldest_orphan() for queue in self._dead_letter_queues()))
         return min((deadline_ns for deadline_ns, _ in orphans), default=NEVER_NS)
 
     def expire_orphans(self, cutoff_ns: int, count_max: int) -> None:
         """Forget up to `count_max` items of deleted actors that were added by this time."""
-        for shelf in self._shelves():
-            while count_max and (orphan := shelf.oldest_orphan()):
+        for queue in self._dead_letter_queues():
+            while count_max and (orphan := queue.oldest_orphan()):
                 deadline_ns, name = orphan
                 if deadline_ns > cutoff_ns:
                     break
-                del shelf[name]
+                del queue[name]
                 count_max -= 1
         self._forget_empty_classes()
 
@@ -383,9 +387,9 @@ class Timers:
         Deadlines ascend within a queue, except for a timer that has failed again. That timer
         expires after the items before it.
         """
-        for shelf in self._shelves():
-            while count_max and (item := shelf.oldest()) and item.timer.deadline_ns <= cutoff_ns:
-                shelf.forget_oldest()
+        for queue in self._dead_letter_queues():
+            while count_max and (item := queue.oldest()) and item.timer.deadline_ns <= cutoff_ns:
+                queue.forget_oldest()
                 count_max -= 1
         self._forget_empty_classes()
 
@@ -398,7 +402,7 @@ class Timers:
     @property
     def owed_count(self) -> int:
         """How many effects, results and dropped timers wait for a worker or an operator."""
-        return len(self.effects.by_key) + sum(map(len, self._shelves()))
+        return len(self.effects.by_key) + sum(map(len, self._dead_letter_queues()))
 
     def unpark(self, id: int) -> None:
         """Make a parked timer due again."""

@@ -61,8 +61,8 @@ class ModuleWatch(_native.WatchedObjects):
             prepare_barriers()
             _follow_imports()
             shapes = self._shapes()
-            self.marks_constants = shapes.has_open_places
-            if shapes.has_open_places:
+            self.marks_constants = shapes.has_undeclared_locations
+            if shapes.has_undeclared_locations:
                 _native.mark_named(self._names.add_paths(self._libraries))
             self._walk = Walk(self, self._scratch, self.is_watched, shapes.classes)
             self.call_quietly("add_modules", [self._namespace, *map(vars, self._own_modules())])

@@ -34,12 +34,12 @@ def lazy_shapes(actors: list[type], names: Names) -> Callable[[], Shapes]:
 
 def _shapes(actors: list[type], names: Names, admits_subclasses: bool) -> Shapes:
     shapes = Shapes(actors, names, admits_subclasses=admits_subclasses)
-    if shapes.has_open_places:
+    if shapes.has_undeclared_locations:
         # A release reads serialized graphs before it runs a handler, and would copy an unmarked
         # constant.
         for _, constant in names.constants.values():
-            shapes.open.keep_constant(constant)
-        shapes.open.keep_functions()
+            shapes.undeclared.keep_constant(constant)
+        shapes.undeclared.keep_functions()
     if shapes.has_undeclared_sets:
         set_order.install()
     return shapes

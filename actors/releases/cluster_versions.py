@@ -289,7 +289,7 @@ def _number_objects(switch: Switch) -> None:
     """Give serial numbers to the objects of each actor that has undeclared fields."""
     for id, actor in switch.app.actor_types.items():
         instances = switch.state.actors.get(id)
-        for instance in instances.values() if instances and actor.heaps.is_always else ():
+        for instance in instances.values() if instances and actor.graph_codec.is_always else ():
             _native.begin_serials(switch.app.shapes.classes[actor.cls], instance)
 
 

@@ -33,7 +33,13 @@ from ..message import Command, box_of, is_message, message_id, message_names
 from ..protocol import wordings
 from ..protocol.entry_rules import RUNNING_ENTRY
 from ..versions import Versions
-lazy from ..undeclared.serializing.codec import Heaps, array_of, heaps_in, holds_heaps, is_heap
+lazy from ..undeclared.serializing.codec import (
+    GraphCodec,
+    array_of,
+    graphs_in,
+    holds_graphs,
+    is_graph,
+)
 
 Decode = Callable[[bytes], Any]
 
@@ -116,7 +122,7 @@ class ActorType:
     _decode_tree: Decode
     versions: Versions
     _decode_many: Callable[[bytes], list[Any]]
-    heaps: Heaps = attrs.field(repr=False)
+    graph_codec: GraphCodec = attrs.field(repr=False)
     indexes: dict[str, Any] = attrs.field(factory=dict[str, Any], repr=False)
     """Each `DeclaredIndex` (indexes/indexes.py), by the names of its fields."""
     is_keyless: bool = attrs.field(default=False, repr=False)
@@ -189,11 +195,11 @@ class ActorType:
 
     def encode(self, instance: object) -> bytes:
         """The bytes of an actor, which also tell its shared objects from equal ones."""
-        return self.heaps.encode(instance)
+        return self.graph_codec.encode(instance)
 
     def decode(self, body: bytes) -> Any:
         """The inverse of `encode`."""
-        return self.heaps.read(body) if is_heap(body) else self._decode_tree(body)
+        return self.graph_codec.read(body) if is_graph(body) else self._decode_tree(body)
 
     def encode_state(self, instance: object) -> bytes:
         """What `decode_states` reads as this one actor."""
@@ -201,8 +207,8 @@ class ActorType:
 
     def decode_states(self, version: int, payload: bytes | memoryview) -> list[Any]:
         """Decode a msgpack array of states. An older version is upcast, a newer one refused."""
-        if holds_heaps(payload):
-            return [self.heaps.read(body, version) for body in heaps_in(payload)]
+        if holds_graphs(payload):
+            return [self.graph_codec.read(body, version) for body in graphs_in(payload)]
         if version != self.versions.current:
             payload = self.versions.lift_bodies(version, bytes(payload))
         return self._decode_many(payload)  # type: ignore[arg-type]

@@ -328,7 +328,7 @@ class Scenario(Folded):
         state.actors_count += encoded not in instances
         shape = self.app.shapes.classes[type_.cls]
         with self._turn():
-            if not type_.heaps.is_always and shape.needs_heap(actor):
+            if not type_.graph_codec.is_always and shape.needs_graph_format(actor):
                 shape.adopt_anew(actor)  # Only a graph is stored in the serialized graph format.
         instances[encoded] = actor
         self._invariants = None

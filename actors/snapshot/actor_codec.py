@@ -53,7 +53,7 @@ class ActorCodec:
     def large(self, instance: Any) -> list[tuple[large_fields.LargeField, large_fields.Container]]:
         """Return the large dicts and lists of this actor. An actor that is serialized as a graph
         has none, since it is written in one piece."""
-        if self.actor.heaps.is_needed(instance):
+        if self.actor.graph_codec.is_needed(instance):
             return []
         candidates = [(field, field.container(instance)) for field in self.splittable_fields]
         return [(field, container) for field, container in candidates if container is not None]

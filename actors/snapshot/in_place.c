@@ -137,11 +137,11 @@ static int write_array(struct in_place *walk, Py_ssize_t kind, PyObject *details
 
 static int write_map(struct in_place *walk, PyObject *places, PyObject *dict, Py_ssize_t holders)
 {
-    PyObject *key_place = PyTuple_GetItem(places, 0), *value_place = PyTuple_GetItem(places, 1);
+    PyObject *key_place = PyTuple_GetItem(places, 0), *value_location = PyTuple_GetItem(places, 1);
     PyObject *key, *value;
     int done = write_head(walk, AS_MAP, PyDict_Size(dict));
     for (Py_ssize_t at = 0; done && PyDict_Next(dict, &at, &key, &value);)
-        done = write_in_place(walk, key_place, key, holders) && write_in_place(walk, value_place, value, holders);
+        done = write_in_place(walk, key_place, key, holders) && write_in_place(walk, value_location, value, holders);
     return done;
 }
 

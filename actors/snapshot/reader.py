@@ -33,7 +33,7 @@ from ..protocol.zone_files import zone_files_of
 from ..schema.compatibility import of_stored
 from ..schema.routes import ActorType, encode_body
 from ..table import Table
-from ..undeclared.serializing.codec import heaps_in, holds_heaps
+from ..undeclared.serializing.codec import graphs_in, holds_graphs
 from . import format as records
 from . import jobs, large_fields
 from .actor_codec import ActorCodec
@@ -266,8 +266,8 @@ class Reader:
         codec = self._type(id)
         states_at = records.ACTORS.size + keys_bytes
         keys = records.decode_keys(payload[records.ACTORS.size : states_at])
-        if holds_heaps(payload[states_at:]):
-            states = self._heaps(codec.actor, version, keys, payload[states_at:])
+        if holds_graphs(payload[states_at:]):
+            states = self._graphs(codec.actor, version, keys, payload[states_at:])
         elif version == codec.version:
             flat = None if self.is_upgrade else codec.decode_flat(payload[states_at:])
             states = flat or self._decoded(codec, version, keys, payload[states_at:])
@@ -284,14 +284,14 @@ class Reader:
             raise ValueError(f"expected {count} actors")
         self.state.actors_count += count
 
-    def _heaps(
+    def _graphs(
         self, actor: ActorType, version: int, keys: list[bytes], payload: memoryview
     ) -> list[Any]:
         states: list[Any] = []
         names = self.former.shapes.names if self.former else None
-        for key, body in zip(keys, heaps_in(payload), strict=True):
+        for key, body in zip(keys, graphs_in(payload), strict=True):
             try:
-                states.append(actor.heaps.read(body, version, names))
+                states.append(actor.graph_codec.read(body, version, names))
             except MemoryError:
                 raise
             except Exception as error:
@@ -391,7 +391,7 @@ class Reader:
 
     def _dropped(self, payload: memoryview) -> None:
         for item in records.decode_dropped(payload):
-            self.state.timers.shelve(item)
+            self.state.timers.add_dead_letter(item)
 
     def _schedules(self, payload: memoryview) -> None:
         schedules = records.decode_schedules(payload)

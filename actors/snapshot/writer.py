@@ -42,7 +42,7 @@ from .depth import more_depth
 from .format import Header, Kind
 from .table_runs import Run, runs
 
-HEAP_RECORD_BYTES = 256 * 1024
+GRAPH_RECORD_BYTES = 256 * 1024
 """A record of serialized graphs ends with the graph that takes it beyond this size."""
 
 
@@ -294,20 +294,22 @@ class Writer:
         """Yield the records of one actor type. Each holds either trees or serialized graphs."""
         actor, instances = self.app.actor_types[actor_type], self.state.actors[actor_type]
         quarantined = {key for id, key in self.state.quarantined if id == actor.id}
-        if not actor.heaps.may_be_needed(instances):
+        if not actor.graph_codec.may_be_needed(instances):
             yield from self._trees(actor, instances, quarantined)
             return
-        heap_keys = [key for key, instance in instances.items() if actor.heaps.is_needed(instance)]
-        if not heap_keys:
+        graph_keys = [
+            key for key, instance in instances.items() if actor.graph_codec.is_needed(instance)
+        ]
+        if not graph_keys:
             yield from self._trees(actor, instances, quarantined)
             return
-        for are_heaps, run in groupby(instances.items(), partial(_is_among, {*heap_keys})):
-            if are_heaps:
-                yield from self._heaps(actor, run, quarantined)
+        for are_graphs, run in groupby(instances.items(), partial(_is_among, {*graph_keys})):
+            if are_graphs:
+                yield from self._graphs(actor, run, quarantined)
             else:
                 yield from self._trees(actor, Table(run), quarantined)
 
-    def _heaps(
+    def _graphs(
         self, actor: ActorType, run: Iterable[tuple[bytes, Any]], quarantined: set[bytes]
     ) -> Iterator[bytes]:
         keys, bodies, size = list[bytes](), list[bytes](), 0
@@ -315,21 +317,21 @@ class Writer:
             if key in quarantined and not survives_serialization(ActorCodec(actor), instance):
                 instance = actor.blank()
             keys.append(key)
-            bodies.append(self._heap(actor, key, instance))
+            bodies.append(self._graph(actor, key, instance))
             size += len(bodies[-1])
-            if size >= HEAP_RECORD_BYTES:
-                yield _heap_record(actor, keys, bodies)
+            if size >= GRAPH_RECORD_BYTES:
+                yield _graph_record(actor, keys, bodies)
                 keys, bodies, size = [], [], 0
                 if self.verify and not gc.isenabled():
                     gc.collect(0)  # The decoded copies may have cycles.
         if keys:
-            yield _heap_record(actor, keys, bodies)
+            yield _graph_record(actor, keys, bodies)
 
-    def _heap(self, actor: ActorType, key: bytes, instance: object) -> bytes:
+    def _graph(self, actor: ActorType, key: bytes, instance: object) -> bytes:
         try:
-            body = actor.heaps.write(instance)
+            body = actor.graph_codec.write(instance)
             if self.verify:
-                actor.heaps.check_round_trip(body)
+                actor.graph_codec.check_round_trip(body)
         except MemoryError:
             raise
         except Exception as error:
@@ -481,7 +483,7 @@ class Writer:
         for id, instances in sorted(self.state.actors.items()):
             actor = self.app.actor_types[id]
             for key, instance in instances.items():
-                if actor.heaps.is_needed(instance):
+                if actor.graph_codec.is_needed(instance):
                     continue
                 problem = round_trip.shared(instance, named(actor, key), paths)
                 if problem is not None:
@@ -493,7 +495,7 @@ def _is_among(keys: set[bytes], item: tuple[bytes, object]) -> bool:
     return item[0] in keys
 
 
-def _heap_record(actor: ActorType, keys: list[bytes], bodies: list[bytes]) -> bytes:
+def _graph_record(actor: ActorType, keys: list[bytes], bodies: list[bytes]) -> bytes:
     encoded_keys = encode_body(keys)
     head = records.ACTORS.pack(actor.id, actor.version, len(keys), len(encoded_keys))
     return records.record(Kind.ACTORS, head, encoded_keys, array_of(bodies))
@@ -524,8 +526,8 @@ def serialization_problem(actor: ActorType, name: str, instance: Any) -> str | N
 def survives_serialization(codec: ActorCodec, instance: Any) -> bool:
     """Whether one actor survives serialization."""
     try:
-        if codec.actor.heaps.is_needed(instance):
-            codec.actor.heaps.check_round_trip(codec.actor.heaps.write(instance))
+        if codec.actor.graph_codec.is_needed(instance):
+            codec.actor.graph_codec.check_round_trip(codec.actor.graph_codec.write(instance))
             return True
         with more_depth():
             payload = encode_body([instance])

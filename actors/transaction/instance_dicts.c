@@ -62,7 +62,7 @@ static PyObject *get_dict(PyObject *object, void *unused)
 
 static int set_dict(PyObject *object, PyObject *dict, void *unused)
 {
-    if (active_log && active_log->open_dict && owner_number(object) && owner_number(attributes_of(object)))
+    if (active_log && active_log->undeclared_dict && owner_number(object) && owner_number(attributes_of(object)))
         return replace_attributes(active_log, object, dict) ? 0 : -1;
     return log_exposure(object) ? PyObject_GenericSetDict(object, dict, unused) : -1;
 }

@@ -57,25 +57,25 @@ static int is_own_part(PyObject *heap, PyObject *item)
         return 0;
     const struct shape *shape = shape_for(list->parts[0].shape, item);
     int is_same_type = shape && shape->traits & IS_UNDECLARED && (shape->kind == OBJECT || has_shape(shape, item));
-    return is_same_type && !((shape->traits | list->open_dict->traits) & IS_GUARDED);
+    return is_same_type && !((shape->traits | list->undeclared_dict->traits) & IS_GUARDED);
 }
 
 /* Whether the commit has nothing to do for this item, wherever it ends up. `references` is how many it has if it is in no
  * other place, since the commit gives each place its own copy of a tuple. */
 static int is_ready(PyObject *heap, PyObject *item, Py_ssize_t references)
 {
-    const struct shape *place = shape_of(heap)->parts[0].shape;
-    if (is_settled(place, item) || is_own_part(heap, item))
+    const struct shape *location = shape_of(heap)->parts[0].shape;
+    if (is_settled(location, item) || is_own_part(heap, item))
         return 1;
     if (!PyTuple_CheckExact(item) || Py_REFCNT(item) > references)
         return 0;
     int is_open = shape_of(heap)->traits & IS_UNDECLARED;
     for (Py_ssize_t at = 0; at < Py_SIZE(item); at++) {
         PyObject *part = PyTuple_GET_ITEM(item, at);
-        if (is_open ? !is_settled(place, part) && !is_own_part(heap, part) : !kind_of(part))
+        if (is_open ? !is_settled(location, part) && !is_own_part(heap, part) : !kind_of(part))
             return 0;
     }
-    return is_open || fits_exactly(place, item);
+    return is_open || fits_exactly(location, item);
 }
 
 static int rotate(PyObject *heap, const struct change_kind *kind, Py_ssize_t top, Py_ssize_t bottom)

@@ -66,7 +66,7 @@ static int track_all(struct undo_log *log, PyObject *items, size_t depth)
         done = new_items && track_all(log, new_items, depth);
         Py_XDECREF(new_items);
     } else if (PyAnySet_Check(items)) {
-        done = !log->open_dict || !PySet_Type.tp_traverse(items, track_member, &(struct member_visit){log, depth});
+        done = !log->undeclared_dict || !PySet_Type.tp_traverse(items, track_member, &(struct member_visit){log, depth});
     } else {
         const struct hash_table *table = items_of(items);
         for (uint32_t at = table->first; done && at < table->end; at++)
@@ -194,7 +194,7 @@ static int track_undeclared(struct undo_log *log, PyObject *value, size_t depth)
 {
     if (PyFrozenSet_CheckExact(value))
         return track_all(log, value, depth);
-    const struct shape *shape = open_shape_of(log->open_dict->parts[0].shape, value);
+    const struct shape *shape = undeclared_shape_of(log->undeclared_dict->parts[0].shape, value);
     if (!shape && is_buffer(value))
         return !log->follows_builtins || cover_buffer(value);
     if (!shape && has_stand_in(value) && (log->follows_builtins || !PyFunction_Check(value)))
@@ -240,12 +240,12 @@ static int track(struct undo_log *log, PyObject *value, size_t depth)
             hold(log, value, tracked_at, references);
         return 1;
     }
-    if (log->open_dict && PyODict_CheckExact(value)) /* its class has the shape of the stand-in */
+    if (log->undeclared_dict && PyODict_CheckExact(value)) /* its class has the shape of the stand-in */
         return track_ordered(log, value, depth);
     shape = class_shape(log, Py_TYPE(value));
     if (shape)
         return track_object(log, shape, value, depth);
-    return !log->open_dict || track_undeclared(log, value, depth);
+    return !log->undeclared_dict || track_undeclared(log, value, depth);
 }
 
 static int track_too_deep(struct undo_log *log, int done)
@@ -299,7 +299,7 @@ int track_new_containers(struct undo_log *log)
         done = track_all(log, PyList_GET_ITEM(log->new_orders, at), 1);
     while (done && log->covered < log->count) {
         const struct change *change = &log->changes[log->covered];
-        PyObject *value = change->value, *key = log->open_dict && change->is_pending ? change->key : NULL;
+        PyObject *value = change->value, *key = log->undeclared_dict && change->is_pending ? change->key : NULL;
         done = track(log, value, 0) && track(log, key, 1);
         log->covered += done;
     }
@@ -336,14 +336,14 @@ static PyObject *undo_since(PyObject *module, PyObject *mark)
 static PyObject *set_provisional_shape(PyObject *module, PyObject *shape)
 {
     (void)module;
-    struct shape *given = Py_TYPE(shape) == shape_type ? (struct shape *)shape : NULL, **place = provisional;
-    while (given && *place && (*place)->type != given->type)
-        place++;
-    if (!given || (given->kind != TABLE && (!given->tracked || place == provisional + PROVISIONAL_MAX)))
+    struct shape *given = Py_TYPE(shape) == shape_type ? (struct shape *)shape : NULL, **location = provisional;
+    while (given && *location && (*location)->type != given->type)
+        location++;
+    if (!given || (given->kind != TABLE && (!given->tracked || location == provisional + PROVISIONAL_MAX)))
         return PyErr_Format(PyExc_TypeError, "it takes the shape of a mutable container");
     if (given->kind == DEQUE)
         deque_type = given->type;
-    *(given->kind == TABLE ? &provisional_table : place) = (struct shape *)Py_NewRef(shape);
+    *(given->kind == TABLE ? &provisional_table : location) = (struct shape *)Py_NewRef(shape);
     Py_RETURN_NONE;
 }
 

@@ -56,7 +56,7 @@ def _may_hold_objects(members: set[Any]) -> bool:
     """Return whether a set may hold objects, whose order can change while they are in the set
     (codec/member_order.py)."""
     return (
-        _native.runs_open_app()
+        _native.runs_app_with_undeclared()
         and type(next(set[Any].__iter__(members))) not in set_order.SELF_ORDERED
     )
 

@@ -161,13 +161,21 @@ def _to_add(other: Iterable[Any]) -> Iterable[Any]:
     """Return the members to add to a set. Another set is sorted only if the receiver may keep the
     order of insertion."""
     is_set = isinstance(other, set | frozenset)
-    return _native.unsorted_members(other) if is_set and not _native.runs_open_app() else other
+    return (
+        _native.unsorted_members(other)
+        if is_set and not _native.runs_app_with_undeclared()
+        else other
+    )
 
 
 def _members_of(others: Iterable[Iterable[Any]]) -> Iterable[Any]:
     """Return the members of all iterables, each once. An app with undeclared values gets them in
     their order, which its sets may keep."""
-    return dict.fromkeys(chain(*others)) if _native.runs_open_app() else set[Any]().union(*others)
+    return (
+        dict.fromkeys(chain(*others))
+        if _native.runs_app_with_undeclared()
+        else set[Any]().union(*others)
+    )
 
 
 def _in_place(method: Callable[[Any, Any], None]) -> Callable[[Any, Any], Any]:

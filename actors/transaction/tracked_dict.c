@@ -17,7 +17,7 @@ enum { SMALL_MAX = 16, SPARSE_POSITIONS = 64 };
 enum { WAS_LAST = -1, IN_KEY_ORDER = -2, IN_HOLE = -3 };
 
 /* A dict that is not tracked is watched, and is a part of an undeclared object. */
-static const struct shape *dict_shape(const struct undo_log *log, PyObject *dict) { return is_tracked(dict) ? shape_of(dict) : log->open_dict; }
+static const struct shape *dict_shape(const struct undo_log *log, PyObject *dict) { return is_tracked(dict) ? shape_of(dict) : log->undeclared_dict; }
 
 /* Key orders */
 
@@ -182,7 +182,7 @@ static int check_entry(struct check *check, struct change *change)
         PyErr_SetNone(PyExc_TypeError); /* it names no attribute, which the check of the whole actor reports */
         return 0;
     }
-    if (value && !(check_value(check, value_place(shape, change->key), value, 0) &&
+    if (value && !(check_value(check, value_location(shape, change->key), value, 0) &&
                    (!change->added || check_value(check, shape->parts[0].shape, change->key, 0))))
         return 0;
     if (value && !change->added && shape->traits & IS_UNDECLARED && is_plain_leaf(shape->parts[1].shape, value))
@@ -214,12 +214,12 @@ static int replace_key(PyObject *dict, PyObject *key, PyObject *replacement)
 static int adopt_written(struct undo_log *log, struct change *change)
 {
     if (adoption.owner) /* the keys are adopted last */
-        return !change->key || adopt_entry(value_place(dict_shape(log, change->owner), change->key), change->owner, change->key, 0);
+        return !change->key || adopt_entry(value_location(dict_shape(log, change->owner), change->key), change->owner, change->key, 0);
     if (!change->key || !is_tracked(change->owner))
         return 1;
     const struct shape *shape = shape_of(change->owner);
     PyObject *new_key = NULL;
-    int done = adopt_entry(value_place(shape, change->key), change->owner, change->key, 0) &&
+    int done = adopt_entry(value_location(shape, change->key), change->owner, change->key, 0) &&
                (!change->added || adopt_key(shape->parts[0].shape, change->key, 0, &new_key));
     if (done && new_key && PyDict_Contains(change->owner, change->key) == 1)
         done = replace_key(change->owner, change->key, new_key);
@@ -303,7 +303,7 @@ static inline int log_entry(struct undo_log *log, PyObject *dict, PyObject *key,
     change->old = Py_XNewRef(old);
     change->added = !old;
     change->removed = !old && !kind_of(key) && key_order_of(dict); /* for `is_in_key_order` */
-    if (!is_settled(value_place(shape, key), value) || shape->constraint ||
+    if (!is_settled(value_location(shape, key), value) || shape->constraint ||
         (!old && (!is_settled(shape->parts[0].shape, key) || is_limited(shape))))
         set_pending(change, value);
     return 1;

@@ -98,8 +98,8 @@ static PyObject *keep_sorted(PyObject *Py_UNUSED(module), PyObject *arguments)
     PyObject *set, *members;
     if (!PyArg_ParseTuple(arguments, "O!O!", &PySet_Type, &set, &PyList_Type, &members))
         return NULL;
-    const struct shape *place = active_log && is_tracked(set) ? shape_of(set)->parts[0].shape : NULL;
-    int is_kept = place && place->kind == PLACE && !(place->flags & IS_MUTABLE) && Py_SIZE(members) >= SORTED_KEPT_MIN;
+    const struct shape *location = active_log && is_tracked(set) ? shape_of(set)->parts[0].shape : NULL;
+    int is_kept = location && location->kind == LOCATION && !(location->flags & IS_MUTABLE) && Py_SIZE(members) >= SORTED_KEPT_MIN;
     return !is_kept || set_note(set, Py_NewRef(members)) ? Py_NewRef(Py_None) : NULL;
 }
 
@@ -198,7 +198,7 @@ static int is_canonical(const struct shape *declared, PyObject *value)
         return 1;
     if (PyLong_CheckExact(value))
         return (declared->holds & (HOLDS_INT | HOLDS_BOOL | HOLDS_FLOAT)) == HOLDS_INT && !declared->count;
-    const struct shape *shape = declared->kind == PLACE ? shape_for(declared, value) : NULL;
+    const struct shape *shape = declared->kind == LOCATION ? shape_for(declared, value) : NULL;
     if (shape && shape->kind == TUPLE && Py_SIZE(value) == shape->count) {
         for (Py_ssize_t at = 0; at < shape->count; at++)
             if (!is_canonical(shape->parts[at].shape, PyTuple_GetItem(value, at)))
@@ -227,8 +227,8 @@ static PyObject *probed_member(PyObject *set, PyObject *value)
 /* The same for any member. */
 static PyObject *stored_member(PyObject *set, PyObject *value)
 {
-    const struct shape *place = shape_of(set)->parts[0].shape;
-    if (Py_TYPE(value)->tp_hash == PyBaseObject_Type.tp_hash || (!place->open_shapes && is_canonical(place, value)))
+    const struct shape *location = shape_of(set)->parts[0].shape;
+    if (Py_TYPE(value)->tp_hash == PyBaseObject_Type.tp_hash || (!location->undeclared_shapes && is_canonical(location, value)))
         return Py_NewRef(value);
     PyObject *new_found = probed_member(set, value);
     if (new_found)

@@ -28,9 +28,9 @@ static PyObject *trial_rollback(PyObject *module, PyObject *arguments)
     (void)module;
     struct transaction self = {0};
     PyObject *value, *function, *new_type, *new_error, *new_traceback;
-    if (!PyArg_ParseTuple(arguments, "OOO|O!", &value, &function, &self.get_decimal_context, shape_type, &self.log.open_dict))
+    if (!PyArg_ParseTuple(arguments, "OOO|O!", &value, &function, &self.get_decimal_context, shape_type, &self.log.undeclared_dict))
         return NULL;
-    self.log.keeps_graphs = self.log.open_dict != NULL;
+    self.log.keeps_graphs = self.log.undeclared_dict != NULL;
     self.log.classes = PyDict_New();
     if (!self.log.classes)
         return NULL;

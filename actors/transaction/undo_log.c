@@ -141,7 +141,7 @@ int check_changes(struct undo_log *log, size_t *height)
 static int adopt_change(struct undo_log *log, struct change *change)
 {
     /* An owner to which only the log refers has left the state. See serials.c for the exception. */
-    if (Py_REFCNT(change->owner) == 1 && !adoption.open_place)
+    if (Py_REFCNT(change->owner) == 1 && !adoption.undeclared_location)
         return 1;
     if (!log->has_graphs)
         return change->kind->adopt(log, change);
@@ -179,7 +179,7 @@ int commit_changes(struct undo_log *log)
         if (change->kind->finish)
             done = done && change->kind->finish(change);
         if (change->is_pending) {
-            change->is_pending = adoption.open_place && brings_nothing_new(change) ? LAST_TURN : FIRST_TURN;
+            change->is_pending = adoption.undeclared_location && brings_nothing_new(change) ? LAST_TURN : FIRST_TURN;
             counts[change->is_pending]++;
             Py_CLEAR(change->old);
             Py_CLEAR(change->value);

@@ -26,7 +26,7 @@ def build_of(app: App, module: str | None = None, code: Code | None = None) -> B
     build. Afterwards `code` holds the modules that were hashed, if any."""
     build = _build_by_name(app, module, code or Code())
     has_conversions = app.has_upcasters or app.migrations or app.stray_migrations()
-    has_objects = any(actor.heaps.is_always for actor in app.actor_types.values())
+    has_objects = any(actor.graph_codec.is_always for actor in app.actor_types.values())
     if has_conversions or has_objects or app.has_computed_fields:
         build = build.with_screening()
     return build.with_entropy() if app.needs_entropy else build

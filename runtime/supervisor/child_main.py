@@ -360,7 +360,7 @@ def _run_logic(context: ProcessContext) -> int:
     loader = load_build(config, context.started, context.report)
     try:
         check_interpreter(
-            with_sets=loader.app.has_sets, with_graphs=loader.app.shapes.has_open_places
+            with_sets=loader.app.has_sets, with_graphs=loader.app.shapes.has_undeclared_locations
         )
     except RuntimeError as error:
         raise OperatorError(str(error)) from None

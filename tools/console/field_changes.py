@@ -128,7 +128,7 @@ class FieldChanges:
             self.rows.fields += [part for name in names for part in (actor.name, name)]
             is_direct = not (TaggedUnion.exists or RUNNING_ENTRY.sorts_sets)
             encode = encode_64_bits if is_direct else fingerprint
-            if actor.heaps.is_always:
+            if actor.graph_codec.is_always:
                 encode = partial(_encode_field, ObjectTexts(Values(self.machine.app)))
             described = self.machine.state.actors[type_id].get, names, encode
         self._recording.types[type_id] = described

@@ -90,7 +90,7 @@ class LastWrite:
     def _find_object(self, serial: int) -> Any:
         if serial >= _native.serial_of(self._actor):  # The actor's own is the next to give out.
             return None
-        entries = self._app.actor_type(type(self._actor)).heaps.entries_of(self._actor)[1:]
+        entries = self._app.actor_type(type(self._actor)).graph_codec.entries_of(self._actor)[1:]
         return next((entry for entry in entries if _native.serial_of(entry) == serial), ABSENT)
 
     def _addresses(self, value: object) -> list[int]:
@@ -111,8 +111,8 @@ class LastWrite:
         own = [] if self._value is ABSENT else [*values.held_by(self._value)]
         if not own or not self._written_at:
             return []
-        heaps = self._app.actor_type(type(self._actor)).heaps
-        rest, seen = heaps.census_without(self._actor, self._value), set(map(id, own))
+        graph_codec = self._app.actor_type(type(self._actor)).graph_codec
+        rest, seen = graph_codec.census_without(self._actor, self._value), set(map(id, own))
         for holder in own:  # It grows.
             for pair in (*values.attributes(holder).items(), *labeled(values.items(holder))):
                 for part in values.held_by(pair):

@@ -54,8 +54,8 @@ class ObjectSource:
     _names: dict[Node, str] = field(factory=dict[Node, str], init=False)
 
     def __attrs_post_init__(self) -> None:
-        heaps = self.app.actor_type(type(self.actor)).heaps
-        if len(heaps.entries_of(self.actor)) > NODES_MAX:
+        graph_codec = self.app.actor_type(type(self.actor)).graph_codec
+        if len(graph_codec.entries_of(self.actor)) > NODES_MAX:
             raise Unwritable("The actors are too large for a test.")
         self._graph = Graph(Values(self.app), self.actor)
 

@@ -182,8 +182,9 @@ class Reproduction:
 
     def _has_objects(self, actor: Actor) -> bool:
         """Return whether no expression would make an actor as it is, or `==` would not compare it."""
-        instance, heaps = self._instance(actor), self.machine.app.actor_types[actor[0]].heaps
-        return instance is not None and heaps.is_needed(instance)
+        instance = self._instance(actor)
+        graph_codec = self.machine.app.actor_types[actor[0]].graph_codec
+        return instance is not None and graph_codec.is_needed(instance)
 
     def _object_source(self, instance: object) -> ObjectSource:
         return ObjectSource(self.machine.app, instance, self._source, self._variables)

@@ -113,7 +113,7 @@ def layouts_of(app: App) -> list[Layout]:
         names.prefixed(own, f"({own})", is_ours=True)
     tables = actor_tables(app, names).items()
     layouts = [_layout(name, source) for name, source in tables if not source.actor.is_keyless]
-    if not any(actor.heaps.is_always for actor in app.actor_types.values()):
+    if not any(actor.graph_codec.is_always for actor in app.actor_types.values()):
         return layouts
     classes = Values(app).stored_classes()
     counts = Counter([*(cls.__name__ for cls in classes), *(each.labels[0] for each in layouts)])

@@ -52,7 +52,7 @@ class ObjectLayouts:
         self.of_classes = [self._visible(layout) for layout in chosen if layout.is_of_objects]
         mirrored = dict.fromkeys(_source(layout).actor for layout in of_actors)
         is_needed = self.of_classes or self.selection.has_references
-        self.actors = [actor for actor in mirrored if is_needed and actor.heaps.is_always]
+        self.actors = [actor for actor in mirrored if is_needed and actor.graph_codec.is_always]
         self.of_actors = of_actors
         if self.selection.has_references:
             self.of_actors = [*filter(None, map(self._with_references, of_actors))]
@@ -129,7 +129,9 @@ class ObjectLayouts:
                 )
                 if cls is not None:
                     label = layout.labels_of(column)[0] if column.field else layout.labels[0]
-                    has_remedy = source.actor.heaps.is_always and not self.selection.has_references
+                    has_remedy = (
+                        source.actor.graph_codec.is_always and not self.selection.has_references
+                    )
                     raise OperatorError(
                         f"{label} would show the omitted attributes of {cls.__name__}. "
                         + (

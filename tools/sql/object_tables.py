@@ -56,8 +56,8 @@ class ObjectTables:
 
     def _may_hold_needed(self, actor: ActorType, is_listing: bool) -> bool:
         """A million small actors of declared types are walked only for a class that they declare."""
-        if actor.heaps.is_always or is_listing:
-            return actor.heaps.is_always
+        if actor.graph_codec.is_always or is_listing:
+            return actor.graph_codec.is_always
         wanted = self.converter.needs.tables
         declared = [
             each.cls

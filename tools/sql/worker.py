@@ -269,7 +269,7 @@ class Loader:
     ) -> dict[str, Any]:
         """These come last, so that a stored class takes no name from any other table."""
         is_listing, read = self.job.statement is None, self.needs.tables
-        if is_listing and any(actor.heaps.is_always for actor in app.actor_types.values()):
+        if is_listing and any(actor.graph_codec.is_always for actor in app.actor_types.values()):
             machine = self._replay(builds, {})
         elif machine is None or (read is not None and read <= {*map(str.lower, others)}):
             return {}

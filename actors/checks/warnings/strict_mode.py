@@ -62,8 +62,8 @@ def check_all(app: App, state: State) -> None:
 
 def check_instance(actor: ActorType, key: bytes, instance: Any) -> None:
     """Check that an actor survives serialization unchanged."""
-    if actor.heaps.is_needed(instance):
-        _check_heap(actor, key, instance)
+    if actor.graph_codec.is_needed(instance):
+        _check_graph(actor, key, instance)
         return
     layout = _layout_of(actor.cls)
     has_exact_types = _native.fits_in_place(layout.place, instance)
@@ -82,11 +82,11 @@ def check_instance(actor: ActorType, key: bytes, instance: Any) -> None:
         raise StrictViolation(aliasing)
 
 
-def _check_heap(actor: ActorType, key: bytes, instance: Any) -> None:
+def _check_graph(actor: ActorType, key: bytes, instance: Any) -> None:
     body = encoded(actor, key, instance)
     try:
-        actor.heaps.check_places(instance)
-        actor.heaps.check_round_trip(body)
+        actor.graph_codec.check_conflicts(instance)
+        actor.graph_codec.check_round_trip(body)
     except Exception as error:
         raise StrictViolation(
             f"{actor.name} {key!r} would not survive a restart: {error}"

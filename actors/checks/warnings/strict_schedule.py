@@ -14,7 +14,7 @@ from ... import _native
 from ...errors import StrictViolation
 from ...machine_state.state import State
 from ...schema.routes import ActorType
-from ...undeclared.serializing.codec import is_heap
+from ...undeclared.serializing.codec import is_graph
 from ...undeclared.serializing.graph_format import HEAD
 from .strict_mode import Touched, check_instance, encoded
 
@@ -84,13 +84,13 @@ def _naming_entries(previous_at: int | None, index: int) -> Generator[None]:
 
 def _may_be_large(actor: ActorType, instance: object) -> bool:
     """Notice that an actor has been emptied or deleted, without walking all of it."""
-    return instance is not None and actor.heaps.has_more_values(instance, LARGE_OBJECTS)
+    return instance is not None and actor.graph_codec.has_more_values(instance, LARGE_OBJECTS)
 
 
 def _count_objects(actor: ActorType, instance: object, body: bytes) -> int:
-    if is_heap(body):
+    if is_graph(body):
         return HEAD.unpack_from(body)[-1]
     if len(body) < LARGE_OBJECTS * VALUES_PER_OBJECT:  # Each value takes a byte at least.
         return 0
-    shape = actor.heaps.shapes.classes[actor.cls]
+    shape = actor.graph_codec.shapes.classes[actor.cls]
     return _native.count_values(shape, instance, len(body)) // VALUES_PER_OBJECT

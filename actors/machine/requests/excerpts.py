@@ -21,7 +21,7 @@ from ...codec.state_json import to_state
 from ...codec.unfolding import Spot, Unfolding, may_be_in_graph, unfolded
 from ...protocol.entry_rules import RUNNING_ENTRY
 from ...system_messages.operator_requests import Step
-from ...undeclared.serializing.codec import Heaps
+from ...undeclared.serializing.codec import GraphCodec
 from .places import Place, digest_of, path_text
 
 
@@ -29,7 +29,7 @@ from .places import Place, digest_of, path_text
 class Excerpt:
     """The value at the end of a path into an actor."""
 
-    heaps: Heaps
+    graph_codec: GraphCodec
     path: list[Step]
     places: list[Place]
     """The location that each step of the path leads to."""
@@ -78,7 +78,7 @@ class Excerpt:
     def _is_graph(self) -> bool:
         """Whether the actor has shared or undeclared objects. This is the same on all replicas,
         unlike whether the actor has an owner."""
-        return self.heaps.is_needed(self.places[0].holder)
+        return self.graph_codec.is_needed(self.places[0].holder)
 
     @cached_property
     def _depths(self) -> dict[int, int]:
@@ -90,4 +90,4 @@ class Excerpt:
         """What the actor reaches without the value. A tuple has no identity, so its holder stands in."""
         inner_first = self.places[-1].value, *(place.holder for place in reversed(self.places))
         barrier = next(filter(_native.has_owner, inner_first))
-        return self.heaps.census_without(self.places[0].holder, barrier)
+        return self.graph_codec.census_without(self.places[0].holder, barrier)

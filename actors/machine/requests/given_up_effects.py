@@ -30,18 +30,18 @@ class GivenUpEffects:
 
     def rows(self, request: effect_requests.ListGivenUp) -> requests.EffectRows:
         """Return a page of the given-up effects of one class."""
-        shelf = self.state.timers.given_up.get(request.message_id)
-        if shelf is None:
+        queue = self.state.timers.given_up.get(request.message_id)
+        if queue is None:
             return requests.EffectRows([], 0)
         names = class_names(self.app)
-        page = (shelf[key] for key in shelf.names(request.skip, min(request.count, ROWS_MAX)))
+        page = (queue[key] for key in queue.names(request.skip, min(request.count, ROWS_MAX)))
         rows = [
             evolve(
                 row_of(self.app, names, item.timer), phase="given up", obstacle=self._obstacle(item)
             )
             for item in page
         ]
-        return requests.EffectRows(rows, len(shelf))
+        return requests.EffectRows(rows, len(queue))
 
     def retry(self, request: effect_requests.RetryGivenUp) -> requests.Affected:
         """Retry given-up effects. Any that cannot run stay, and a request that names only one such

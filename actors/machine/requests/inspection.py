@@ -57,7 +57,7 @@ def _excerpt_at(actor: ActorType, instance: object, path: str) -> Excerpt:
     labels, value_text = split_place(path)
     if value_text is not None:
         raise Rejected(f"{path!r} is not a path: to change a value, use `leftfold set`")
-    excerpt = Excerpt(actor.heaps, *find_place(instance, actor.name, labels))
+    excerpt = Excerpt(actor.graph_codec, *find_place(instance, actor.name, labels))
     if excerpt.places[-1].value is MISSING:
         raise Rejected(f"{path_text(excerpt.path)} does not exist")
     return excerpt
@@ -87,7 +87,9 @@ def inspect(app: App, state: State, request: str, key: bytes, bytes_max: int) ->
     for location, held in ActorCodec(actor).large(instance):
         # Detected without walking a million items, which would stall every client.
         return _too_large(f"{actor.name} {shown!r} holds {len(held)} items in {location.path}")
-    if actor.heaps.is_needed(instance) and actor.heaps.has_more_values(instance, bytes_max // 2):
+    if actor.graph_codec.is_needed(instance) and actor.graph_codec.has_more_values(
+        instance, bytes_max // 2
+    ):
         return _too_large(f"{actor.name} {shown!r} holds more than {bytes_max // 2} values")
     body = msgspec.json.encode(describe(actor, key, state))
     if len(body) > bytes_max:

@@ -24,7 +24,7 @@ from ...schema.extreme_numbers import PLAIN, REMEDY, is_extreme_for
 from ...schema.routes import Route, encode_body
 from ...system_messages import operator_requests as requests
 from ...system_messages.system_requests import SYSTEM, Done
-from ...undeclared.serializing.codec import Heaps
+from ...undeclared.serializing.codec import GraphCodec
 from ..answers import OK, Answer
 from ..execution import Executor
 from ..transaction_executor import TransactionExecutor
@@ -134,7 +134,9 @@ class OperatorCommands:
         writes: list[Write] = []
         for change in request.changes:
             write = _scalar_write(instance, change)
-            writes.append(write or executor._with_stack(_checked, actor.heaps, instance, change))
+            writes.append(
+                write or executor._with_stack(_checked, actor.graph_codec, instance, change)
+            )
 
         def write_all(holder: Any) -> None:
             for way, label, value in writes:
@@ -184,13 +186,13 @@ def _scalar_write(instance: object, change: requests.Change) -> Write | None:
     return [], name, value
 
 
-def _checked(heaps: Heaps, instance: object, change: requests.Change) -> Write:
+def _checked(graph_codec: GraphCodec, instance: object, change: requests.Change) -> Write:
     """Check one change of a correction, and return the write that it stands for. Raises
     Rejected."""
     try:
         path = places.follow(instance, change.path)
         *way, label = [place.label for place in path]
-        if Excerpt(heaps, change.path, path).digest() != change.expected:
+        if Excerpt(graph_codec, change.path, path).digest() != change.expected:
             raise places.NoSuchPlace
         if change.value is None:
             return way, label, MISSING

@@ -13,8 +13,8 @@ from attrs import define, evolve
 
 from ...app import App
 from ...errors import Rejected
+from ...machine_state.dead_letter_queue import DeadLetterQueue
 from ...machine_state.pending_effects import EFFECT, decode_effect
-from ...machine_state.shelves import Shelf
 from ...machine_state.state import State
 from ...machine_state.timers import Dropped, Timer
 from ...protocol import wordings
@@ -103,7 +103,7 @@ class ParkedTimers:
             del dropped[id]
         return requests.Affected(len(ids))
 
-    def _dropped(self, request: object) -> Shelf[int]:
+    def _dropped(self, request: object) -> DeadLetterQueue[int]:
         timers = self.state.timers
         return timers.dropped_timers if isinstance(request, ABOUT_TIMERS) else timers.dropped
 
@@ -164,5 +164,5 @@ def _chosen(id: int | None, ids: Collection[int]) -> list[int]:
     return [*ids] if id is None else [id] if id in ids else []
 
 
-def _chosen_dropped(id: int | None, shelf: Shelf[int], skip: int = 0) -> list[int]:
-    return shelf.names(skip, requests.DROPPED_PER_REQUEST) if id is None else _chosen(id, shelf)
+def _chosen_dropped(id: int | None, queue: DeadLetterQueue[int], skip: int = 0) -> list[int]:
+    return queue.names(skip, requests.DROPPED_PER_REQUEST) if id is None else _chosen(id, queue)

@@ -535,7 +535,7 @@ class Edits:
             outer.decode(encoded)
         except Exception as error:  # noqa: BLE001 (a validator may raise anything)
             raise Rejected(f"{places.path_text(whole)}: {describe_with_limit(error)}") from None
-        replaced = old if depth == len(path) else Excerpt(old.heaps, [*whole], found[:depth])
+        replaced = old if depth == len(path) else Excerpt(old.graph_codec, [*whole], found[:depth])
         self.changes[whole] = requests.Change([*whole], replaced.digest(), encoded)
 
     def remove(self, text: str) -> None:
@@ -576,7 +576,7 @@ class Edits:
 
     def find(self, labels: list[str]) -> Excerpt:
         """Follow the labels to the value that is there now. Raises Rejected."""
-        return Excerpt(self.actor.heaps, *find_place(self.instance, self.actor.name, labels))
+        return Excerpt(self.actor.graph_codec, *find_place(self.instance, self.actor.name, labels))
 
 
 def _removal_order(instance: object, change: requests.Change) -> tuple[int, int]:

@@ -271,7 +271,7 @@ static void count_inside(const struct shape *shape, PyObject *value, Py_ssize_t 
     for (Py_ssize_t at = 0; *left > 0 && shape->kind == LIST && at < Py_SIZE(value); at++)
         count_in_place(shape->parts[0].shape, PyList_GetItem(value, at), left, depth);
     for (Py_ssize_t at = 0; *left > 0 && shape->kind == DICT && PyDict_Next(value, &at, &key, &item);)
-        count_in_place(value_place(shape, key), item, left, depth);
+        count_in_place(value_location(shape, key), item, left, depth);
     for (uint32_t at = 0; *left > 0 && shape->kind == TABLE && at < items_of(value)->end; at++)
         count_in_place(shape->parts[1].shape, object_in(items_of(value)->records[at].value), left, depth);
 }

@@ -171,7 +171,7 @@ def _without_encoding(
             kept = still_valid(old_indexes[id], before, new.actor_types[id], state, rules_of(build))
         if id in prepared:
             moved[id] = attrs.evolve(prepared[id], indexes=kept | prepared[id].indexes)
-        elif plans is not None and not before.heaps.is_needed_in(instances):
+        elif plans is not None and not before.graph_codec.is_needed_in(instances):
             with suppress(AttributeError):  # A field was deleted, and the writer leaves it out.
                 made = _native.convert_instances(as_written(before, instances, state), plans, True)
                 moved[id] = Actors(made, kept, untracked=made)

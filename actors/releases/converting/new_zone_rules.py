@@ -25,7 +25,7 @@ from ...protocol.failure import describe_error
 from ...protocol.zone_files import ZoneFiles
 from ...schema.routes import ActorType
 from ...table import Table
-from ...undeclared.serializing.codec import is_heap
+from ...undeclared.serializing.codec import is_graph
 
 HASHING_TYPES = (inspect.DictType, inspect.SetType, inspect.FrozenSetType, inspect.CustomType)
 """The types that hash their first part, which is the key or the member. A Table is a custom
@@ -67,14 +67,14 @@ def renewed(
 def _may_change(actor: ActorType, instance: object) -> bool:
     """Tell whether an actor may hold a local datetime. A graph is assumed to, since the search
     would visit a shared object once for each path to it."""
-    return actor.heaps.is_needed(instance) or _native.may_hold_local_time(instance)
+    return actor.graph_codec.is_needed(instance) or _native.may_hold_local_time(instance)
 
 
 def _decoded(actor: ActorType, body: bytes, original: object) -> Any:
     """Decode an actor, and raise MergedKeys if two keys have become equal. The reader of graphs
     raises that itself, but the decoder of trees merges keys silently."""
     instance = actor.decode(body)
-    may_have_merged = not is_heap(body) and _hashes_datetimes(actor.cls)
+    may_have_merged = not is_graph(body) and _hashes_datetimes(actor.cls)
     if may_have_merged and _count_keys(instance) < _count_keys(original):
         raise _native.MergedKeys
     return instance

@@ -214,7 +214,9 @@ class Copy:
                 ordinary[key] = instance
                 self.early_copies.pop(key, None)
             elif key not in self.early_copies and self._can_copy_early:
-                self.early_copies[key] = self.new.heaps.begin_copy(instance, self.old.heaps)
+                self.early_copies[key] = self.new.graph_codec.begin_copy(
+                    instance, self.old.graph_codec
+                )
             cost += cost_of(values)
             if cost >= budget:
                 break
@@ -227,15 +229,15 @@ class Copy:
 
     @property
     def _can_copy_early(self) -> bool:
-        are_heaps = self.old.heaps.is_always and self.new.heaps.is_always
-        return are_heaps and self.runs_code and self.old.version == self.new.version
+        are_graphs = self.old.graph_codec.is_always and self.new.graph_codec.is_always
+        return are_graphs and self.runs_code and self.old.version == self.new.version
 
     def _converted(self, batch: Instances, *, moves: bool) -> Instances:
         if self.checker is not None:
             batch = self.checker.examine(batch)
             if self.checker.converts:
                 return batch
-        if self.plans is not None and not self.old.heaps.is_needed_in(batch):
+        if self.plans is not None and not self.old.graph_codec.is_needed_in(batch):
             return _native.convert_instances(batch, self.plans, moves)
         return self.recode(batch) if batch else batch
 
@@ -285,11 +287,11 @@ class Copy:
             assert left < SWITCH_SLICE, "the copy has lost track of an actor"
         keys = list(self.huge)
         originals = Table((key, self.source[key]) for key in keys)
-        self.new.heaps.early_copies += self.early_copies.values()
+        self.new.graph_codec.early_copies += self.early_copies.values()
         try:
             self._put(keys, self._converted(originals, moves=True))
         finally:
-            self.new.heaps.early_copies.clear()
+            self.new.graph_codec.early_copies.clear()
             self.early_copies.clear()
         self.huge.update(keys)
 

@@ -10,11 +10,11 @@ from typing import Any, NamedTuple, TypeVar
 import msgspec
 from attrs import evolve
 
+from ...machine_state.dead_letter_queue import DeadLetterQueue
 from ...machine_state.jobs import StoredCall, StoredJob
 from ...machine_state.pending_effects import EFFECT, Outcome, PendingEffect, decode_effect
 from ...machine_state.receipts import Receipt, Receipts
 from ...machine_state.retained_events import position_of
-from ...machine_state.shelves import Shelf
 from ...machine_state.state import State
 from ...machine_state.timers import Dropped, Timer
 from ...post import EncodedCommand
@@ -137,16 +137,16 @@ def rewrite_given_up(state: State, item: Dropped, messages: list[Message | None]
 def give_up_dropped(state: State, item: Dropped) -> None:
     """Make a dropped timer, result or effect unreadable."""
     timer = item.timer
-    shelves: list[Shelf[Any]] = [state.timers.dropped, state.timers.dropped_timers]
+    queues: list[DeadLetterQueue[Any]] = [state.timers.dropped, state.timers.dropped_timers]
     name: object = timer.id
     if timer.message_id == EFFECT:
         effect = evolve(decode_effect(timer.body), version=UNREADABLE_VERSION)
         if item.is_given_up:
-            shelves, name = [*state.timers.given_up.values()], effect.key
+            queues, name = [*state.timers.given_up.values()], effect.key
         item = evolve(item, timer=evolve(timer, body=msgspec.msgpack.encode(effect)))
     else:
         item = evolve(item, version=UNREADABLE_VERSION)
-    for dropped in shelves:
+    for dropped in queues:
         if name in dropped:  # A migration may have orphaned it since it was judged.
             dropped[name] = evolve(item, is_orphaned=dropped[name].is_orphaned)
 

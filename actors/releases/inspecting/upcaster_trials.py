@@ -285,7 +285,7 @@ def upcast_classes(old: Schema, new: App) -> Iterator[tuple[str, str, Schema, Ve
 
 
 def _gets_objects(new: App, table: str, id: str, was: Schema) -> bool:
-    return table == "actors" and new.actor_types[int(id)].heaps.takes_all_of(was["version"])
+    return table == "actors" and new.actor_types[int(id)].graph_codec.takes_all_of(was["version"])
 
 
 def _all_upcast_classes(old: Schema, new: App) -> Iterator[tuple[str, str, Schema, Versions]]:

@@ -21,7 +21,7 @@ load_check.py       what loading changes in one object
 value_changes.py    compares the object with what its decoder was given
 class_traits.py     what can make a class load differently, though its schema is the same
 actor_check.py      applies class_change.py and load_check.py to actors
-heap_check.py       judges an actor by its objects, where no schema describes them
+graph_check.py       judges an actor by its objects, where no schema describes them
 actor_inverse.py    takes an actor back to an older version, and finds what that loses
 message_inverses.py takes the stored messages back to an older version
 way_back.py         what else a switch to an older build needs

@@ -27,7 +27,7 @@ from .build_pair import BuildPair
 from .class_change import DECODER_HARMS, ClassChange
 from .declarations import Problem
 from .findings import Findings
-from .heap_check import HeapCheck
+from .graph_check import GraphCheck
 from .inventory import Harm
 from .key_check import KeyCheck
 from .load_check import Examples, LoadCheck
@@ -48,7 +48,7 @@ class ActorCheck:
     loading: LoadCheck | None
     """The check of what loading changes. None before cluster version 11, where an actor that cannot
     be read also ends the check."""
-    heaps: HeapCheck
+    graphs: GraphCheck
     findings: Findings = Factory(Findings)
     examples: Examples = Factory(Examples)
     """The examples from the actor that was last found to have each problem."""
@@ -57,7 +57,7 @@ class ActorCheck:
     def converts(self) -> bool:
         """Whether `examine` returns actors of the new class."""
         is_changed = self.old.version != self.new.version or bool(self.change.renames)
-        return is_changed or self._compares or self.heaps.is_needed or bool(self._restored)
+        return is_changed or self._compares or self.graphs.is_needed or bool(self._restored)
 
     @property
     def _restored(self) -> RestoredFields:
@@ -99,8 +99,8 @@ class ActorCheck:
             if self.keys is not None:
                 self.findings.add(key, self.keys.problems_of(key))
             try:
-                if self.heaps.takes(instance):
-                    result = self._read_heap(key, instance, unchanged, checked)
+                if self.graphs.takes(instance):
+                    result = self._read_graph(key, instance, unchanged, checked)
                 elif self.new.version > self.old.version:
                     result = self._upcast(key, instance, unchanged)
                 else:
@@ -161,16 +161,16 @@ class ActorCheck:
 
     def _note_unreadable(self, key: bytes, instance: object, reason: str) -> None:
         with suppress(TypeError, ValueError, OverflowError):  # That may be what has failed.
-            is_tree = not self.heaps.takes(instance)
+            is_tree = not self.graphs.takes(instance)
             problems = self.change.problems(decode_any(encode(instance))) if is_tree else ()
             self.findings.add(key, (each for each in problems if each.harm not in DECODER_HARMS))
         self.findings.add(key, [self.unreadable])
         self.examples[self.unreadable] = reason
 
-    def _read_heap(
+    def _read_graph(
         self, key: bytes, instance: object, unchanged: list[bytes], checked: set[bytes]
     ) -> object:
-        result = self.heaps.examine(instance, self.change, self._restored.get(key, {}))
+        result = self.graphs.examine(instance, self.change, self._restored.get(key, {}))
         if result.is_checked:
             checked.add(key)
         self.findings.add(key, result.problems)

@@ -37,7 +37,7 @@ class ActorInverse:
     def invert(self, instance: object) -> Any:
         """Run the inverses, with the newer build loaded. Raises UpcastFailed."""
         if self._is_graph(instance):
-            return self.newer.heaps.invert(instance, self.older.heaps)
+            return self.newer.graph_codec.invert(instance, self.older.graph_codec)
         stored = decode_any(encode(instance))
         return lowered(stored, self.newer.versions, self.older.versions, self.change)
 
@@ -45,7 +45,9 @@ class ActorInverse:
         """Make the older build's actor from the result of `invert`, with that build loaded."""
         restored = self.restored.get(key, {})
         if self._is_graph(instance):
-            return self.older.heaps.take_back(instance, self.newer.heaps, inverted, restored)[0]
+            return self.older.graph_codec.take_back(
+                instance, self.newer.graph_codec, inverted, restored
+            )[0]
         fields = inverted | {name: decode_any(body) for name, body in restored.items()}
         return self.older.decode(encode(fields))
 
@@ -59,17 +61,19 @@ class ActorInverse:
             return failed_round_trip(self.newer.name, error)
         if self.newer.encode(again) == self.newer.encode(instance):
             return {}
-        return dict(problems_of(differences(instance, again, self.newer.heaps.shapes)))
+        return dict(problems_of(differences(instance, again, self.newer.graph_codec.shapes)))
 
     def _is_graph(self, instance: object) -> bool:
-        heaps = self.newer.heaps
-        is_for_all = heaps.takes_all_of(self.older.version) or self.older.heaps.is_always
-        return is_for_all or heaps.is_needed(instance)
+        graph_codec = self.newer.graph_codec
+        is_for_all = (
+            graph_codec.takes_all_of(self.older.version) or self.older.graph_codec.is_always
+        )
+        return is_for_all or graph_codec.is_needed(instance)
 
     def _upcast(self, converted: object) -> object:
         newer, older = self.newer, self.older
-        if self._is_graph(converted) or older.heaps.is_needed(converted):
-            return newer.heaps.take_over(converted, older.heaps)[0]
+        if self._is_graph(converted) or older.graph_codec.is_needed(converted):
+            return newer.graph_codec.take_over(converted, older.graph_codec)[0]
         return newer.decode(encode(lifted(converted, older.version, newer.versions)))
 
 

@@ -45,7 +45,7 @@ class Findings:
 
     def add_hash(self, key: bytes, instance: object, actor: ActorType) -> None:
         """Include an actor in the fingerprint."""
-        if actor.heaps.is_needed(instance):
+        if actor.graph_codec.is_needed(instance):
             encoded = encode((key, actor.encode(instance)))
         else:
             encoded = _native.with_sorted_sets(encode, (key, instance))

@@ -48,7 +48,7 @@ def constant_warnings(old: App, new: App) -> list[str]:
             f"{_some_of(copied)}. `is` no longer finds those, and no later release changes them."
         )
         return [warning] if copied else []
-    if names.paths and old.modules is None and old.shapes.has_open_places:
+    if names.paths and old.modules is None and old.shapes.has_undeclared_locations:
         classes = sorted({cls.__qualname__ for cls in names.newly_named_classes})
         warning = (
             f"From now on, an actor that stores a constant of {_some_of(classes)} keeps that very "

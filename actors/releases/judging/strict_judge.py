@@ -30,7 +30,7 @@ from .drops import drops_of_actors, drops_of_messages
 from .event_keys import events_with_harmed_keys, key_types_to_remember
 from .findings import Findings
 from .former_events import FormerEvents
-from .heap_check import HeapCheck
+from .graph_check import GraphCheck
 from .inventory import (
     DROPPED_RESULTS,
     EFFECTS,
@@ -108,13 +108,13 @@ class StrictJudge:
             after = self.new.actor_types[id]
             keys = KeyCheck.between(before, after, by_name=builds.compares_values)
             declared = Declarations.of(builds.removed, after.versions, before.version)
-            heaps = HeapCheck(before, after, declared, builds.new_classes.schema)
-            is_changed = id in builds.changed["actor"] or keys or heaps.is_needed
+            graphs = GraphCheck(before, after, declared, builds.new_classes.schema)
+            is_changed = id in builds.changed["actor"] or keys or graphs.is_needed
             if is_changed or builds.may_load_differently("actor", id):
                 change = builds.actor_change(id)
                 rewritten = RewrittenFields(change.root.new.body) if self.pending else None
                 loading = LoadCheck(change, self._is_rollback) if builds.compares_values else None
-                check = ActorCheck(before, after, builds, change, keys, rewritten, loading, heaps)
+                check = ActorCheck(before, after, builds, change, keys, rewritten, loading, graphs)
                 if change.risks or check.converts or keys:
                     checks[id] = check
         return checks
@@ -387,7 +387,7 @@ class StrictJudge:
                 f"correct the inverses of {check.old.name} in the active code, release that, and then "
                 "restart the replicas with this build"
             )
-        elif self._is_older and check.heaps.is_needed:
+        elif self._is_older and check.graphs.is_needed:
             remedy += f", or {inverting('an upcaster or a migration')}"
         elif check.change.declared.is_upcast:
             remedy = f"correct the upcasters of {check.new.name}"

@@ -28,8 +28,8 @@ def broken_indexes(old: ActorType, new: ActorType, state: State, rules: Rules) -
     loaded = Instances()
     for key, instance in indexes.in_service(old, state).items():
         with suppress(Exception):  # The refusal lists the actors that cannot be read.
-            if old.heaps.is_needed(instance) or new.heaps.is_always:
-                loaded[key], _ = new.heaps.take_over(instance, old.heaps)
+            if old.graph_codec.is_needed(instance) or new.graph_codec.is_always:
+                loaded[key], _ = new.graph_codec.take_over(instance, old.graph_codec)
                 continue
             fields = decode_any(encode(instance))
             for version in range(old.version, new.version):

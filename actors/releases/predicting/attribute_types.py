@@ -76,7 +76,7 @@ def retyped_attributes(builds: BuildPair, state: State) -> Iterator[str]:
     """Yield the reasons to refuse this release, given the state before it."""
     for id in sorted(builds.old.actor_types.keys() & builds.new.actor_types.keys()):
         old, new = builds.old.actor_types[id], builds.new.actor_types[id]
-        if not (state.actors.get(id) and new.heaps.may_hold_undeclared):
+        if not (state.actors.get(id) and new.graph_codec.may_hold_undeclared):
             continue
         if builds.inverts_actor(id):  # The judge's round trip shows what the inverses have missed.
             continue
@@ -85,7 +85,7 @@ def retyped_attributes(builds: BuildPair, state: State) -> Iterator[str]:
             mistake = None
             # The judge refuses an actor that cannot be read.
             with suppress(Exception), builds.converting():
-                converted, _ = new.heaps.take_over(instance, old.heaps)
+                converted, _ = new.graph_codec.take_over(instance, old.graph_codec)
                 mistake = _mistake_in(converted, new, changes, is_rollback=builds.is_rollback)
             if mistake:
                 yield f"in the stored {named(old, key)}, {mistake}"
@@ -102,13 +102,13 @@ def retyping_warnings(builds: BuildPair, state: State) -> list[str]:
 
 def _changes(old: ActorType, new: ActorType) -> dict[type, dict[str, Change]]:
     """Find the attributes that get a new type, by new class and attribute."""
-    former, names = old.heaps.shapes.names, new.heaps.shapes.names
+    former, names = old.graph_codec.shapes.names, new.graph_codec.shapes.names
     before, after = _Reader(former), _Reader(names)
     upcast = [*map(new.versions.class_upcast_from, range(old.version, new.version))]
     changes = defaultdict[type, dict[str, Change]](dict)
     for name, old_class in former.classes.items():
         cls = names.heir_of(name, former)
-        if not isinstance(cls, type) or cls in new.heaps.shapes.classes:
+        if not isinstance(cls, type) or cls in new.graph_codec.shapes.classes:
             continue
         if issubclass(cls, tuple(filter(None, upcast))):
             continue
@@ -122,8 +122,8 @@ def _changes(old: ActorType, new: ActorType) -> dict[type, dict[str, Change]]:
 def _mistake_in(
     actor: object, new: ActorType, changes: dict[type, dict[str, Change]], *, is_rollback: bool
 ) -> str | None:
-    anatomy = Anatomy(new.heaps.shapes)
-    for holder in (each for each in new.heaps.entries_of(actor) if each.__class__ in changes):
+    anatomy = Anatomy(new.graph_codec.shapes)
+    for holder in (each for each in new.graph_codec.entries_of(actor) if each.__class__ in changes):
         attributes = dict(anatomy.attributes(holder))
         for name, (was, now) in sorted(changes[holder.__class__].items()):
             value = attributes.get(name)

@@ -35,7 +35,7 @@ DIFFERENCES_SHOWN_MAX = 10
 
 def holds_objects(app: App) -> bool:
     """Tell whether the App's actors may hold objects that no schema describes."""
-    return any(actor.heaps.may_hold_undeclared for actor in app.actor_types.values())
+    return any(actor.graph_codec.may_hold_undeclared for actor in app.actor_types.values())
 
 
 @contextmanager
@@ -86,7 +86,7 @@ def built_by_factories(app: App, watch: ModuleWatch | None = None) -> Attributes
     may run commands later, give its `watch`, which undoes what the factories change in its modules."""
     with watching_constructors(app) as built:
         for actor in app.actor_types.values():
-            if actor.heaps.may_hold_undeclared:
+            if actor.graph_codec.may_hold_undeclared:
                 with suppress(Exception):  # A factory may need a command's context.
                     _new_actor(actor, watch)
     return built
@@ -101,10 +101,12 @@ def stored_attributes(app: App, state: State) -> Attributes:
     stored: Attributes = defaultdict(set)
     anatomy, own = Anatomy(app.shapes), {*app.shapes.names.classes.values()}
     for id, actor in app.actor_types.items():
-        if id not in state.actors or not actor.heaps.may_hold_undeclared:
+        if id not in state.actors or not actor.graph_codec.may_hold_undeclared:
             continue
         for key, instance in state.actors[id].items():
-            entries = () if (id, key) in state.quarantined else actor.heaps.entries_of(instance)
+            entries = (
+                () if (id, key) in state.quarantined else actor.graph_codec.entries_of(instance)
+            )
             for each in entries:
                 if type(each) in own:
                     stored[type(each).__qualname__].update(dict(anatomy.attributes(each)))
@@ -163,7 +165,7 @@ def factory_differences(builds: BuildPair, state: State) -> Iterator[str]:
     The new build must be loaded."""
     for id in sorted(builds.old.actor_types.keys() & builds.new.actor_types.keys()):
         old, new = builds.old.actor_types[id], builds.new.actor_types[id]
-        if not (state.actors.get(id) and old.heaps.is_always and new.heaps.is_always):
+        if not (state.actors.get(id) and old.graph_codec.is_always and new.graph_codec.is_always):
             continue
         found: list[str] = []
         with suppress(Exception):  # The judge reports a class that cannot be converted.
@@ -179,9 +181,9 @@ def _differences_of(
         watch = builds.old.watch_modules(rules_of(state.build))
         earlier = [_new_actor(old, watch), _new_actor(old, watch)]
     with builds.converting():
-        first, second = (new.heaps.take_over(each, old.heaps)[0] for each in earlier)
+        first, second = (new.graph_codec.take_over(each, old.graph_codec)[0] for each in earlier)
         watch = builds.new.watch_modules(builds.rules)
-        later, _ = new.heaps.take_over(_new_actor(new, watch), new.heaps)
+        later, _ = new.graph_codec.take_over(_new_actor(new, watch), new.graph_codec)
     drawn = differences(first, second, shapes)  # These come from the clock or from randomness.
     declared = {cls.__name__: cls for cls in shapes.classes}
     for (owner, name), (before, after) in differences(first, later, shapes).items():

@@ -161,6 +161,6 @@ def _some_actors(app: App, state: State, rules: Rules, actor_type: int) -> list[
     instances = state.actors.get(actor_type) or {}
     keys = [key for key in islice(instances, 2) if (actor_type, key) not in state.quarantined]
     with converting(app.shared_schema(), rules, sorts_sets=app.sorts_sets(rules)):
-        is_heap = app.actor_types[actor_type].heaps.is_needed
-        bodies = [encode(instances[key]) for key in keys if not is_heap(instances[key])]
+        is_graph = app.actor_types[actor_type].graph_codec.is_needed
+        bodies = [encode(instances[key]) for key in keys if not is_graph(instances[key])]
     return [decode_any(body) for body in bodies if len(body) <= upcaster_trials.SAMPLE_BYTES_MAX]

@@ -20,13 +20,13 @@ struct progress {
     uint8_t is_claimed;
 };
 
-struct heap_copy {
+struct graph_copy {
     PyObject_HEAD
     struct writer writer;
-    struct heap reader;
+    struct graph_reader reader;
     uint8_t *bytes;            /* which the reader was given last */
     PyObject *readings;        /* from which the reader borrows */
-    struct shape *place;       /* an open one of the new build */
+    struct shape *location;       /* an open one of the new build */
     owner_id owner;            /* of the counterparts */
     uint8_t round;             /* from 1 */
     struct progress *progress; /* by number */
@@ -34,22 +34,22 @@ struct heap_copy {
     size_t met_count, known_count, capacity;
 };
 
-typedef int (*stage)(struct heap_copy *self, size_t number);
+typedef int (*stage)(struct graph_copy *self, size_t number);
 
-static PyObject *original_of(const struct heap_copy *self, size_t number) { return PyList_GET_ITEM(self->writer.entries, number); }
+static PyObject *original_of(const struct graph_copy *self, size_t number) { return PyList_GET_ITEM(self->writer.entries, number); }
 
-static PyObject *counterpart_of(const struct heap_copy *self, size_t number) { return PyList_GET_ITEM(self->reader.objects, number); }
+static PyObject *counterpart_of(const struct graph_copy *self, size_t number) { return PyList_GET_ITEM(self->reader.objects, number); }
 
-static int has_counterpart(const struct heap_copy *self, size_t number)
+static int has_counterpart(const struct graph_copy *self, size_t number)
 {
     return self->reader.objects && number < (size_t)Py_SIZE(self->reader.objects);
 }
 
-static int is_dropped(const struct heap_copy *self, size_t number) { return self->progress[number].round != self->round; }
+static int is_dropped(const struct graph_copy *self, size_t number) { return self->progress[number].round != self->round; }
 
 /* Writing */
 
-static int grow(struct heap_copy *self)
+static int grow(struct graph_copy *self)
 {
     size_t capacity = self->capacity ? 2 * self->capacity : CAPACITY_FIRST;
     struct progress *progress = realloc(self->progress, capacity * sizeof *progress);
@@ -67,7 +67,7 @@ static int grow(struct heap_copy *self)
 /* The writer's `on_reference`. */
 static int meet(void *context, size_t number)
 {
-    struct heap_copy *self = context;
+    struct graph_copy *self = context;
     if (number == self->known_count) {
         if (number == self->capacity && !grow(self))
             return 0;
@@ -82,7 +82,7 @@ static int meet(void *context, size_t number)
     return 1;
 }
 
-static int is_up_to_date(const struct heap_copy *self, size_t number, const uint8_t *bytes, size_t length)
+static int is_up_to_date(const struct graph_copy *self, size_t number, const uint8_t *bytes, size_t length)
 {
     if (!has_counterpart(self, number) || self->reader.entries[number].needs)
         return 0;
@@ -91,7 +91,7 @@ static int is_up_to_date(const struct heap_copy *self, size_t number, const uint
 }
 
 /* Only the bytes of stale entries stay in the writer. */
-static int write_original(struct heap_copy *self, size_t number)
+static int write_original(struct graph_copy *self, size_t number)
 {
     struct writer *writer = &self->writer;
     size_t offset = (size_t)(writer->at - writer->start);
@@ -116,7 +116,7 @@ static int write_original(struct heap_copy *self, size_t number)
 
 /* Reading */
 
-static int empty_container(struct heap_copy *self, size_t number)
+static int empty_container(struct graph_copy *self, size_t number)
 {
     PyObject *container = counterpart_of(self, number);
     if (is_tracked(container))
@@ -136,9 +136,9 @@ static int remove_attributes(const struct layout *layout, PyObject *object)
     return 1;
 }
 
-static int empty_counterpart(struct heap_copy *self, size_t number)
+static int empty_counterpart(struct graph_copy *self, size_t number)
 {
-    struct heap *reader = &self->reader;
+    struct graph_reader *reader = &self->reader;
     if (!self->progress[number].is_stale)
         return 1;
     if (!has_counterpart(self, number))
@@ -153,7 +153,7 @@ static int empty_counterpart(struct heap_copy *self, size_t number)
     return former->kind == AN_OBJECT ? remove_attributes(former, counterpart_of(self, number)) : empty_container(self, number);
 }
 
-static int fill_counterpart(struct heap_copy *self, size_t number)
+static int fill_counterpart(struct graph_copy *self, size_t number)
 {
     set_serial(counterpart_of(self, number), serial_of(original_of(self, number)));
     return !self->progress[number].is_stale || fill_entry(&self->reader, number, 0);
@@ -167,13 +167,13 @@ static int is_declared_container(PyObject *value)
 }
 
 /* A function is left for its holder to adopt. */
-static int claim_counterpart(struct heap_copy *self, size_t number)
+static int claim_counterpart(struct graph_copy *self, size_t number)
 {
     struct progress *progress = &self->progress[number];
     if (number == 0 || !progress->is_stale || progress->is_claimed || is_declared_container(original_of(self, number)))
         return 1;
     PyObject *counterpart = counterpart_of(self, number);
-    const struct shape *shape = open_shape_of(self->place, counterpart);
+    const struct shape *shape = undeclared_shape_of(self->location, counterpart);
     if (!shape || !(shape->traits & IS_UNDECLARED) || shape->kind == LEAF)
         return 1;
     struct check check = {.is_whole = 1};
@@ -183,12 +183,12 @@ static int claim_counterpart(struct heap_copy *self, size_t number)
     return claim(shape, counterpart, counterpart);
 }
 
-static int adopt_counterpart(struct heap_copy *self, size_t number)
+static int adopt_counterpart(struct graph_copy *self, size_t number)
 {
     if (!self->progress[number].is_stale || !self->progress[number].is_claimed)
         return 1;
     PyObject *counterpart = counterpart_of(self, number);
-    const struct shape *shape = open_shape_of(self->place, counterpart);
+    const struct shape *shape = undeclared_shape_of(self->location, counterpart);
     struct graph_check graph = {.stops_at_border = 1};
     struct check check = {.is_whole = 1, .graph = &graph};
     int is_valid = check_parts(&check, shape, counterpart);
@@ -197,7 +197,7 @@ static int adopt_counterpart(struct heap_copy *self, size_t number)
 }
 
 /* The caller's walks along the border would not get to a part of it that lies inside of an undeclared object. */
-static int confirm_border(struct heap_copy *self, size_t number)
+static int confirm_border(struct graph_copy *self, size_t number)
 {
     if (self->progress[number].is_claimed || !owner_number(counterpart_of(self, number)))
         return 1;
@@ -206,7 +206,7 @@ static int confirm_border(struct heap_copy *self, size_t number)
 }
 
 /* Their cycles are too old for the garbage collector's usual visits. */
-static void free_dropped_counterparts(struct heap_copy *self)
+static void free_dropped_counterparts(struct graph_copy *self)
 {
     for (size_t number = 0; has_counterpart(self, number); number++) {
         PyObject *counterpart = counterpart_of(self, number);
@@ -220,7 +220,7 @@ static void free_dropped_counterparts(struct heap_copy *self)
 
 static PyObject *run_stage(PyObject *object, PyObject *arguments, stage run)
 {
-    struct heap_copy *self = (struct heap_copy *)object;
+    struct graph_copy *self = (struct graph_copy *)object;
     Py_ssize_t start, end;
     if (!PyArg_ParseTuple(arguments, "nn", &start, &end))
         return NULL;
@@ -240,34 +240,34 @@ static PyObject *confirm_some(PyObject *object, PyObject *arguments) { return ru
 
 static PyObject *begin_round(PyObject *object, PyObject *Py_UNUSED(unused))
 {
-    struct heap_copy *self = (struct heap_copy *)object;
+    struct graph_copy *self = (struct graph_copy *)object;
     assert(self->round < 2); /* a third would need the bytes of both others */
     self->round++;
     self->met_count = 0;
     return meet(self, 0) ? Py_NewRef(Py_None) : NULL;
 }
 
-static PyObject *count_met(PyObject *object, PyObject *Py_UNUSED(unused)) { return PyLong_FromSize_t(((struct heap_copy *)object)->met_count); }
+static PyObject *count_met(PyObject *object, PyObject *Py_UNUSED(unused)) { return PyLong_FromSize_t(((struct graph_copy *)object)->met_count); }
 
 static PyObject *list_originals(PyObject *object, PyObject *Py_UNUSED(unused))
 {
-    const struct heap_copy *self = (struct heap_copy *)object;
+    const struct graph_copy *self = (struct graph_copy *)object;
     PyObject *new_list = PyList_New((Py_ssize_t)self->met_count);
     for (size_t at = 0; new_list && at < self->met_count; at++)
         PyList_SET_ITEM(new_list, (Py_ssize_t)at, Py_NewRef(original_of(self, self->met[at])));
     return new_list;
 }
 
-static PyObject *list_layouts(PyObject *object, PyObject *Py_UNUSED(unused)) { return PyDict_Keys(((struct heap_copy *)object)->writer.layouts); }
+static PyObject *list_layouts(PyObject *object, PyObject *Py_UNUSED(unused)) { return PyDict_Keys(((struct graph_copy *)object)->writer.layouts); }
 
 static PyObject *begin_reading(PyObject *object, PyObject *arguments)
 {
-    struct heap_copy *self = (struct heap_copy *)object;
-    PyObject *readings, *place;
-    if (!PyArg_ParseTuple(arguments, "O!O!", &PyTuple_Type, &readings, shape_type, &place))
+    struct graph_copy *self = (struct graph_copy *)object;
+    PyObject *readings, *location;
+    if (!PyArg_ParseTuple(arguments, "O!O!", &PyTuple_Type, &readings, shape_type, &location))
         return NULL;
     Py_XSETREF(self->readings, Py_NewRef(readings));
-    Py_XSETREF(self->place, (struct shape *)Py_NewRef(place));
+    Py_XSETREF(self->location, (struct shape *)Py_NewRef(location));
     struct reader bytes = {self->writer.start, self->writer.at};
     free(self->bytes);
     self->bytes = self->writer.start;
@@ -277,8 +277,8 @@ static PyObject *begin_reading(PyObject *object, PyObject *arguments)
 
 static PyObject *hash_keys(PyObject *object, PyObject *Py_UNUSED(unused))
 {
-    struct heap_copy *self = (struct heap_copy *)object;
-    struct heap *reader = &self->reader;
+    struct graph_copy *self = (struct graph_copy *)object;
+    struct graph_reader *reader = &self->reader;
     unsigned int needs = NOTHING;
     for (size_t number = 0; number < self->known_count; number++) {
         if (is_dropped(self, number))
@@ -295,19 +295,19 @@ static PyObject *hash_keys(PyObject *object, PyObject *Py_UNUSED(unused))
 
 static PyObject *take_actor(PyObject *object, PyObject *Py_UNUSED(unused))
 {
-    struct heap_copy *self = (struct heap_copy *)object;
+    struct graph_copy *self = (struct graph_copy *)object;
     PyObject *new_actor = Py_NewRef(counterpart_of(self, 0));
     set_owner(new_actor, self->owner);
     free_dropped_counterparts(self);
     return new_actor;
 }
 
-static PyObject *new_heap_copy(PyTypeObject *class, PyObject *arguments, PyObject *Py_UNUSED(names))
+static PyObject *new_graph_copy(PyTypeObject *class, PyObject *arguments, PyObject *Py_UNUSED(names))
 {
     PyObject *actor, *forms;
     if (!PyArg_ParseTuple(arguments, "OO!", &actor, &PyDict_Type, &forms))
         return NULL;
-    struct heap_copy *new_copy = (struct heap_copy *)PyType_GenericAlloc(class, 0);
+    struct graph_copy *new_copy = (struct graph_copy *)PyType_GenericAlloc(class, 0);
     if (!new_copy)
         return NULL;
     new_copy->owner = new_owner();
@@ -318,9 +318,9 @@ static PyObject *new_heap_copy(PyTypeObject *class, PyObject *arguments, PyObjec
     return (PyObject *)new_copy;
 }
 
-static void end_heap_copy(PyObject *object)
+static void end_graph_copy(PyObject *object)
 {
-    struct heap_copy *self = (struct heap_copy *)object;
+    struct graph_copy *self = (struct graph_copy *)object;
     self->round = 0; /* so all counterparts that were not taken count as dropped */
     free_dropped_counterparts(self);
     end_writer(&self->writer);
@@ -328,17 +328,17 @@ static void end_heap_copy(PyObject *object)
     free(self->progress);
     free(self->met);
     Py_XDECREF(self->readings);
-    Py_XDECREF(self->place);
+    Py_XDECREF(self->location);
     end_instance(object);
 }
 
-int add_heap_copy(PyObject *module)
+int add_copy_stages(PyObject *module)
 {
     static PyMethodDef methods[] = {
         {"begin_round", begin_round, METH_NOARGS, "It has met only the actor so far."},
         {"count", count_met, METH_NOARGS, "How many entries this round has met. Each stage takes a range of those."},
         {"originals", list_originals, METH_NOARGS, "The entries that this round has met, as the former build has them."},
-        {"layouts", list_layouts, METH_NOARGS, "Those of all rounds, as `write_heap` lists them."},
+        {"layouts", list_layouts, METH_NOARGS, "Those of all rounds, as `write_graph` lists them."},
         {"write", write_some, METH_VARARGS, "(start, end): write them, and meet those that they refer to."},
         {"begin_reading", begin_reading, METH_VARARGS, "(a reading for each layout, an open place): all entries are written."},
         {"empty", empty_some, METH_VARARGS, "(start, end): give each stale one an empty counterpart. Call it in order."},
@@ -352,12 +352,12 @@ int add_heap_copy(PyObject *module)
     };
     static PyType_Slot slots[] = {
         {Py_tp_doc, "(actor, forms by class): its copy for another build."},
-        {Py_tp_new, new_heap_copy},
-        {Py_tp_dealloc, end_heap_copy},
+        {Py_tp_new, new_graph_copy},
+        {Py_tp_dealloc, end_graph_copy},
         {Py_tp_methods, methods},
         {0, NULL},
     };
-    static PyType_Spec spec = {.name = "leftfold.actors._native.HeapCopy", .basicsize = sizeof(struct heap_copy), .slots = slots};
+    static PyType_Spec spec = {.name = "leftfold.actors._native.GraphCopy", .basicsize = sizeof(struct graph_copy), .slots = slots};
     PyObject *new_class = PyType_FromSpec(&spec);
     int done = new_class && PyModule_AddType(module, (PyTypeObject *)new_class) == 0;
     Py_XDECREF(new_class);

@@ -62,7 +62,7 @@ class _Rounds:
     would outlast the release."""
 
     def __init__(self, actor: object, forms: Forms, loading: Loading) -> None:
-        self.copy = _native.HeapCopy(actor, forms)
+        self.copy = _native.GraphCopy(actor, forms)
         self._loading = loading
         self._readings: list[Reading] = []
 
@@ -71,7 +71,7 @@ class _Rounds:
         copy = self.copy
         copy.begin_round()
         yield from self._stage(self._write)
-        copy.begin_reading(tuple(self._readings), self._loading.shapes.open.place)
+        copy.begin_reading(tuple(self._readings), self._loading.shapes.undeclared.location)
         yield from self._stage(copy.empty)
         yield from self._stage(copy.fill)
         if is_last:

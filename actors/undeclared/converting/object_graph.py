@@ -117,14 +117,14 @@ class ObjectGraph:
         self.values: dict[int, Any] = {id(root): root}
         self.parts: dict[int, Parts] = {}
         """The parts of each value, limited to the parts that have parts themselves."""
-        self.places = Counter([id(root)])
+        self.locations = Counter([id(root)])
         waiting = [root]
         for holder in waiting:  # The list grows during the loop.
             found = () if is_opaque and is_opaque(holder) else anatomy.parts_of(holder).items()
             parts = {label: part for label, part in found if anatomy.has_parts(part)}
             self.parts[id(holder)] = parts
             for part in parts.values():
-                self.places[id(part)] += 1
+                self.locations[id(part)] += 1
                 if id(part) not in self.values:
                     self.values[id(part)] = part
                     waiting.append(part)

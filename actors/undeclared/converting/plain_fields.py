@@ -53,7 +53,7 @@ def _has_subclass(graph: ObjectGraph, shapes: Shapes, actor: type) -> bool:
     return shapes.may_hold_undeclared(actor) and any(base in shapes.classes for base in bases)
 
 
-def _stored_places(graph: ObjectGraph, shapes: Shapes) -> int:
+def _stored_locations(graph: ObjectGraph, shapes: Shapes) -> int:
     """Count the references as a restored replica has them, where each reference to a value without
     identity has its own copy."""
     count, seen, waiting = 1, set[int](), [graph.root]
@@ -76,7 +76,7 @@ def _can_be_tree(value: object, shapes: Shapes, actor: type) -> bool:
     graph = ObjectGraph([value], Anatomy(shapes))
     if _has_subclass(graph, shapes, actor):
         return False
-    level, room = [graph.root], REPEATS_MAX * _stored_places(graph, shapes)
+    level, room = [graph.root], REPEATS_MAX * _stored_locations(graph, shapes)
     for _ in range(DEPTH_MAX):
         room -= sum(len(graph.parts[id(holder)]) for holder in level)
         if room < 0 or not level:
@@ -117,14 +117,14 @@ class PlainFields:
     ) -> Fields:
         """Turn the last upcaster's result back into objects, and give its fields the
         `new_names`."""
-        places = cache(lambda: ObjectGraph(result, anatomy).places)
+        locations = cache(lambda: ObjectGraph(result, anatomy).locations)
         raised: Fields = {}
         for (name, value), field in zip(result.items(), new_names, strict=True):
             raised[field] = value
             if name in self.replaced and self._keeps_objects(name, field, value):
                 del self.replaced[name]
                 raised[field] = self._objects[name]
-            elif self._needs_decoder(field, value, anatomy, is_stored, places):
+            elif self._needs_decoder(field, value, anatomy, is_stored, locations):
                 self.decoded[name] = value
                 raised[field] = self.decoder_of(field)(encode(value))
         return raised
@@ -147,7 +147,7 @@ class PlainFields:
         value: object,
         anatomy: Anatomy,
         is_stored: IsStored,
-        places: Callable[[], Counter[int]],
+        locations: Callable[[], Counter[int]],
     ) -> bool:
         """Tell whether a returned field should be decoded, which turns its dicts into records.
         Decoding would also copy objects and forget their classes, so it is skipped where that
@@ -163,9 +163,9 @@ class PlainFields:
                 part for each in graph.values.values() for part in anatomy.parts_of(each).values()
             )
             is_plain = PLAIN.issuperset(map(type, parts))
-            return is_plain and not any(places()[id(each)] > 1 for each in inner)
+            return is_plain and not any(locations()[id(each)] > 1 for each in inner)
         records = (each for each in inner if is_record(each.__class__) and anatomy.can_change(each))
-        shares_records = any(places()[id(each)] > 1 for each in records)
+        shares_records = any(locations()[id(each)] > 1 for each in records)
         is_copy_wrong = shares_records and not self.is_tree
         return not (is_copy_wrong or _has_subclass(graph, self.shapes, self.actor))
 

@@ -10,37 +10,37 @@ struct census {
     PyObject_HEAD
     struct writer writer;
     struct object_map values; /* see `struct writer` */
-    size_t *places;           /* by number */
+    size_t *locations;           /* by number */
     size_t count, capacity;
 };
 
 /* The writer's `on_reference`. */
-static int count_place(void *context, size_t number)
+static int count_reference(void *context, size_t number)
 {
     struct census *self = context;
     if (number == self->capacity) {
         size_t capacity = self->capacity ? 2 * self->capacity : CAPACITY_FIRST;
-        size_t *places = realloc(self->places, capacity * sizeof *places);
-        if (!places)
+        size_t *locations = realloc(self->locations, capacity * sizeof *locations);
+        if (!locations)
             return PyErr_NoMemory() != NULL;
-        self->places = places;
+        self->locations = locations;
         self->capacity = capacity;
     }
     if (number == self->count) {
-        self->places[number] = 0;
+        self->locations[number] = 0;
         self->count++;
     }
-    self->places[number]++;
+    self->locations[number]++;
     return 1;
 }
 
-static int count_places(struct census *self, PyObject *root, PyObject *forms, PyObject *barrier)
+static int count_references(struct census *self, PyObject *root, PyObject *forms, PyObject *barrier)
 {
     struct writer *writer = &self->writer;
-    writer->on_reference = count_place;
+    writer->on_reference = count_reference;
     writer->context = self;
     writer->values = &self->values;
-    int done = start_writer(writer, forms, root) && count_place(self, 0);
+    int done = start_writer(writer, forms, root) && count_reference(self, 0);
     for (Py_ssize_t at = 0; done && at < Py_SIZE(writer->entries); at++) {
         PyObject *entry = PyList_GET_ITEM(writer->entries, at);
         done = entry == barrier || write_entry(writer, entry);
@@ -49,10 +49,10 @@ static int count_places(struct census *self, PyObject *root, PyObject *forms, Py
     return done;
 }
 
-static size_t places_of(const struct census *self, PyObject *object)
+static size_t locations_of(const struct census *self, PyObject *object)
 {
     const struct mapped *entry = find_object(&self->writer.numbers, object, 0, NULL);
-    return entry ? self->places[entry->number] : 0;
+    return entry ? self->locations[entry->number] : 0;
 }
 
 /* For Python */
@@ -62,7 +62,7 @@ static PyTypeObject *census_type;
 static PyObject *has_met(PyObject *object, PyObject *value)
 {
     const struct census *self = (struct census *)object;
-    return PyBool_FromLong(places_of(self, value) || find_object(&self->values, value, 0, NULL));
+    return PyBool_FromLong(locations_of(self, value) || find_object(&self->values, value, 0, NULL));
 }
 
 static PyObject *list_entries(PyObject *self, PyObject *Py_UNUSED(unused)) { return PySequence_List(((struct census *)self)->writer.entries); }
@@ -75,7 +75,7 @@ static PyObject *is_sharing_kept_in(PyObject *object, PyObject *arguments)
         return NULL;
     for (size_t number = 0; number < self->count; number++) {
         PyObject *entry = PyList_GET_ITEM(self->writer.entries, (Py_ssize_t)number);
-        if (self->places[number] > 1 && places_of((struct census *)later, entry) < self->places[number])
+        if (self->locations[number] > 1 && locations_of((struct census *)later, entry) < self->locations[number])
             Py_RETURN_FALSE;
     }
     Py_RETURN_TRUE;
@@ -87,7 +87,7 @@ static PyObject *new_census(PyTypeObject *class, PyObject *arguments, PyObject *
     if (!PyArg_ParseTuple(arguments, "OO!|O", &root, &PyDict_Type, &forms, &barrier))
         return NULL;
     PyObject *new_object = PyType_GenericAlloc(class, 0);
-    if (new_object && !count_places((struct census *)new_object, root, forms, barrier))
+    if (new_object && !count_references((struct census *)new_object, root, forms, barrier))
         Py_CLEAR(new_object);
     return new_object;
 }
@@ -97,11 +97,11 @@ static void end_census(PyObject *object)
     struct census *self = (struct census *)object;
     end_writer(&self->writer);
     free_objects(&self->values);
-    free(self->places);
+    free(self->locations);
     end_instance(object);
 }
 
-int add_heap_census(PyObject *module)
+int add_reference_census(PyObject *module)
 {
     static PyMethodDef methods[] = {
         {"has", has_met, METH_O, "(value that is no leaf): whether the root leads to it."},
@@ -110,7 +110,7 @@ int add_heap_census(PyObject *module)
         {NULL, NULL, 0, NULL},
     };
     static PyType_Slot slots[] = {
-        {Py_tp_doc, "(root, forms by class, barrier=None): of all that the root leads to, without entering the barrier. It raises what `write_heap` would."},
+        {Py_tp_doc, "(root, forms by class, barrier=None): of all that the root leads to, without entering the barrier. It raises what `write_graph` would."},
         {Py_tp_new, new_census},
         {Py_tp_dealloc, end_census},
         {Py_tp_methods, methods},

@@ -37,7 +37,7 @@ class Sharing:
         self._shared = {
             identity: value
             for identity, value in before.values.items()
-            if before.places[identity] > 1 and anatomy.can_change(value)
+            if before.locations[identity] > 1 and anatomy.can_change(value)
         }
 
     def had(self, value: object) -> bool:
@@ -52,7 +52,9 @@ class Sharing:
         if not self._shared:
             return
         before, after = self._before, ObjectGraph(self._before.root, self._anatomy)
-        displaced = [each for each in self._shared if after.places[each] < before.places[each]]
+        displaced = [
+            each for each in self._shared if after.locations[each] < before.locations[each]
+        ]
         if not displaced:
             return
         successions, unexplained = self._successions(after)
@@ -60,7 +62,7 @@ class Sharing:
             original, found = self._shared[identity], successions[identity]
             kept = [original] if identity in after.values else []
             successors = [*kept, *(each.successor for each in found)]
-            has_vanished = len(found) + after.places[identity] < before.places[identity]
+            has_vanished = len(found) + after.locations[identity] < before.locations[identity]
             is_doubtful = has_vanished and type(original) in unexplained
             if is_doubtful or not all(self._can_become(each, successors[0]) for each in found):
                 self._refuse_unless_named(original, reinterpreted)

@@ -58,7 +58,7 @@ class Upcasting:
         adaptation = self._adaptations.get(id(value))
         return adaptation and adaptation.objects[id(value)][1]
 
-    def run_counting_places(self) -> None:
+    def run_counting_references(self) -> None:
         """Run the upcasters and finish the loading. Raises SharingAtRisk if a shared object may
         have lost a reference."""
         homeless = (value for each in self.loading.adaptations for value in each.homeless_values())

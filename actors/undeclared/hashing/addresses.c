@@ -9,11 +9,11 @@ static hashfunc python_hash; /* the slot of any class whose `__hash__` is writte
 static size_t hashing_depth; /* how many watched objects are being hashed */
 static int has_used_address; /* since the innermost of those, or the innermost `hash()`, began */
 
-static int is_open_app_running(void) { return active_log && active_log->open_dict; }
+static int is_app_with_undeclared_running(void) { return active_log && active_log->undeclared_dict; }
 
 static int is_marked_code_running(void)
 {
-    PyObject *globals = is_open_app_running() ? PyEval_GetGlobals() : NULL;
+    PyObject *globals = is_app_with_undeclared_running() ? PyEval_GetGlobals() : NULL;
     return globals && PyDict_GetItemString(globals, "__refuses_id__");
 }
 
@@ -37,7 +37,7 @@ static int has_attribute_equal_to(PyObject *object, Py_hash_t hash)
 
 static Py_hash_t watched_hash(PyObject *object)
 {
-    if (!is_open_app_running())
+    if (!is_app_with_undeclared_running())
         return python_hash(object);
     int had_used_address = has_used_address;
     has_used_address = 0;
@@ -110,7 +110,7 @@ static PyObject *checked_hash(PyObject *Py_UNUSED(module), PyObject *value)
 {
     int had_used_address = has_used_address;
     has_used_address = 0;
-    Py_hash_t hash = is_open_app_running() && note_addresses(value, NULL) ? -1 : PyObject_Hash(value);
+    Py_hash_t hash = is_app_with_undeclared_running() && note_addresses(value, NULL) ? -1 : PyObject_Hash(value);
     int is_address = has_used_address;
     has_used_address |= had_used_address;
     if (hash == -1)

@@ -144,7 +144,7 @@ def _has_own_equality(cls: Any) -> bool:
 
 def _can_store(app: Shapes, value: object) -> bool:
     cls = type(value)
-    is_storable = cls in app.classes or (app.has_open_places and app.names.is_own(cls))
+    is_storable = cls in app.classes or (app.has_undeclared_locations and app.names.is_own(cls))
     return is_storable and id(value) not in app.names.constants
 
 

@@ -13,7 +13,7 @@ struct probe {
     PyObject_HEAD
     PyObject *key; /* borrowed */
     Py_hash_t hash;
-    enum twins found;
+    enum collisions found;
 };
 
 static PyObject *cannot_change; /* of codec/member_order.py */
@@ -35,11 +35,11 @@ static Py_hash_t probe_hash(PyObject *self) { return ((struct probe *)self)->has
 static PyObject *probe_compare(PyObject *self, PyObject *stored, int Py_UNUSED(operation))
 {
     struct probe *probe = (struct probe *)self;
-    if (stored == probe->key || probe->found == EQUAL_TWIN)
+    if (stored == probe->key || probe->found == EQUAL_COLLISION)
         Py_RETURN_FALSE;
     int is_equal = PyObject_RichCompareBool(stored, probe->key, Py_EQ);
-    int are_frozen = !is_equal && probe->found <= FROZEN_TWINS && ask_cannot_change(stored, Py_True) && ask_cannot_change(probe->key, Py_True);
-    probe->found = is_equal > 0 ? EQUAL_TWIN : are_frozen ? FROZEN_TWINS : UNEQUAL_TWINS;
+    int are_frozen = !is_equal && probe->found <= FROZEN_COLLISION && ask_cannot_change(stored, Py_True) && ask_cannot_change(probe->key, Py_True);
+    probe->found = is_equal > 0 ? EQUAL_COLLISION : are_frozen ? FROZEN_COLLISION : UNEQUAL_COLLISION;
     return is_equal < 0 ? NULL : Py_NewRef(Py_False);
 }
 
@@ -51,17 +51,17 @@ static PyTypeObject probe_type = {
     .tp_richcompare = probe_compare,
 };
 
-enum twins twins_of(PyObject *container, PyObject *key, Py_hash_t hash)
+enum collisions collisions_of(PyObject *container, PyObject *key, Py_hash_t hash)
 {
     struct probe *new_probe = PyObject_New(struct probe, &probe_type);
     if (!new_probe)
         Py_FatalError("no memory to look for a key");
     new_probe->key = key;
     new_probe->hash = hash;
-    new_probe->found = NO_TWINS;
+    new_probe->found = NO_COLLISION;
     PyObject *wanted = (PyObject *)new_probe;
     int has_failed = (PyDict_Check(container) ? PyDict_Contains(container, wanted) : PySet_Contains(container, wanted)) < 0;
-    enum twins found = has_failed ? UNEQUAL_TWINS : new_probe->found;
+    enum collisions found = has_failed ? UNEQUAL_COLLISION : new_probe->found;
     PyErr_Clear();
     Py_DECREF(new_probe);
     return found;
@@ -91,7 +91,7 @@ static PyObject *judge_keys_with(PyObject *Py_UNUSED(module), PyObject *function
     Py_RETURN_NONE;
 }
 
-int add_twin_keys(PyObject *module)
+int add_colliding_keys(PyObject *module)
 {
     static PyMethodDef functions[] = {
         {"judge_keys_with", judge_keys_with, METH_O, "(function of a key and of whether its parts count): it tells whether that is frozen."},

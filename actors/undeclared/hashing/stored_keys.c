@@ -63,14 +63,14 @@ static int is_rehashed(PyObject *noted)
 /* An object with a note has become a key again. With the second kind, it had another hash then. */
 static const struct change_kind reused = {.undo = undo_reuse}, reused_rehashed = {.undo = undo_reuse};
 
-static enum twins find_twins(PyObject *container, PyObject *key)
+static enum collisions find_collisions(PyObject *container, PyObject *key)
 {
     if (!may_be_rehashed(key))
-        return NO_TWINS;
+        return NO_COLLISION;
     PyObject *noted = PyDict_Check(key) ? NULL : noted_for(key);
     Py_hash_t hash = noted ? PyLong_AsSsize_t(note_of(noted)) : PyObject_Hash(key);
     PyErr_Clear();
-    return hash == -1 ? UNEQUAL_TWINS : twins_of(container, key, hash);
+    return hash == -1 ? UNEQUAL_COLLISION : collisions_of(container, key, hash);
 }
 
 /* A `visitproc`. */
@@ -83,18 +83,18 @@ static int mark_owner_within(PyObject *key, void *mark)
     return 0;
 }
 
-void note_twins(PyObject *container, PyObject *key)
+void note_collisions(PyObject *container, PyObject *key)
 {
-    enum twins twins = find_twins(container, key);
-    enum key_mark mark = twins == FROZEN_TWINS ? FROZEN_COLLISIONS : DEEP_KEYS;
-    if (twins != NO_TWINS)
+    enum collisions collisions = find_collisions(container, key);
+    enum key_mark mark = collisions == FROZEN_COLLISION ? FROZEN_COLLISIONS : DEEP_KEYS;
+    if (collisions != NO_COLLISION)
         mark_owner_within(key, &mark);
 }
 
 /* A `visitproc`. */
-static int note_twins_of_member(PyObject *member, void *frozenset)
+static int note_collisions_of_member(PyObject *member, void *frozenset)
 {
-    note_twins(frozenset, member);
+    note_collisions(frozenset, member);
     return 0;
 }
 
@@ -113,7 +113,7 @@ static int note_within(PyObject *value, void *context)
     if (outer->depth >= RECURSION_MAX && outer->log)
         return 0;
     if (PyFrozenSet_Check(value) && !outer->log)
-        PyFrozenSet_Type.tp_traverse(value, note_twins_of_member, value);
+        PyFrozenSet_Type.tp_traverse(value, note_collisions_of_member, value);
     if (PyTuple_Check(value) || PyFrozenSet_Check(value))
         return Py_TYPE(value)->tp_traverse(value, note_within, &inner);
     if (!owner_number(value) || !has_own_hash(value))
@@ -155,14 +155,14 @@ int may_misplace_key(const struct change *change)
     if (change->kind == &reused_rehashed || may_have_keys(owner_number(change->owner), DEEP_KEYS))
         return 1;
     int has_new_key = change->added && change->key && (PyDict_Check(change->owner) || PyAnySet_Check(change->owner));
-    if (has_new_key && find_twins(change->owner, change->key) > FROZEN_TWINS)
+    if (has_new_key && find_collisions(change->owner, change->key) > FROZEN_COLLISION)
         return 1;
     PyObject *noted = noted_for(change->owner);
     if (!noted)
         return 0;
     /* `object.__setattr__` changes even a frozen key. A new attribute, as from a `cached_property`, is no field of it. */
-    int may_meet_twin = !change->added && may_have_keys(owner_number(noted), FROZEN_COLLISIONS) && is_frozen_key(noted);
-    return may_meet_twin || is_rehashed(noted);
+    int may_meet_collision = !change->added && may_have_keys(owner_number(noted), FROZEN_COLLISIONS) && is_frozen_key(noted);
+    return may_meet_collision || is_rehashed(noted);
 }
 
 int renew_note(const struct change *change)
@@ -271,7 +271,7 @@ static int is_found_in(PyObject *container, PyObject *set, const struct object_m
     const struct mapped *entry = find_object(stored, key, 0, NULL);
     if (entry && (Py_hash_t)entry->number != hash)
         return 0;
-    if (hash != PyObject_Hash(key) || twins_of(container, key, hash) == EQUAL_TWIN)
+    if (hash != PyObject_Hash(key) || collisions_of(container, key, hash) == EQUAL_COLLISION)
         return 0;
     return PySet_Contains(set, key);
 }

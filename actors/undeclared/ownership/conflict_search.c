@@ -32,7 +32,7 @@ struct step {
     int may_repeat; /* it has no identity, as a tuple has none, so it is entered from each of its places */
 };
 
-struct placement {
+struct conflict_search {
     enum purpose purpose;
     int has_several_actors;
     int has_found; /* any walk but a verdict has its answer */
@@ -48,7 +48,7 @@ struct placement {
 static PyObject *describe_conflict; /* of conflicts.py */
 
 /* Ends the walk. `first` is where the object was found before. */
-static int conflict(struct placement *self, enum conflict kind, PyObject *object, const struct step *first)
+static int conflict(struct conflict_search *self, enum conflict kind, PyObject *object, const struct step *first)
 {
     self->has_found = 1;
     if (self->purpose != VERDICT)
@@ -60,7 +60,7 @@ static int conflict(struct placement *self, enum conflict kind, PyObject *object
     return 0;
 }
 
-static int add_step(struct placement *self, const struct shape *shape, PyObject *value)
+static int add_step(struct conflict_search *self, const struct shape *shape, PyObject *value)
 {
     if (self->count == self->capacity) {
         size_t capacity = self->capacity ? 2 * self->capacity : 8;
@@ -82,7 +82,7 @@ static int add_step(struct placement *self, const struct shape *shape, PyObject 
 }
 
 /* Note that the next step has this object. */
-static int remember(struct placement *self, PyObject *object, owner_id owner)
+static int remember(struct conflict_search *self, PyObject *object, owner_id owner)
 {
     struct mapped *entry = map_object(&self->seen, object, owner, NULL);
     if (entry)
@@ -90,9 +90,9 @@ static int remember(struct placement *self, PyObject *object, owner_id owner)
     return entry != NULL;
 }
 
-static const struct step *step_of(const struct placement *self, const struct mapped *entry) { return &self->steps[entry->number >> STEP_SHIFT]; }
+static const struct step *step_of(const struct conflict_search *self, const struct mapped *entry) { return &self->steps[entry->number >> STEP_SHIFT]; }
 
-static int check_one_actor(struct placement *self, const struct shape *shape, PyObject *object)
+static int check_one_actor(struct conflict_search *self, const struct shape *shape, PyObject *object)
 {
     if (!self->has_several_actors || (shape->traits & (IS_UNDECLARED | IS_CHANGELESS)) != IS_UNDECLARED)
         return 1;
@@ -104,10 +104,10 @@ static int check_one_actor(struct placement *self, const struct shape *shape, Py
 
 static char OWN_DICT; /* the tag of a seen dict that is the __dict__ of the object of its step */
 
-static int may_hold_attributes(const struct shape *shape) { return shape == shape->open_dict && stores_more_kinds(); }
+static int may_hold_attributes(const struct shape *shape) { return shape == shape->undeclared_dict && stores_more_kinds(); }
 
 /* A __dict__ with another reference may be in the state itself. */
-static int check_own_dict(struct placement *self, PyObject *object)
+static int check_own_dict(struct conflict_search *self, PyObject *object)
 {
     PyObject *dict = attributes_of(object);
     if (dict == object)
@@ -126,7 +126,7 @@ static int check_own_dict(struct placement *self, PyObject *object)
     return entry != NULL;
 }
 
-static int place_again(struct placement *self, const struct shape *shape, PyObject *object, const struct mapped *entry)
+static int search_again(struct conflict_search *self, const struct shape *shape, PyObject *object, const struct mapped *entry)
 {
     const struct step *first = step_of(self, entry);
     if (self->purpose == SURVEY)
@@ -138,7 +138,7 @@ static int place_again(struct placement *self, const struct shape *shape, PyObje
 }
 
 /* `object` has the identity, and `value` the parts. They differ if it has to be converted. */
-static int place_object(struct placement *self, const struct shape *shape, PyObject *object, PyObject *value)
+static int search_object(struct conflict_search *self, const struct shape *shape, PyObject *object, PyObject *value)
 {
     if (self->purpose == GLANCE && owner_number(object) == self->here.owner) {
         int is_same_type = object == value && (shape->kind == OBJECT || has_shape(shape, object));
@@ -147,15 +147,15 @@ static int place_object(struct placement *self, const struct shape *shape, PyObj
     }
     if (self->purpose == BORDER && owner_number(object))
         return conflict(self, TWO_TYPES, object, NULL);
-    int has_one_place = Py_REFCNT(object) <= 2 && !self->here.may_repeat; /* from its place, and from this walk */
-    if (has_one_place && (self->purpose == SURVEY || self->purpose == BORDER))
+    int has_one_reference = Py_REFCNT(object) <= 2 && !self->here.may_repeat; /* from its place, and from this walk */
+    if (has_one_reference && (self->purpose == SURVEY || self->purpose == BORDER))
         return add_step(self, shape, value);
     const struct mapped *entry = PyDict_Check(object) ? find_object(&self->seen, object, self->here.owner, &OWN_DICT) : NULL;
     if (entry && !may_hold_attributes(shape))
         return conflict(self, SHARED_DICT, step_of(self, entry)->value, step_of(self, entry));
     entry = find_object(&self->seen, object, self->here.owner, NULL);
     if (entry)
-        return place_again(self, shape, object, entry);
+        return search_again(self, shape, object, entry);
     if (self->purpose == GLANCE && shape->kind == DICT && is_actors(owner_number(object)) && !is_tracked(object))
         return conflict(self, SHARED_DICT, object, NULL);
     if (!check_one_actor(self, shape, object) || !remember(self, object, self->here.owner))
@@ -165,20 +165,20 @@ static int place_object(struct placement *self, const struct shape *shape, PyObj
     return add_step(self, shape, value);
 }
 
-static int place_part(void *context, const struct shape *place, PyObject *value, const struct part *field);
+static int search_part(void *context, const struct shape *location, PyObject *value, const struct part *field);
 
-static int place_shaped(struct placement *self, const struct shape *shape, PyObject *object, PyObject *value)
+static int search_shaped(struct conflict_search *self, const struct shape *shape, PyObject *object, PyObject *value)
 {
     if (shape->kind == LEAF)
         return 1;
     if (self->purpose == GLANCE)
-        self->here.is_guarded = shape->traits & IS_GUARDED || (shape->open_dict && shape->open_dict->traits & IS_GUARDED);
+        self->here.is_guarded = shape->traits & IS_GUARDED || (shape->undeclared_dict && shape->undeclared_dict->traits & IS_GUARDED);
     if (object == value ? has_identity(shape) : is_mutable_container(object) || has_stand_in(object))
-        return place_object(self, shape, object, value);
+        return search_object(self, shape, object, value);
     return add_step(self, shape, value);
 }
 
-static int place_buffer(struct placement *self, PyObject *buffer)
+static int search_buffer(struct conflict_search *self, PyObject *buffer)
 {
     if (!self->buffers)
         self->buffers = PyList_New(0);
@@ -186,48 +186,48 @@ static int place_buffer(struct placement *self, PyObject *buffer)
     return self->buffers != NULL;
 }
 
-static int are_buffers_apart(const struct placement *self) { return !self->buffers || has_buffer_conflict(self->buffers, self->purpose == VERDICT) == 0; }
+static int are_buffers_apart(const struct conflict_search *self) { return !self->buffers || has_buffer_conflict(self->buffers, self->purpose == VERDICT) == 0; }
 
-static int may_conflict(const struct shape *place, PyObject *value) { return !kind_of(value) && place->flags & MAY_CONFLICT; }
+static int may_conflict(const struct shape *location, PyObject *value) { return !kind_of(value) && location->flags & MAY_CONFLICT; }
 
-static int place_value(struct placement *self, const struct shape *place, PyObject *value)
+static int search_value(struct conflict_search *self, const struct shape *location, PyObject *value)
 {
-    const struct shape *shape = shape_for(place, value);
-    if (self->purpose == SURVEY && (place->open_shapes || (shape && !is_declared_in(place, shape))))
+    const struct shape *shape = shape_for(location, value);
+    if (self->purpose == SURVEY && (location->undeclared_shapes || (shape && !is_declared_in(location, shape))))
         return conflict(self, TWO_TYPES, value, NULL);
     if (self->purpose == BORDER && shape && shape->traits & IS_UNDECLARED && owner_number(value))
         return !self->here.is_guarded || conflict(self, PAST_HOOK, value, NULL);
     if (shape)
-        return place_shaped(self, shape, value, value);
-    if (place->open_shapes && is_buffer(value))
-        return place_buffer(self, value);
-    int has_parts = place->open_shapes ? has_stand_in(value) : is_mutable_container(value) || PyTuple_Check(value) || PyFrozenSet_Check(value);
+        return search_shaped(self, shape, value, value);
+    if (location->undeclared_shapes && is_buffer(value))
+        return search_buffer(self, value);
+    int has_parts = location->undeclared_shapes ? has_stand_in(value) : is_mutable_container(value) || PyTuple_Check(value) || PyFrozenSet_Check(value);
     if (!has_parts)
         return 1;
-    PyObject *new_converted = place->open_shapes ? new_stand_in(value) : convert_value(place, value);
+    PyObject *new_converted = location->undeclared_shapes ? new_stand_in(value) : convert_value(location, value);
     if (!new_converted) /* it was written to an object that has left the state since */
         return ignore_wrong_value();
-    shape = shape_for(place, new_converted);
-    int done = !shape || place_shaped(self, shape, value, new_converted);
+    shape = shape_for(location, new_converted);
+    int done = !shape || search_shaped(self, shape, value, new_converted);
     Py_DECREF(new_converted);
     return done;
 }
 
-static int place_part(void *context, const struct shape *place, PyObject *value, const struct part *field)
+static int search_part(void *context, const struct shape *location, PyObject *value, const struct part *field)
 {
-    struct placement *self = context;
-    if (!may_conflict(place, value))
+    struct conflict_search *self = context;
+    if (!may_conflict(location, value))
         return 1;
     int was_guarded = self->here.is_guarded;
     if (field && !self->here.depth)
         self->here.root = field->name;
     self->here.is_guarded |= field && field->is_guarded;
-    int done = place_value(self, place, value);
+    int done = search_value(self, location, value);
     self->here.is_guarded = was_guarded;
     return done;
 }
 
-static int check_hashes(struct placement *self, const struct shape *shape, PyObject *container)
+static int check_hashes(struct conflict_search *self, const struct shape *shape, PyObject *container)
 {
     int has_keys = shape->traits & HAS_ENTRIES || shape->kind == DICT || shape->kind == SET || shape->kind == FROZENSET;
     if (self->purpose == SURVEY || !has_keys || !(shape->kind == OBJECT || shape->parts[0].shape->flags & MAY_CONFLICT))
@@ -244,7 +244,7 @@ static int holds_only_leaves(const struct shape *shape)
     return !(shape->traits & IS_UNDECLARED);
 }
 
-static int take_steps(struct placement *self)
+static int take_steps(struct conflict_search *self)
 {
     while (self->taken < self->count) {
         self->here = self->steps[self->taken++];
@@ -252,19 +252,19 @@ static int take_steps(struct placement *self)
         PyObject *value = self->here.value;
         if (self->purpose == SURVEY && self->here.depth > DEPTH_MAX)
             return conflict(self, TWO_TYPES, value, NULL);
-        if (!holds_only_leaves(shape) && !(check_hashes(self, shape, value) && visit_parts_of(shape, value, place_part, self)))
+        if (!holds_only_leaves(shape) && !(check_hashes(self, shape, value) && visit_parts_of(shape, value, search_part, self)))
             return 0;
     }
     return 1;
 }
 
-static int place_actor(struct placement *self, PyObject *name, const struct shape *shape, PyObject *instance, owner_id owner)
+static int search_actor(struct conflict_search *self, PyObject *name, const struct shape *shape, PyObject *instance, owner_id owner)
 {
     self->here = (struct step){.actor = name, .owner = owner};
-    return visit_parts_of(shape, instance, place_part, self) && take_steps(self);
+    return visit_parts_of(shape, instance, search_part, self) && take_steps(self);
 }
 
-static void end_placement(struct placement *self)
+static void end_search(struct conflict_search *self)
 {
     for (size_t at = 0; at < self->count; at++)
         Py_DECREF(self->steps[at].value);
@@ -275,60 +275,60 @@ static void end_placement(struct placement *self)
 
 /* The verdict */
 
-int check_places(PyObject *actors)
+int check_conflicts(PyObject *actors)
 {
-    struct placement self = {.purpose = VERDICT, .has_several_actors = Py_SIZE(actors) > 1};
+    struct conflict_search self = {.purpose = VERDICT, .has_several_actors = Py_SIZE(actors) > 1};
     int done = 1;
     for (Py_ssize_t at = 0; done && at < Py_SIZE(actors); at++) {
         PyObject *name, *instance;
         struct shape *shape;
         done = PyArg_ParseTuple(PyList_GET_ITEM(actors, at), "OO!O", &name, shape_type, &shape, &instance);
-        done = done && place_actor(&self, name, shape, instance, (owner_id)at + 1);
+        done = done && search_actor(&self, name, shape, instance, (owner_id)at + 1);
     }
     done = done && are_buffers_apart(&self);
-    end_placement(&self);
+    end_search(&self);
     return done;
 }
 
 int fail_for_constant(PyObject *object, PyObject *name)
 {
-    struct placement self = {.purpose = VERDICT, .here = {.actor = Py_None, .root = name}};
+    struct conflict_search self = {.purpose = VERDICT, .here = {.actor = Py_None, .root = name}};
     return conflict(&self, CHANGED_CONSTANT, object, &self.here);
 }
 
 /* The glance */
 
-int place_written(struct placement *placement, const struct shape *declared, PyObject *value)
+int search_written(struct conflict_search *conflict_search, const struct shape *declared, PyObject *value)
 {
     if (!may_conflict(declared, value))
         return 1;
-    const struct change *change = placement->change;
-    int may_be_move = placement->has_several_actors && value != change->key && owner_number(value) != placement->here.owner;
-    if (may_be_move && !map_object(&placement->moves.places, value, placement->here.owner, change->owner))
+    const struct change *change = conflict_search->change;
+    int may_be_move = conflict_search->has_several_actors && value != change->key && owner_number(value) != conflict_search->here.owner;
+    if (may_be_move && !map_object(&conflict_search->moves.locations, value, conflict_search->here.owner, change->owner))
         return 0;
-    return place_value(placement, declared, value);
+    return search_value(conflict_search, declared, value);
 }
 
-int place_inside(struct placement *placement, const struct shape *shape, PyObject *object)
+int search_inside(struct conflict_search *conflict_search, const struct shape *shape, PyObject *object)
 {
-    return check_own_dict(placement, object) && add_step(placement, shape, object);
+    return check_own_dict(conflict_search, object) && add_step(conflict_search, shape, object);
 }
 
-static int place_change(struct placement *self, struct undo_log *log, struct change change)
+static int search_change(struct conflict_search *self, struct undo_log *log, struct change change)
 {
     if (may_misplace_key(&change))
         return conflict(self, REHASHED, NULL, NULL);
     self->here = (struct step){.owner = owner_number(change.owner), .depth = 1};
     if (!change.is_pending || !is_actors(self->here.owner))
         return 1;
-    struct check check = {.log = log, .placement = self};
+    struct check check = {.log = log, .conflict_search = self};
     self->change = &change;
     int done = change.kind->check(&check, &change);
     self->change = NULL;
     return done && take_steps(self);
 }
 
-static int list_brought(struct placement *self)
+static int list_brought(struct conflict_search *self)
 {
     for (const struct step *step = self->steps; step < self->steps + self->count; step++)
         if (!map_object(&self->moves.brought, step->value, step->owner, step->shape))
@@ -336,34 +336,34 @@ static int list_brought(struct placement *self)
     return 1;
 }
 
-int are_placed_well(struct undo_log *log, PyObject *const *instances, size_t count)
+int is_free_of_conflicts(struct undo_log *log, PyObject *const *instances, size_t count)
 {
-    struct placement self = {.purpose = GLANCE, .has_several_actors = count > 1};
+    struct conflict_search self = {.purpose = GLANCE, .has_several_actors = count > 1};
     int done = 1;
     for (size_t at = 0; done && at < log->count; at++)
-        done = place_change(&self, log, log->changes[at]);
+        done = search_change(&self, log, log->changes[at]);
     for (size_t at = 0; done && at < count; at++)
         if (!is_actors(owner_number(instances[at]))) /* nothing says which changes are its own */
-            done = place_actor(&self, NULL, class_shape(log, Py_TYPE(instances[at])), instances[at], OWNER_MAX + 1 + (owner_id)at);
+            done = search_actor(&self, NULL, class_shape(log, Py_TYPE(instances[at])), instances[at], OWNER_MAX + 1 + (owner_id)at);
     done = done && are_buffers_apart(&self);
     done = done && (!self.moves.moved.count || list_brought(&self));
-    end_placement(&self); /* its references would count as those of the former actor */
+    end_search(&self); /* its references would count as those of the former actor */
     done = done && (!self.moves.moved.count || have_left_their_actors(&self.moves, log));
     if (self.has_several_actors) {
         free_objects(&self.moves.moved);
         free_objects(&self.moves.brought);
-        free_objects(&self.moves.places);
+        free_objects(&self.moves.locations);
     }
     return !done && PyErr_Occurred() && !ignore_wrong_value() ? -1 : done;
 }
 
 /* The survey */
 
-int needs_heap(const struct shape *shape, PyObject *instance)
+int needs_graph_format(const struct shape *shape, PyObject *instance)
 {
-    struct placement self = {.purpose = SURVEY};
-    int done = place_actor(&self, NULL, shape, instance, 1);
-    end_placement(&self);
+    struct conflict_search self = {.purpose = SURVEY};
+    int done = search_actor(&self, NULL, shape, instance, 1);
+    end_search(&self);
     return done || self.has_found ? self.has_found : -1;
 }
 
@@ -381,9 +381,9 @@ static PyObject *has_sound_border(PyObject *Py_UNUSED(module), PyObject *argumen
     struct check check = {.is_whole = 1, .graph = &graph};
     int is_sound = check_object(&check, shape, instance, 0);
     free_objects(&graph.seen);
-    struct placement self = {.purpose = BORDER};
-    is_sound = is_sound && place_actor(&self, NULL, shape, instance, 1);
-    end_placement(&self);
+    struct conflict_search self = {.purpose = BORDER};
+    is_sound = is_sound && search_actor(&self, NULL, shape, instance, 1);
+    end_search(&self);
     return PyErr_Occurred() && !ignore_wrong_value() ? NULL : PyBool_FromLong(is_sound);
 }
 
@@ -393,7 +393,7 @@ static PyObject *describe_conflicts_with(PyObject *Py_UNUSED(module), PyObject *
     Py_RETURN_NONE;
 }
 
-int add_placement(PyObject *module)
+int add_conflict_search(PyObject *module)
 {
     static PyMethodDef functions[] = {
         {"describe_conflicts_with", describe_conflicts_with, METH_O, "(function of a conflict, its object and two places): it makes the error."},

@@ -28,7 +28,7 @@ def _text(conflict: Conflict, culprit: object, first: Found, second: Found) -> s
             f"the command has set {name} of an object that is stored without its attributes, such as "
             "one at the top of a module or a subclass of str: keep what changes in an actor"
         )
-    one, other = _place(first), _place(second)
+    one, other = _location(first), _location(second)
     holders = (
         f"{one} holds one {kind} twice" if one == other else f"{one} and {other} hold one {kind}"
     )
@@ -57,7 +57,7 @@ def _text(conflict: Conflict, culprit: object, first: Found, second: Found) -> s
             )
 
 
-def _place(found: Found) -> str:
+def _location(found: Found) -> str:
     actor, field = found
     if isinstance(actor, type):
         return f"{actor.__qualname__}.{field}"

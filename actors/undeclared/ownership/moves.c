@@ -112,11 +112,11 @@ static int explain_parcel(struct proof *self)
         if (self->objects.all[at].tag == &IN_PARCEL && PyObject_IS_GC(part) && Py_TYPE(part)->tp_traverse(part, explain, self) < 0)
             return 0;
     }
-    const struct object_map *places = &self->moves->places;
-    for (const struct mapped *entry = places->all; entry < places->all + places->count; entry++)
+    const struct object_map *locations = &self->moves->locations;
+    for (const struct mapped *entry = locations->all; entry < locations->all + locations->count; entry++)
         if (is_in_receiver(self, (PyObject *)entry->tag) && !explain_once(self, entry->object, entry->tag, 1))
             return 0;
-    return explain_map(self, &self->moves->brought) && explain_map(self, &self->moves->moved) && explain_map(self, places);
+    return explain_map(self, &self->moves->brought) && explain_map(self, &self->moves->moved) && explain_map(self, locations);
 }
 
 /* The transaction */

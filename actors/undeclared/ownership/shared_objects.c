@@ -21,7 +21,7 @@
 enum { NOTES_KEPT = 64, RELEASE_DEPTH_MAX = 64, SMALL_MAX = 4, END_ITEMS_FIRST = 2, END_ITEMS_GROWTH = 4 };
 
 /* A field of one record. It is all zero for an item of a container. */
-struct field_place {
+struct field_location {
     const PyObject *record;
     uintptr_t field; /* the offset of its slot, or else its name */
 };
@@ -32,9 +32,9 @@ struct note {
     size_t command;        /* the note is void unless this is `commands` */
     Py_ssize_t references; /* those that outlast the transaction */
     Py_ssize_t writes;     /* at least as many as the places that the command has given it */
-    Py_ssize_t places_max; /* in all actors; it is a suspect if this is more than 1 */
+    Py_ssize_t references_max; /* in all actors; it is a suspect if this is more than 1 */
     Py_ssize_t unfound;    /* of a suspect: those of them that this round has not found */
-    struct field_place last_write;
+    struct field_location last_write;
     size_t search; /* the last one that has found it */
     size_t round;  /* the last that has searched this actor, or found this suspect in an actor that it read in part */
     struct note *next_found;
@@ -54,7 +54,7 @@ struct walk {
     int is_partial;              /* a container had more */
     size_t depth, round, search, suspects_above;
     Py_ssize_t passing; /* references to the visited value that are known to end with the transaction */
-    struct field_place place; /* of the visited value */
+    struct field_location location; /* of the visited value */
     struct note *found; /* by this search */
     PyObject *sought;   /* the object that has two places */
     PyObject *path;     /* a list that receives the steps to it, innermost first; or NULL */
@@ -170,9 +170,9 @@ static int stop_at(struct walk *walk, PyObject *new_step)
     return 1;
 }
 
-static struct field_place place_of(const PyObject *record, size_t offset, const PyObject *name)
+static struct field_location location_of(const PyObject *record, size_t offset, const PyObject *name)
 {
-    return (struct field_place){record, offset ? offset : (uintptr_t)name};
+    return (struct field_location){record, offset ? offset : (uintptr_t)name};
 }
 
 static int visit_fields(struct walk *walk, PyObject *record, const struct shape *shape, visitor visit)
@@ -180,7 +180,7 @@ static int visit_fields(struct walk *walk, PyObject *record, const struct shape 
     for (const struct part *field = shape->parts; field < shape->parts + shape->count; field++) {
         if (!may_hold_suspect(walk, field->shape))
             continue;
-        walk->place = place_of(record, field->offset, field->name);
+        walk->location = location_of(record, field->offset, field->name);
         if (visit(walk, get_field(record, field)))
             return stop_at(walk, Py_NewRef(field->name));
     }
@@ -189,7 +189,7 @@ static int visit_fields(struct walk *walk, PyObject *record, const struct shape 
 
 static int visit_item(struct walk *walk, PyObject *item, visitor visit)
 {
-    walk->place = (struct field_place){0};
+    walk->location = (struct field_location){0};
     return visit(walk, item);
 }
 
@@ -417,21 +417,21 @@ static int is_constant(const struct walk *walk, PyObject *record)
 }
 
 /* A write to the field of a new record is seen twice: in the log, and in the record. */
-static void count_write(struct note *note, struct field_place place)
+static void count_write(struct note *note, struct field_location location)
 {
-    int is_counted = place.record && place.record == note->last_write.record && place.field == note->last_write.field;
+    int is_counted = location.record && location.record == note->last_write.record && location.field == note->last_write.field;
     note->writes += !is_counted;
-    note->last_write = place;
+    note->last_write = location;
 }
 
 /* Decide whether a written object is a suspect. `is_new`: it had no place before the command. */
-static int limit_places(struct walk *walk, PyObject *value, enum form_of_value form, int is_new)
+static int limit_references(struct walk *walk, PyObject *value, enum form_of_value form, int is_new)
 {
     struct note *note = counted_note(walk, value);
     if (!note)
         return 0;
-    note->unfound = note->places_max = is_new ? Py_MIN(note->writes, note->references) : note->references;
-    if (note->places_max > 1) {
+    note->unfound = note->references_max = is_new ? Py_MIN(note->writes, note->references) : note->references;
+    if (note->references_max > 1) {
         walk->has_suspects = 1;
         walk->suspects_flags &= IS_MUTABLE | (form == RECORD ? record_shape(walk, value)->holds : 0);
     }
@@ -446,16 +446,16 @@ static int find_suspects(struct walk *walk, PyObject *value)
     Py_ssize_t passing = walk->passing, others = Py_REFCNT(value) - passing;
     int was_in_state = form == CONTAINER && !PyList_CheckExact(value) && shape_in_state(value);
     if (others > 1) {
-        struct field_place place = walk->place;
+        struct field_location location = walk->location;
         if (!can_change(walk, value))
             return 0;
         struct note *note = note_for(value);
         if (!note)
             return 1;
         int is_repeated = note->writes > 0;
-        count_write(note, place);
+        count_write(note, location);
         int is_new = form == CONTAINER ? !was_in_state : is_constant(walk, value);
-        if ((note->writes > 1 || !is_new) && !limit_places(walk, value, form, is_new))
+        if ((note->writes > 1 || !is_new) && !limit_references(walk, value, form, is_new))
             return 1;
         if (is_repeated)
             return 0;
@@ -470,7 +470,7 @@ static int find_suspects(struct walk *walk, PyObject *value)
 
 /* The search */
 
-static int is_suspect(const struct note *note) { return note->command == commands && note->places_max > 1; }
+static int is_suspect(const struct note *note) { return note->command == commands && note->references_max > 1; }
 
 static int search(struct walk *walk, PyObject *value)
 {
@@ -561,7 +561,7 @@ static int is_undecided(const struct walk *walk)
         if (!is_suspect(note))
             continue;
         is_open |= note->unfound > 1 || (note->unfound == 1 && note->round == walk->round);
-        note->unfound = note->places_max;
+        note->unfound = note->references_max;
     }
     return is_open;
 }
@@ -595,7 +595,7 @@ static int search_in_rounds(struct walk *walk)
 static int find_suspects_in_field(struct walk *walk, const struct change *change)
 {
     struct part field = {.name = change->key, .offset = (size_t)change->at};
-    walk->place = place_of(change->owner, field.offset, field.name);
+    walk->location = location_of(change->owner, field.offset, field.name);
     walk->passing = change->value != NULL;
     return find_suspects(walk, change->value ? change->value : get_field(change->owner, &field));
 }
@@ -611,7 +611,7 @@ static int find_suspects_in(struct walk *walk, const struct change *change)
     return visit_item(walk, change->value, find_suspects);
 }
 
-int check_single_places(struct transaction *transaction)
+int check_single_references(struct transaction *transaction)
 {
     struct walk walk = {
         .transaction = transaction,

@@ -222,7 +222,7 @@ static PyObject *sweep_unreached(PyObject *Py_UNUSED(module), PyObject *steps)
     return done ? PyBool_FromLong(cursor.region != NULL) : NULL;
 }
 
-int add_unreached(PyObject *module)
+int add_unreachable(PyObject *module)
 {
     static PyMethodDef functions[] = {
         {"begin_search", begin_search, METH_NOARGS, "From now on, no object of a graph counts as reached, except for new ones."},

@@ -35,8 +35,8 @@ from .graph_format import (
     BYTES_BEFORE_DATA,
     EXTENSION_HEAD,
     FORMAT,
+    GRAPH_TYPE,
     HEAD,
-    HEAP,
     Forms,
     Layout,
     layouts_of,
@@ -51,31 +51,31 @@ ARRAY_HEAD_BYTES = {0xDC: 3, 0xDD: 5}
 _decode_layouts = msgspec.msgpack.Decoder(list[Layout]).decode
 
 
-def is_heap(body: Bytes) -> bool:
+def is_graph(body: Bytes) -> bool:
     """Return whether an actor's bytes are a serialized graph."""
-    return len(body) > HEAD.size and body[0] == EXTENSION_HEAD and body[5] == HEAP
+    return len(body) > HEAD.size and body[0] == EXTENSION_HEAD and body[5] == GRAPH_TYPE
 
 
-def heaps_in(payload: Bytes) -> Iterator[memoryview]:
+def graphs_in(payload: Bytes) -> Iterator[memoryview]:
     """Yield the serialized graphs in an array of actors. An array never mixes graphs and trees."""
     rest = memoryview(payload)[ARRAY_HEAD_BYTES.get(payload[0], 1) :]
-    while is_heap(rest):
+    while is_graph(rest):
         end = BYTES_BEFORE_DATA + HEAD.unpack_from(rest)[1]
         yield rest[:end]
         rest = rest[end:]
 
 
-def holds_heaps(payload: Bytes) -> bool:
+def holds_graphs(payload: Bytes) -> bool:
     """Return whether an array of actors holds serialized graphs."""
-    return next(heaps_in(payload), None) is not None
+    return next(graphs_in(payload), None) is not None
 
 
 def array_of(bodies: Sequence[bytes]) -> bytes:
-    """Join serialized graphs into an array, which `heaps_in` takes apart."""
+    """Join serialized graphs into an array, which `graphs_in` takes apart."""
     return b"".join((array_head(len(bodies)), *bodies))
 
 
-class Heaps:
+class GraphCodec:
     """The codec of one actor class in one App."""
 
     def __init__(self, cls: type, versions: Versions, shapes: Callable[[], Shapes]) -> None:
@@ -90,7 +90,7 @@ class Heaps:
         self.early_copies: list[EarlyCopy] = []
         """The early copies that `take_over` may finish during a switch to this App."""
 
-    def __deepcopy__(self, _memo: object) -> Heaps:
+    def __deepcopy__(self, _memo: object) -> GraphCodec:
         return self  # Old logs hold the error that a handler got from copying its context.
 
     @cached_property
@@ -113,7 +113,9 @@ class Heaps:
 
     def is_needed(self, instance: object) -> bool:
         """Return whether this actor has to be written as a graph."""
-        return self.is_always or (_native.has_owner(instance) and self._shape.needs_heap(instance))
+        return self.is_always or (
+            _native.has_owner(instance) and self._shape.needs_graph_format(instance)
+        )
 
     def takes_all_of(self, version: int) -> bool:
         """Return whether a release converts every actor of this version as a graph."""
@@ -142,11 +144,15 @@ class Heaps:
 
     def write(self, instance: object) -> bytes:
         """Write an actor as a serialized graph, even if a tree could hold it."""
-        found, count, entries = _native.write_heap(instance, self._forms)
+        found, count, entries = _native.write_graph(instance, self._forms)
         layouts = self._encoded_layouts(tuple(found))
         length = HEAD.size - BYTES_BEFORE_DATA + len(layouts) + len(entries)
         return b"".join(
-            (HEAD.pack(EXTENSION_HEAD, length, HEAP, FORMAT, len(layouts), count), layouts, entries)
+            (
+                HEAD.pack(EXTENSION_HEAD, length, GRAPH_TYPE, FORMAT, len(layouts), count),
+                layouts,
+                entries,
+            )
         )
 
     def _encoded_layouts(self, found: tuple[Any, ...]) -> bytes:
@@ -190,10 +196,10 @@ class Heaps:
         if that had to adapt anything."""
         layouts, count, entries = _split(body)
         if readings := self._readings.get(layouts):
-            return _native.read_heap(entries, count, readings), None
+            return _native.read_graph(entries, count, readings), None
         loading = Loading(self.shapes, self._cls)
         readings = tuple(map(loading.reading_of, _decode_layouts(layouts)))
-        instance = _native.read_heap(entries, count, readings)
+        instance = _native.read_graph(entries, count, readings)
         if not loading.is_reusable:
             return instance, loading
         if len(self._readings) == LAYOUTS_KEPT_MAX:
@@ -201,14 +207,14 @@ class Heaps:
         self._readings[layouts] = readings
         return instance, None
 
-    def begin_copy(self, actor: object, former: Heaps) -> EarlyCopy:
+    def begin_copy(self, actor: object, former: GraphCodec) -> EarlyCopy:
         """Begin what `take_over` would do, for an actor that needs no upcaster."""
         shapes = former.shapes
         loading = Loading(self.shapes, self._cls, shapes, former._cls, former_names=shapes.names)
         return EarlyCopy(actor, former._forms, loading)
 
     def take_over(
-        self, actor: object, former: Heaps, repair: Repair | None = None
+        self, actor: object, former: GraphCodec, repair: Repair | None = None
     ) -> tuple[Any, Loading]:
         """Convert an actor of another build, and leave the original unchanged. `repair` gets the
         result if a value does not fit its declared type. Raises Unreadable or UpcastFailed."""
@@ -225,7 +231,7 @@ class Heaps:
             repair(instance, self.shapes)
         return self._adopted(instance, loading), loading
 
-    def invert(self, actor: object, older: Heaps) -> tuple[bytes, Inverted]:
+    def invert(self, actor: object, older: GraphCodec) -> tuple[bytes, Inverted]:
         """Run the inverses that lead to an older build's version, for that build's `take_back`. The
         actor stays as it is. Raises UpcastFailed."""
         copy, loading = self.read_untracked(self.write(actor))
@@ -247,7 +253,7 @@ class Heaps:
     def take_back(
         self,
         actor: object,
-        newer: Heaps,
+        newer: GraphCodec,
         inversion: tuple[bytes, Inverted],
         restored: Mapping[str, bytes],
     ) -> tuple[Any, Loading]:
@@ -292,7 +298,7 @@ class Heaps:
         self,
         body: Bytes,
         version: int,
-        former: Heaps | None = None,
+        former: GraphCodec | None = None,
         actor: object = None,
         names: Names | None = None,
     ) -> tuple[Any, Loading]:
@@ -303,7 +309,7 @@ class Heaps:
         self,
         body: Bytes,
         version: int,
-        former: Heaps | None,
+        former: GraphCodec | None,
         actor: object,
         names: Names | None,
         run: Callable[[Upcasting], None],
@@ -335,7 +341,7 @@ class Heaps:
             loading.check_copies(lambda: ObjectGraph(instance, Anatomy(self.shapes)).values)
             instance = self._read_again(instance, loading)
         self._check(instance, loading)
-        self.check_places(instance)
+        self.check_conflicts(instance)
         self._adopt(instance, loading)
         return instance
 
@@ -367,7 +373,9 @@ class Heaps:
             return False
         return True
 
-    def _plain_fields(self, loaded: object, former: Heaps | None, actor: object) -> PlainFields:
+    def _plain_fields(
+        self, loaded: object, former: GraphCodec | None, actor: object
+    ) -> PlainFields:
         """Encode an actor's declared fields for its upcasters. The former build does that if it is
         at hand, since only it knows the declared types."""
         is_tree = former is not None and not former.is_needed(actor)
@@ -399,10 +407,10 @@ class Heaps:
         finally:
             creation.actor = creator
 
-    def check_places(self, instance: object) -> None:
+    def check_conflicts(self, instance: object) -> None:
         """Raise Unreadable for a conflict in an actor (undeclared/ownership/conflicts.py)."""
         try:
-            self._shape.check_places(instance)
+            self._shape.check_conflicts(instance)
         except TypeError as error:
             raise Unreadable(str(error)) from error
 
@@ -412,7 +420,7 @@ def _keeping_sharing(
 ) -> tuple[Any, Loading]:
     """Make the quick attempt at a conversion, and the thorough one if that is needed."""
     with suppress(SharingAtRisk):
-        return attempt(Upcasting.run_counting_places)
+        return attempt(Upcasting.run_counting_references)
     return attempt(Upcasting.run_following_sharing)
 
 
@@ -420,7 +428,7 @@ def _read_and_convert(body: Bytes, loading: Loading, convert: Callable[[Any], ob
     """Read a graph that another build may have written, and pass its root to `convert`."""
     layouts, count, entries = _split(body)
     readings = tuple(map(loading.reading_of, _decode_layouts(layouts)))
-    read = partial(_native.read_heap, entries, count, readings)
+    read = partial(_native.read_graph, entries, count, readings)
 
     def finish(root: object) -> object:
         loading.compute_defaults()

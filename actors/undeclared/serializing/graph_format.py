@@ -1,5 +1,5 @@
 """The format of a serialized graph, whose bytes depend only on the actor. It is a msgpack extension
-of the type HEAP:
+of the type GRAPH_TYPE:
 
     u8 format │ u32 length of the layouts │ u32 number of entries │ layouts │ entries │ serials │ links
 
@@ -41,7 +41,7 @@ from ..storable.leaves import base_of, has_own_row, leaf_of
 from ..storable.stand_ins import ALL_STAND_INS, FieldDefaults, StoredOrder
 from ..tracking.undeclared_shapes import method_parts
 
-HEAP, FORMAT = 16, 1
+GRAPH_TYPE, FORMAT = 16, 1
 HEAD = Struct(">BIBBII")
 """The header of a msgpack ext 32, followed by the first three numbers of the format."""
 EXTENSION_HEAD, BYTES_BEFORE_DATA = 0xC9, 6
@@ -137,17 +137,21 @@ class Forms(dict[type | None, Form]):
             return Kind.LEAF, leaf.parts, self._names.name_of(cls)
         if issubclass(cls, tuple):
             return Kind.TUPLE, None, self._tuple_name(cls)
-        shape = self._shapes.open[cls]
+        shape = self._shapes.undeclared[cls]
         if shape is None:
             raise TypeError(
-                f"a {cls.__qualname__} cannot be stored: {self._shapes.open.refusal_of(cls)}"
+                f"a {cls.__qualname__} cannot be stored: {self._shapes.undeclared.refusal_of(cls)}"
             )
         return Kind.OBJECT, shape, STAND_IN_NAMES.get(cls) or self._names.name_of(cls)
 
     def _container(self, cls: type) -> tuple[Kind, object, str]:
         is_tracked = cls not in kinds.CONTAINERS
         plain: type = cls.__mro__[1] if is_tracked else cls
-        is_open = is_tracked and self._shapes.has_open_places and cls in self._shapes.open.tracked
+        is_open = (
+            is_tracked
+            and self._shapes.has_undeclared_locations
+            and cls in self._shapes.undeclared.tracked
+        )
         if plain is defaultdict and is_tracked and not is_open:
             return Kind.DICT, None, FIELD_DEFAULTS
         kind = Kind.ORDERED_SET if plain is set and is_open else kinds.CONTAINERS[plain]

@@ -15,7 +15,7 @@ static PyObject *damaged(void)
 }
 
 /* The head of an array, and its layout. `count` is that of the parts that follow. */
-static const struct layout *read_layout(struct heap *self, uint8_t head, uint64_t *count)
+static const struct layout *read_layout(struct graph_reader *self, uint8_t head, uint64_t *count)
 {
     uint64_t number;
     if (!next_array(&self->bytes, head, count) || !*count)
@@ -29,9 +29,9 @@ static const struct layout *read_layout(struct heap *self, uint8_t head, uint64_
 
 /* Values */
 
-static PyObject *read_part(struct heap *self);
+static PyObject *read_part(struct graph_reader *self);
 
-static PyObject *read_tuple(struct heap *self, size_t count)
+static PyObject *read_tuple(struct graph_reader *self, size_t count)
 {
     PyObject *new_tuple = PyTuple_New((Py_ssize_t)count);
     for (size_t at = 0; new_tuple && at < count; at++) {
@@ -55,7 +55,7 @@ static int set_new_fields(const struct layout *layout, PyObject *object)
     return 1;
 }
 
-static int read_attributes(struct heap *self, const struct layout *layout, PyObject *object)
+static int read_attributes(struct graph_reader *self, const struct layout *layout, PyObject *object)
 {
     if (layout->function) {
         PyObject *new_values = read_tuple(self, (size_t)layout->count);
@@ -79,7 +79,7 @@ static int read_attributes(struct heap *self, const struct layout *layout, PyObj
 }
 
 /* Until entries may be hashed, None stands in for one that holds any. */
-static PyObject *read_frozenset(struct heap *self, size_t count)
+static PyObject *read_frozenset(struct graph_reader *self, size_t count)
 {
     size_t references = self->references;
     PyObject *new_members = read_tuple(self, count);
@@ -101,7 +101,7 @@ static PyObject *read_frozenset(struct heap *self, size_t count)
     return new_members;
 }
 
-static PyObject *read_in_place(struct heap *self, const struct layout *layout, size_t count)
+static PyObject *read_in_place(struct graph_reader *self, const struct layout *layout, size_t count)
 {
     if (layout->kind == A_FROZENSET)
         return read_frozenset(self, count);
@@ -119,7 +119,7 @@ static PyObject *read_in_place(struct heap *self, const struct layout *layout, s
     return new_parts;
 }
 
-static PyObject *read_reference(struct heap *self)
+static PyObject *read_reference(struct graph_reader *self)
 {
     uint64_t type, number;
     if (!next_number(&self->bytes, 1, &type) || !next_number(&self->bytes, 4, &number))
@@ -128,7 +128,7 @@ static PyObject *read_reference(struct heap *self)
     return type == REFERENCE_TYPE && number < (uint64_t)Py_SIZE(self->objects) ? Py_NewRef(PyList_GET_ITEM(self->objects, number)) : NULL;
 }
 
-static PyObject *read_any_float(struct heap *self)
+static PyObject *read_any_float(struct graph_reader *self)
 {
     uint64_t bits;
     double number;
@@ -138,7 +138,7 @@ static PyObject *read_any_float(struct heap *self)
     return PyFloat_FromDouble(number);
 }
 
-static PyObject *read_array(struct heap *self, uint8_t head)
+static PyObject *read_array(struct graph_reader *self, uint8_t head)
 {
     uint64_t count;
     const struct layout *layout = read_layout(self, head, &count);
@@ -149,7 +149,7 @@ static PyObject *read_array(struct heap *self, uint8_t head)
     return new_value;
 }
 
-static PyObject *read_after(struct heap *self, uint8_t head)
+static PyObject *read_after(struct graph_reader *self, uint8_t head)
 {
     if (head == REFERENCE_HEAD)
         return read_reference(self);
@@ -168,7 +168,7 @@ static PyObject *read_after(struct heap *self, uint8_t head)
     return read_int(&self->bytes, head);
 }
 
-static PyObject *read_part(struct heap *self)
+static PyObject *read_part(struct graph_reader *self)
 {
     const uint8_t *head = next(&self->bytes, 1);
     PyObject *new_value = head ? read_after(self, *head) : NULL;
@@ -183,7 +183,7 @@ static int refuse_merged(PyObject *container)
     return 0;
 }
 
-static int read_entries(struct heap *self, PyObject *mapping, size_t count, int may_hash)
+static int read_entries(struct graph_reader *self, PyObject *mapping, size_t count, int may_hash)
 {
     int is_dict = PyDict_Check(mapping), done = 1;
     if (is_dict)
@@ -213,7 +213,7 @@ static int add_members(const struct layout *layout, PyObject *set, PyObject *mem
     return !layout->shape || start_order(layout->shape, set, members);
 }
 
-static int read_items(struct heap *self, const struct layout *layout, PyObject *container, size_t count, int may_hash)
+static int read_items(struct graph_reader *self, const struct layout *layout, PyObject *container, size_t count, int may_hash)
 {
     size_t references = self->references;
     PyObject *new_items = layout->kind == A_LIST ? Py_NewRef(container) : PyList_New(0);
@@ -238,7 +238,7 @@ static int read_items(struct heap *self, const struct layout *layout, PyObject *
 }
 
 /* It may be called again for an entry that has needs. The function of a deque empties it. */
-int fill_entry(struct heap *self, size_t number, int may_hash)
+int fill_entry(struct graph_reader *self, size_t number, int may_hash)
 {
     struct entry *entry = &self->entries[number];
     const struct layout *layout = &self->layouts[entry->layout];
@@ -259,7 +259,7 @@ int fill_entry(struct heap *self, size_t number, int may_hash)
     return done;
 }
 
-int locate_entry(struct heap *self, size_t number)
+int locate_entry(struct graph_reader *self, size_t number)
 {
     uint64_t count;
     const uint8_t *head = next(&self->bytes, 1);
@@ -274,7 +274,7 @@ int locate_entry(struct heap *self, size_t number)
 }
 
 /* A function cannot be empty, so it is made from its name at once. */
-static PyObject *new_object_for(struct heap *self, const struct entry *entry)
+static PyObject *new_object_for(struct graph_reader *self, const struct entry *entry)
 {
     const struct layout *layout = &self->layouts[entry->layout];
     if (layout->kind != A_FUNCTION)
@@ -288,7 +288,7 @@ static PyObject *new_object_for(struct heap *self, const struct entry *entry)
     return new_function;
 }
 
-int make_empty(struct heap *self, size_t number)
+int make_empty(struct graph_reader *self, size_t number)
 {
     if (!locate_entry(self, number))
         return 0;
@@ -299,7 +299,7 @@ int make_empty(struct heap *self, size_t number)
 }
 
 /* Later entries lie further inside, so they come first. Negative: an exception is set. 0: it takes another round. */
-static int make_frozensets(struct heap *self, size_t count, int is_last)
+static int make_frozensets(struct graph_reader *self, size_t count, int is_last)
 {
     int are_right = PyList_Clear(self->frozensets) == 0;
     for (size_t at = count; at-- > 0;) {
@@ -317,7 +317,7 @@ static int make_frozensets(struct heap *self, size_t count, int is_last)
 }
 
 /* A key's hash may read another dict or set that is filled here. So one whose keys were hashed too early is filled again. */
-static int fill_keys(struct heap *self, size_t count)
+static int fill_keys(struct graph_reader *self, size_t count)
 {
     int is_right = 0;
     for (int round = 1; !is_right && round <= ROUNDS_MAX; round++) {
@@ -343,7 +343,7 @@ static int fill_keys(struct heap *self, size_t count)
     return 1;
 }
 
-int meet_needs(struct heap *self, size_t count)
+int meet_needs(struct graph_reader *self, size_t count)
 {
     unsigned int needs = NOTHING;
     for (size_t at = 0; at < count; at++)
@@ -357,7 +357,7 @@ int meet_needs(struct heap *self, size_t count)
     return result > 0 && fill_keys(self, count);
 }
 
-static int read_serials(struct heap *self, size_t count)
+static int read_serials(struct graph_reader *self, size_t count)
 {
     for (size_t at = 0; at < count; at++) {
         uint64_t serial;
@@ -370,7 +370,7 @@ static int read_serials(struct heap *self, size_t count)
     return 1;
 }
 
-static int read_entry_number(struct heap *self, size_t count, uint64_t *number)
+static int read_entry_number(struct graph_reader *self, size_t count, uint64_t *number)
 {
     const uint8_t *head = next(&self->bytes, 1);
     return head && next_int(&self->bytes, *head, number) && *number < count;
@@ -378,7 +378,7 @@ static int read_entry_number(struct heap *self, size_t count, uint64_t *number)
 
 /* A dict that is the __dict__ of an object is filled with that object. It stays a dict of its own if a release has given the
  * object slots. */
-static int read_links(struct heap *self, size_t count)
+static int read_links(struct graph_reader *self, size_t count)
 {
     while (self->bytes.at != self->bytes.end) {
         uint64_t holder, dict;
@@ -395,7 +395,7 @@ static int read_links(struct heap *self, size_t count)
     return 1;
 }
 
-static int read_heap(struct heap *self, size_t count)
+static int read_graph(struct graph_reader *self, size_t count)
 {
     for (size_t at = 0; at < count; at++)
         if (!make_empty(self, at))
@@ -431,7 +431,7 @@ static int parse_layout(PyObject *described, struct layout *layout)
     return (kind >= 0 && kind < KINDS_COUNT && has_parts) || damaged();
 }
 
-int start_reader(struct heap *self, struct reader bytes, size_t count, PyObject *layouts)
+int start_reader(struct graph_reader *self, struct reader bytes, size_t count, PyObject *layouts)
 {
     self->bytes = bytes;
     free(self->layouts);
@@ -449,29 +449,29 @@ int start_reader(struct heap *self, struct reader bytes, size_t count, PyObject 
     return done;
 }
 
-void end_reader(struct heap *self)
+void end_reader(struct graph_reader *self)
 {
     free(self->layouts);
     free(self->entries);
     Py_XDECREF(self->objects);
     Py_XDECREF(self->frozensets);
-    *self = (struct heap){0};
+    *self = (struct graph_reader){0};
 }
 
-static PyObject *read_heap_from_python(PyObject *Py_UNUSED(module), PyObject *arguments)
+static PyObject *read_graph_from_python(PyObject *Py_UNUSED(module), PyObject *arguments)
 {
     Py_buffer body;
     PyObject *layouts;
     Py_ssize_t count;
     if (!PyArg_ParseTuple(arguments, "y*nO!", &body, &count, &PyTuple_Type, &layouts))
         return NULL;
-    struct heap self = {0};
+    struct graph_reader self = {0};
     struct reader bytes = {body.buf, (uint8_t *)body.buf + body.len};
     int done = (count > 0 && count <= body.len) || damaged();
     done = done && start_reader(&self, bytes, (size_t)count, layouts);
     struct undo_log *log = active_log;
     active_log = NULL;
-    done = done && read_heap(&self, (size_t)count);
+    done = done && read_graph(&self, (size_t)count);
     active_log = log;
     PyObject *new_actor = done ? Py_NewRef(PyList_GET_ITEM(self.objects, 0)) : NULL;
     end_reader(&self);
@@ -479,10 +479,10 @@ static PyObject *read_heap_from_python(PyObject *Py_UNUSED(module), PyObject *ar
     return new_actor;
 }
 
-int add_heap_reader(PyObject *module)
+int add_graph_reader(PyObject *module)
 {
     static PyMethodDef functions[] = {
-        {"read_heap", read_heap_from_python, METH_VARARGS, "(bytes of entries, their count, layouts): the actor, which is not yet tracked."},
+        {"read_graph", read_graph_from_python, METH_VARARGS, "(bytes of entries, their count, layouts): the actor, which is not yet tracked."},
         {NULL, NULL, 0, NULL},
     };
     merged_keys = PyErr_NewExceptionWithDoc("leftfold.actors._native.MergedKeys", "Two stored keys or members have become equal.",

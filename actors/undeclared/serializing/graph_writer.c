@@ -356,7 +356,7 @@ static int write_ending(struct writer *self)
     return 1;
 }
 
-static PyObject *write_heap_from_python(PyObject *Py_UNUSED(module), PyObject *arguments)
+static PyObject *write_graph_from_python(PyObject *Py_UNUSED(module), PyObject *arguments)
 {
     struct writer self = {0};
     PyObject *actor, *forms, *new_result = NULL;
@@ -375,10 +375,10 @@ static PyObject *write_heap_from_python(PyObject *Py_UNUSED(module), PyObject *a
     return new_result;
 }
 
-int add_heap_writer(PyObject *module)
+int add_graph_writer(PyObject *module)
 {
     static PyMethodDef functions[] = {
-        {"write_heap", write_heap_from_python, METH_VARARGS, "(actor, forms by class): ([(label, names), ...], count of entries, their bytes)."},
+        {"write_graph", write_graph_from_python, METH_VARARGS, "(actor, forms by class): ([(label, names), ...], count of entries, their bytes)."},
         {NULL, NULL, 0, NULL},
     };
     return PyModule_AddFunctions(module, functions) == 0;

@@ -129,7 +129,7 @@ class Loading:
             return kind, cls, 0, None, builder
         if kind in (Kind.OBJECT, Kind.VALUE):
             return self._object(layout, cls)
-        shape = self.shapes.open[set] if kind is Kind.ORDERED_SET else None
+        shape = self.shapes.undeclared[set] if kind is Kind.ORDERED_SET else None
         setter = {deque: _start_deque, defaultdict: _set_factory}.get(cls)
         return kind, cls, len(layout.attributes), shape, setter
 
@@ -307,8 +307,8 @@ class Loading:
         if dropped := adaptation.homeless:
             self.shortened.append(adaptation)
         kept = (name for name in (*names, *defaults) if name not in dropped)
-        shape, place = _native.Shape(), self.shapes.classes[self.actor]
-        parts = tuple((place, name, adaptation.slots.get(name)) for name in kept)
+        shape, location = _native.Shape(), self.shapes.classes[self.actor]
+        parts = tuple((location, name, adaptation.slots.get(name)) for name in kept)
         definitions.define(shape, definitions.Kind.OBJECT, cls, parts)
         if defaults:
             self.extended_classes.append(cls)

@@ -43,7 +43,7 @@ int start_writer(struct writer *self, PyObject *forms, PyObject *actor);
 /* Append its bytes. The objects that it refers to become entries, unless they are. */
 int write_entry(struct writer *self, PyObject *entry);
 void end_writer(struct writer *self);
-int add_heap_writer(PyObject *module);
+int add_graph_writer(PyObject *module);
 
 /* graph_reader.c */
 
@@ -67,7 +67,7 @@ struct entry {
     int has_keys; /* whether `fill_keys` has filled it */
 };
 
-struct heap {
+struct graph_reader {
     struct reader bytes;
     struct layout *layouts;
     size_t layouts_count;
@@ -80,24 +80,24 @@ struct heap {
 };
 
 /* The heap is all zeros, or keeps the objects that it has read before. It borrows from `layouts`, a tuple. */
-int start_reader(struct heap *self, struct reader bytes, size_t count, PyObject *layouts);
+int start_reader(struct graph_reader *self, struct reader bytes, size_t count, PyObject *layouts);
 /* Note where the next entry is, and skip it. */
-int locate_entry(struct heap *self, size_t number);
+int locate_entry(struct graph_reader *self, size_t number);
 /* The same for a new entry, which also gets its object. */
-int make_empty(struct heap *self, size_t number);
-int fill_entry(struct heap *self, size_t number, int may_hash);
+int make_empty(struct graph_reader *self, size_t number);
+int fill_entry(struct graph_reader *self, size_t number, int may_hash);
 /* Fill in whatever hashes an entry, once all are filled otherwise. */
-int meet_needs(struct heap *self, size_t count);
-void end_reader(struct heap *self);
-int add_heap_reader(PyObject *module);
+int meet_needs(struct graph_reader *self, size_t count);
+void end_reader(struct graph_reader *self);
+int add_graph_reader(PyObject *module);
 
 /* copy_stages.c */
 
-int add_heap_copy(PyObject *module);
+int add_copy_stages(PyObject *module);
 
 /* reference_census.c */
 
-int add_heap_census(PyObject *module);
+int add_reference_census(PyObject *module);
 
 /* dismantling.c */
 

@@ -71,12 +71,12 @@ static int discard_members(PyObject *set, PyObject *order, PyObject *items)
 }
 
 /* The keys of `items` as the state is to hold them, oldest first. */
-static PyObject *adopted_keys(const struct shape *place, PyObject *items)
+static PyObject *adopted_keys(const struct shape *location, PyObject *items)
 {
     PyObject *new_adopted = PyList_New(0);
     for (Py_ssize_t at = Py_SIZE(items) - 1; new_adopted && at >= 0; at--) {
         PyObject *key = PyTuple_GET_ITEM(PyList_GET_ITEM(items, at), 0), *new_key;
-        if (adopt_key(place, key, 0, &new_key))
+        if (adopt_key(location, key, 0, &new_key))
             append_or_clear(&new_adopted, new_key ? new_key : Py_NewRef(key));
         else
             Py_CLEAR(new_adopted);
@@ -95,7 +95,7 @@ static int put_back(PyObject *container, PyObject *dict, PyObject *keys, PyObjec
             return 0;
         if (container != dict && PySet_Add(container, key) < 0)
             return 0;
-        note_twins(container, key);
+        note_collisions(container, key);
     }
     return 1;
 }
@@ -128,7 +128,7 @@ static int adopt_entries(const struct shape *shape, PyObject *dict, size_t depth
     for (Py_ssize_t at = 0; PyDict_Next(dict, &at, &key, &value);) {
         PyObject *new_value;
         has_final_keys = has_final_keys && is_plain_leaf(shape->parts[0].shape, key);
-        int done = adopt_value(value_place(shape, key), value, depth, &new_value);
+        int done = adopt_value(value_location(shape, key), value, depth, &new_value);
         if (done && new_value)
             done = PyDict_SetItem(dict, key, new_value) == 0;
         Py_XDECREF(new_value);
@@ -143,11 +143,11 @@ static int remember(PyObject *object, owner_id owner, const struct shape *shape,
 /* What becomes the __dict__ of an object whose own has another reference, as a new reference. That may be a place in the actor. */
 static PyObject *adopted_attributes(const struct shape *shape, PyObject *dict)
 {
-    PyObject *known = known_copy(shape->open_dict, dict);
+    PyObject *known = known_copy(shape->undeclared_dict, dict);
     if (known)
         return Py_NewRef(known);
     PyObject *new_copy = PyDict_Copy(dict);
-    if (new_copy && !remember(dict, adoption.owner, shape->open_dict, new_copy))
+    if (new_copy && !remember(dict, adoption.owner, shape->undeclared_dict, new_copy))
         Py_CLEAR(new_copy);
     return new_copy;
 }
@@ -166,7 +166,7 @@ int adopt_attributes(const struct shape *shape, PyObject *object, size_t depth)
     if (is_tracked(dict)) /* Python writes attributes past the methods of a subclass */
         set_class(dict, &PyDict_Type);
     watch_dict(dict, adoption.owner);
-    return adopt_entries(shape->open_dict, dict, depth);
+    return adopt_entries(shape->undeclared_dict, dict, depth);
 }
 
 static int adopt_object(const struct shape *shape, PyObject *object, size_t depth)
@@ -179,7 +179,7 @@ static int adopt_object(const struct shape *shape, PyObject *object, size_t dept
     if (!(shape->traits & HAS_ENTRIES))
         return 1;
     watch_dict(object, adoption.owner);
-    return adopt_entries(shape->open_dict, object, depth);
+    return adopt_entries(shape->undeclared_dict, object, depth);
 }
 
 /* Whether the actor has this member already, and nothing can change its hash. */
@@ -191,7 +191,7 @@ static int is_own_member(PyObject *member)
     return is_own;
 }
 
-static int adopt_open_members(const struct shape *shape, PyObject *set)
+static int adopt_undeclared_members(const struct shape *shape, PyObject *set)
 {
     PyObject *member;
     for (Py_ssize_t at = 0; PyDict_Next(note_of(set), &at, &member, NULL);)
@@ -222,7 +222,7 @@ int adopt_parts(const struct shape *shape, PyObject *value, size_t depth)
     case DICT:
         return (!(shape->traits & HAS_FACTORY) || adopt_factory(shape, value)) && adopt_entries(shape, value, depth);
     default:
-        return shape->traits & IS_UNDECLARED ? adopt_open_members(shape, value) : adopt_keys(shape, value, depth);
+        return shape->traits & IS_UNDECLARED ? adopt_undeclared_members(shape, value) : adopt_keys(shape, value, depth);
     }
 }
 
@@ -277,7 +277,7 @@ static int copy_entries(PyObject *from, PyObject *to)
 }
 
 /* An OrderedDict lists its entries itself. */
-static int copy_open_parts(const struct shape *shape, PyObject *object, PyObject *copy)
+static int copy_undeclared_parts(const struct shape *shape, PyObject *object, PyObject *copy)
 {
     PyObject *attributes = shape->traits & HAS_ATTRIBUTES ? attributes_of(object) : NULL;
     if (attributes && Py_REFCNT(attributes) > 1 && attributes != object) { /* `adopt_attributes` copies it once for all its places */
@@ -294,7 +294,7 @@ static int copy_open_parts(const struct shape *shape, PyObject *object, PyObject
 static PyObject *shallow_copy(const struct shape *shape, PyObject *value)
 {
     PyObject *new_copy = copy_of(shape, value);
-    if (new_copy && shape->kind == OBJECT && !copy_open_parts(shape, value, new_copy))
+    if (new_copy && shape->kind == OBJECT && !copy_undeclared_parts(shape, value, new_copy))
         Py_CLEAR(new_copy);
     return new_copy;
 }

@@ -36,7 +36,7 @@ static inline int has_shape(const struct shape *shape, PyObject *container)
 }
 
 /* Whether a value that has an owner is the __dict__ of an object, or has been, and this shape is that of a dict in an open place. */
-static inline int is_attributes_as(const struct shape *shape, PyObject *value) { return shape == shape->open_dict && PyDict_CheckExact(value); }
+static inline int is_attributes_as(const struct shape *shape, PyObject *value) { return shape == shape->undeclared_dict && PyDict_CheckExact(value); }
 
 /* Whether a value that has to be converted is one that its places could change. */
 static inline int is_mutable_container(PyObject *value)
@@ -75,11 +75,11 @@ int stores_more_kinds(void);
 PyObject *ordered_members(PyObject *set);
 /* `object.__dict__ = dict` for an undeclared object whose writes are logged. */
 int replace_attributes(struct undo_log *log, PyObject *object, PyObject *dict);
-int add_open_values(PyObject *module);
+int add_plain_objects(PyObject *module);
 
 /* Calls `visit` with each value directly inside, its place, and its field or NULL. It stops at the first that returns 0.
  * Whoever calls this holds a reference to the value. */
-typedef int (*part_visitor)(void *context, const struct shape *place, PyObject *part, const struct part *field);
+typedef int (*part_visitor)(void *context, const struct shape *location, PyObject *part, const struct part *field);
 int visit_parts_of(const struct shape *shape, PyObject *value, part_visitor visit, void *context);
 
 /* bare_values.c */
@@ -104,9 +104,9 @@ int add_bare_values(PyObject *module);
 
 /* stored_keys.c */
 
-static inline int may_change_as_key(const struct undo_log *log, const struct shape *place, PyObject *key)
+static inline int may_change_as_key(const struct undo_log *log, const struct shape *location, PyObject *key)
 {
-    return !kind_of(key) && log->keeps_graphs && (place->flags & NEEDS_OWNER || (place->kind == ANYTHING && log->open_dict));
+    return !kind_of(key) && log->keeps_graphs && (location->flags & NEEDS_OWNER || (location->kind == ANYTHING && log->undeclared_dict));
 }
 
 /* A handler is adding this key to a tracked dict or set. */
@@ -114,7 +114,7 @@ int watch_new_key(struct undo_log *log, PyObject *key);
 /* Remember the hashes of the mutable objects in a key of the state. */
 int note_hashes(PyObject *key);
 /* Mark the owner of an adopted key if it has a twin (colliding_keys.c). */
-void note_twins(PyObject *container, PyObject *key);
+void note_collisions(PyObject *container, PyObject *key);
 /* Whether a key may have another hash, or equal another key, after this change. Sets no exception. */
 int may_misplace_key(const struct change *change);
 /* For each change of a commit, before the adoption. */
@@ -134,30 +134,30 @@ int may_have_keys(owner_id owner, enum key_mark mark);
 
 /* colliding_keys.c */
 
-/* In ascending order of danger. FROZEN_TWINS: neither the key nor any of its twins can change. */
-enum twins { NO_TWINS, FROZEN_TWINS, UNEQUAL_TWINS, EQUAL_TWIN };
+/* In ascending order of danger. FROZEN_COLLISION: neither the key nor any of its twins can change. */
+enum collisions { NO_COLLISION, FROZEN_COLLISION, UNEQUAL_COLLISION, EQUAL_COLLISION };
 /* Whether its class refuses assignments. Sets no exception. */
 int is_frozen_key(PyObject *key);
 /* For a key of a dict or a set. Sets no exception. */
-enum twins twins_of(PyObject *container, PyObject *key, Py_hash_t hash);
-int add_twin_keys(PyObject *module);
+enum collisions collisions_of(PyObject *container, PyObject *key, Py_hash_t hash);
+int add_colliding_keys(PyObject *module);
 
 /* conflict_search.c */
 
-struct placement;
+struct conflict_search;
 /* What `check_value` does in a check that has a placement. */
-int place_written(struct placement *placement, const struct shape *declared, PyObject *value);
+int search_written(struct conflict_search *conflict_search, const struct shape *declared, PyObject *value);
 /* The same for all that an object holds. */
-int place_inside(struct placement *placement, const struct shape *shape, PyObject *object);
+int search_inside(struct conflict_search *conflict_search, const struct shape *shape, PyObject *object);
 /* Whether these actors are trees or graphs that can be stored. `actors` is a list of (name, shape, instance). */
-int check_places(PyObject *actors);
+int check_conflicts(PyObject *actors);
 /* Raises the error for a write to an object that is stored by name or by value. */
 int fail_for_constant(PyObject *object, PyObject *name);
-/* Whether the changes surely leave the touched actors so. If not, `check_places` has to decide. Negative: an exception. */
-int are_placed_well(struct undo_log *log, PyObject *const *instances, size_t count);
+/* Whether the changes surely leave the touched actors so. If not, `check_conflicts` has to decide. Negative: an exception. */
+int is_free_of_conflicts(struct undo_log *log, PyObject *const *instances, size_t count);
 /* Whether today's bytes for trees cannot hold this actor. Negative: an exception is set. */
-int needs_heap(const struct shape *shape, PyObject *instance);
-int add_placement(PyObject *module);
+int needs_graph_format(const struct shape *shape, PyObject *instance);
+int add_conflict_search(PyObject *module);
 
 /* moves.c */
 
@@ -165,7 +165,7 @@ int add_placement(PyObject *module);
 struct moves {
     struct object_map moved;   /* the objects that another actor had, and that only one may hold; the tag is the shape */
     struct object_map brought; /* all values with parts that are new to their receiver; the tag is the shape */
-    struct object_map places;  /* the values in the places that were written; the tag is the object that has the place */
+    struct object_map locations;  /* the values in the places that were written; the tag is the object that has the place */
 };
 
 /* 0: a former actor may still hold one of the moved objects, or an exception is set. */
@@ -178,7 +178,7 @@ extern struct adoption {
     int is_loading; /* nothing outside of the actor refers to its objects */
     int is_commit;  /* it may meet garbage */
     /* For serials.c: */
-    const struct shape *open_place; /* any, in a commit that gives serials; otherwise NULL */
+    const struct shape *undeclared_location; /* any, in a commit that gives serials; otherwise NULL */
     owner_id former_owner;          /* of an actor that is adopted anew */
     int keeps_serials;              /* the actor was read, or is a release's copy */
     int has_unnumbered;             /* such an actor has an object without a serial */
@@ -259,7 +259,7 @@ extern int is_marking;
 void note_reached(PyObject *object);
 /* A part of a graph without a number, through which a cycle may lead. Such a dict is a __dict__, or the order of a set. */
 int is_link(PyObject *value);
-int add_unreached(PyObject *module);
+int add_unreachable(PyObject *module);
 
 /* cache_keys.c */
 

@@ -72,7 +72,7 @@ static int give_verdict(struct transaction *self)
         struct shape *shape = class_shape(&self->log, Py_TYPE(visit->object));
         append_or_clear(&new_actors, Py_BuildValue("((OO)OO)", visit->actors->actor, visit->key, shape, visit->object));
     }
-    int done = new_actors && check_places(new_actors);
+    int done = new_actors && check_conflicts(new_actors);
     Py_XDECREF(new_actors);
     return done;
 }
@@ -84,7 +84,7 @@ int check_graphs(struct transaction *self)
     if (!list_live_actors(&self->touched))
         return 0;
     active_log = NULL; /* the walks only read, and may call the app's `__hash__` */
-    int result = log->has_new_class ? 0 : are_placed_well(log, live.instances, live.count);
+    int result = log->has_new_class ? 0 : is_free_of_conflicts(log, live.instances, live.count);
     if (!result)
         result = give_verdict(self);
     active_log = log;
@@ -116,9 +116,9 @@ static unsigned int flags_inside(const struct shape *shape)
 int commit_graphs(struct transaction *self)
 {
     struct undo_log *log = &self->log;
-    int has_new_class = log->has_new_class, gives_serials = log->gives_serials && log->open_dict;
+    int has_new_class = log->has_new_class, gives_serials = log->gives_serials && log->undeclared_dict;
     adoption.is_commit = 1;
-    adoption.open_place = gives_serials ? log->open_dict->parts[0].shape : NULL;
+    adoption.undeclared_location = gives_serials ? log->undeclared_dict->parts[0].shape : NULL;
     int done = prepare_keys(log);
     done = commit_changes(log) && done;
     copies_constants = 1;
@@ -157,7 +157,7 @@ int begins_as_graph(const struct shape *shape, PyObject *instance)
 {
     if (shape->flags & NEEDS_OWNER)
         return 1;
-    return has_records(shape, instance) ? needs_heap(shape, instance) : 0;
+    return has_records(shape, instance) ? needs_graph_format(shape, instance) : 0;
 }
 
 /* Take the wrong values out, and return them in a list, with None for the others. */
@@ -185,7 +185,7 @@ int adopt_whole(const struct shape *shape, PyObject *instance)
     if (!new_wrong)
         return 0;
     PyObject *new_actors = Py_BuildValue("[(OOO)]", Py_TYPE(instance), shape, instance);
-    int done = new_actors && check_places(new_actors);
+    int done = new_actors && check_conflicts(new_actors);
     Py_XDECREF(new_actors);
     done = end_adoption(done && adopt_as_graph(shape, instance, new_owner()));
     for (Py_ssize_t at = 0; at < shape->count; at++) {

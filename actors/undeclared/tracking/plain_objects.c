@@ -41,14 +41,14 @@ int is_closure(PyObject *value)
     return PyFunction_GET_CLOSURE(value) || (defaults && Py_SIZE(defaults)) || (keywords && PyDict_GET_SIZE(keywords));
 }
 
-struct shape *open_shape_of(const struct shape *place, PyObject *value)
+struct shape *undeclared_shape_of(const struct shape *location, PyObject *value)
 {
     if (is_kept_by_module(value) || is_closure(value))
         return NULL;
     PyTypeObject *class = is_tracked(value) ? shape_of(value)->type : unwatched_class_of(value);
-    struct cached_shape *cached = &place->open_cache[(uintptr_t)class % OPEN_CACHE_SIZE];
+    struct cached_shape *cached = &location->undeclared_cache[(uintptr_t)class % UNDECLARED_CACHE_SIZE];
     if (cached->type != class) {
-        struct shape *shape = look_up_shape(place->open_shapes, class);
+        struct shape *shape = look_up_shape(location->undeclared_shapes, class);
         if (!shape)
             return NULL;
         *cached = (struct cached_shape){class, shape};
@@ -127,12 +127,12 @@ PyObject *ordered_members(PyObject *set)
 /* Parts */
 
 /* A visit may run code of the app, which may drop the part. */
-static int visit_held(part_visitor visit, void *context, const struct shape *place, PyObject *part, const struct part *field)
+static int visit_held(part_visitor visit, void *context, const struct shape *location, PyObject *part, const struct part *field)
 {
     if (!part)
         return 1;
     Py_INCREF(part);
-    int done = visit(context, place, part, field);
+    int done = visit(context, location, part, field);
     Py_DECREF(part);
     return done;
 }
@@ -142,9 +142,9 @@ static int visit_entries(const struct shape *shape, PyObject *dict, part_visitor
     PyObject *key, *value;
     int done = 1;
     for (Py_ssize_t at = 0; done && PyDict_Next(dict, &at, &key, &value);) {
-        const struct shape *place = value_place(shape, key);
+        const struct shape *location = value_location(shape, key);
         Py_INCREF(value);
-        done = visit_held(visit, context, shape->parts[0].shape, key, NULL) && visit(context, place, value, NULL);
+        done = visit_held(visit, context, shape->parts[0].shape, key, NULL) && visit(context, location, value, NULL);
         Py_DECREF(value);
     }
     return done;
@@ -155,9 +155,9 @@ static int visit_object(const struct shape *shape, PyObject *object, part_visito
     for (const struct part *field = shape->parts; field < shape->parts + shape->count; field++)
         if (!visit_held(visit, context, field->shape, get_field(object, field), field))
             return 0;
-    if (shape->traits & HAS_ATTRIBUTES && !visit_entries(shape->open_dict, attributes_of(object), visit, context))
+    if (shape->traits & HAS_ATTRIBUTES && !visit_entries(shape->undeclared_dict, attributes_of(object), visit, context))
         return 0;
-    return !(shape->traits & HAS_ENTRIES) || visit_entries(shape->open_dict, object, visit, context);
+    return !(shape->traits & HAS_ENTRIES) || visit_entries(shape->undeclared_dict, object, visit, context);
 }
 
 /* The rows of a Table hold only scalars. */
@@ -179,8 +179,8 @@ static int visit_items(const struct shape *shape, PyObject *container, part_visi
         new_items = PyAnySet_Check(container) ? ordered_members(container) : PySequence_List(container);
     int done = new_items != NULL;
     for (Py_ssize_t at = 0; done && at < Py_SIZE(new_items) && (shape->kind != TUPLE || at < shape->count); at++) {
-        const struct shape *place = shape->parts[shape->kind == TUPLE ? at : 0].shape;
-        done = visit_held(visit, context, place, PySequence_Fast_GET_ITEM(new_items, at), NULL);
+        const struct shape *location = shape->parts[shape->kind == TUPLE ? at : 0].shape;
+        done = visit_held(visit, context, location, PySequence_Fast_GET_ITEM(new_items, at), NULL);
     }
     Py_XDECREF(new_items);
     return done;
@@ -215,7 +215,7 @@ static int on_dict_event(PyDict_WatchEvent event, PyObject *dict, PyObject *key,
         return 0;
     }
     struct undo_log *log = active_log;
-    if (!log || !log->open_dict || (owner_number(dict) == CONSTANT && is_of_modules(dict)))
+    if (!log || !log->undeclared_dict || (owner_number(dict) == CONSTANT && is_of_modules(dict)))
         return 0;
     log->is_unlimited++;
     int done = log_dict_event(log, event, dict, key, value);
@@ -269,7 +269,7 @@ static int check_replaced_attributes(struct check *check, struct change *change)
     const struct shape *shape = class_shape(check->log, Py_TYPE(change->owner));
     if (!shape || !is_actors(owner_number(change->owner)))
         return 1;
-    return check->placement ? place_inside(check->placement, shape, change->owner) : check_object(check, shape, change->owner, 0);
+    return check->conflict_search ? search_inside(check->conflict_search, shape, change->owner) : check_object(check, shape, change->owner, 0);
 }
 
 static int adopt_replaced_attributes(struct undo_log *log, struct change *change)
@@ -314,8 +314,8 @@ static int log_class(struct undo_log *log, PyObject *object, PyTypeObject *class
         PyErr_SetString(PyExc_TypeError, "an actor cannot change its class: keep its stage in a field");
         return 0;
     }
-    if (log->open_dict) { /* this makes its slots tracked */
-        PyObject *new_shape = PyObject_GetItem(log->open_dict->parts[0].shape->open_shapes, (PyObject *)class);
+    if (log->undeclared_dict) { /* this makes its slots tracked */
+        PyObject *new_shape = PyObject_GetItem(log->undeclared_dict->parts[0].shape->undeclared_shapes, (PyObject *)class);
         if (!new_shape)
             return 0;
         Py_DECREF(new_shape);
@@ -360,9 +360,9 @@ static PyObject *prepare_graphs(PyObject *Py_UNUSED(module), PyObject *function)
     Py_RETURN_NONE;
 }
 
-static PyObject *runs_open_app(PyObject *Py_UNUSED(module), PyObject *Py_UNUSED(unused))
+static PyObject *runs_app_with_undeclared(PyObject *Py_UNUSED(module), PyObject *Py_UNUSED(unused))
 {
-    return PyBool_FromLong(active_log && active_log->open_dict);
+    return PyBool_FromLong(active_log && active_log->undeclared_dict);
 }
 
 static PyObject *is_undeclared_container(PyObject *Py_UNUSED(module), PyObject *value)
@@ -381,7 +381,7 @@ static PyObject *attributes_from_python(PyObject *Py_UNUSED(module), PyObject *v
     return Py_TYPE(value)->tp_dictoffset ? PyObject_GenericGetDict(value, NULL) : PyDict_New();
 }
 
-int add_open_values(PyObject *module)
+int add_plain_objects(PyObject *module)
 {
     static PyMethodDef functions[] = {
         {"prepare_graphs", prepare_graphs, METH_O, "(function that lists a set's members in order): install the hooks."},
@@ -391,7 +391,7 @@ int add_open_values(PyObject *module)
         {"is_undeclared_container", is_undeclared_container, METH_O, "(value): whether it is a container in an open place."},
         {"is_plain_object", is_plain_object, METH_O, "(value): whether it is stored as its __dict__, and not as declared fields."},
         {"attributes_of", attributes_from_python, METH_O, "(object): its __dict__, past any descriptor; or an empty dict."},
-        {"runs_open_app", runs_open_app, METH_NOARGS, "Whether a handler of an app with open places is running."},
+        {"runs_app_with_undeclared", runs_app_with_undeclared, METH_NOARGS, "Whether a handler of an app with open places is running."},
         {NULL, NULL, 0, NULL},
     };
     return PyModule_AddFunctions(module, functions) == 0 && add_bare_values(module) && add_buffers(module);

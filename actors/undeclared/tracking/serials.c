@@ -28,7 +28,7 @@ static int is_new_to_owner(PyObject *value, void *context)
         return 0;
     if (PyTuple_Check(value) || PyFrozenSet_Check(value))
         return Py_TYPE(value)->tp_traverse(value, is_new_to_owner, context);
-    const struct shape *shape = open_shape_of(adoption.open_place, value);
+    const struct shape *shape = undeclared_shape_of(adoption.undeclared_location, value);
     return shape ? has_identity(shape) || shape->kind == METHOD : is_mutable_container(value) || has_stand_in(value);
 }
 
@@ -47,7 +47,7 @@ int pass_serial(PyObject *object, PyObject *original)
         adoption.has_unnumbered |= !serial_of(object);
         return 1;
     }
-    if (!adoption.open_place) {
+    if (!adoption.undeclared_location) {
         set_serial(object, 0);
         return 1;
     }
@@ -95,9 +95,9 @@ int number_arrivals(int done, PyObject *const *actors, size_t count)
 /* Whole actors */
 
 /* A `part_visitor`. The map lists the values with an identity in the order of a breadth-first walk, with their shapes as tags. */
-static int find_part(void *found, const struct shape *place, PyObject *part, const struct part *Py_UNUSED(field))
+static int find_part(void *found, const struct shape *location, PyObject *part, const struct part *Py_UNUSED(field))
 {
-    const struct shape *shape = kind_of(part) ? NULL : shape_for(place, part);
+    const struct shape *shape = kind_of(part) ? NULL : shape_for(location, part);
     if (!shape || shape->kind == LEAF)
         return 1;
     /* Such a value may have several places in one process, and a copy for each in another. */

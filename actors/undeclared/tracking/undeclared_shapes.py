@@ -25,7 +25,7 @@ from ... import _native
 from ..._native import Shape
 from ...codec import member_order
 from ...codec.message_codec import KINDS, MOMENT
-from ...declared.definitions import CONTAINERS, OPEN_FLAGS, Kind, Part, Trait, define
+from ...declared.definitions import CONTAINERS, UNDECLARED_FLAGS, Kind, Part, Trait, define
 from ...determinism.logged_sources import SEEDED
 from ...fields.collection_hints import EmptyCollection
 from ...protocol.entry_rules import RUNNING_ENTRY
@@ -58,7 +58,7 @@ READING_METHODS = frozenset(
 writes would bypass the undo log."""
 
 
-class OpenShapes(dict[type, Shape | None]):
+class UndeclaredShapes(dict[type, Shape | None]):
     """Maps each class to the shape of its undeclared values, or to None if `check` has to inspect
     each value."""
 
@@ -68,12 +68,12 @@ class OpenShapes(dict[type, Shape | None]):
         self.tracked: set[type] = set()
         """The tracked classes of the containers in undeclared locations."""
         self._storable_leaves: dict[type, Leaf | None] = {}
-        self.place = self.new_place()
+        self.location = self.new_location()
         _native.set_stand_ins(ALL_STAND_INS)
         _native.keep_buffers_with(buffers)
         _native.follow_rules_of(RUNNING_ENTRY)
         self.dict = Shape()
-        self._item: Part = self.place, "", None
+        self._item: Part = self.location, "", None
         self._leaf = self._new(Kind.LEAF, None)
         shape_kinds = CONTAINERS | {tuple: Kind.SEQUENCE, frozenset: Kind.FROZENSET}
         checks = {
@@ -90,13 +90,13 @@ class OpenShapes(dict[type, Shape | None]):
         for cls in MethodType, BuiltinFunctionType:
             self[cls] = self._new(Kind.METHOD, cls, (self._item,), method_parts)
 
-    def new_place(self) -> Shape:
+    def new_location(self) -> Shape:
         """Make the shape of an undeclared location, to which the caller may add a constraint."""
-        place = Shape()
-        define(place, Kind.PLACE, MOMENT, (), sum(KINDS.values()), self.check)
-        place.set_flags(OPEN_FLAGS)
-        place.extend(open_shapes=self)
-        return place
+        location = Shape()
+        define(location, Kind.LOCATION, MOMENT, (), sum(KINDS.values()), self.check)
+        location.set_flags(UNDECLARED_FLAGS)
+        location.extend(undeclared_shapes=self)
+        return location
 
     def _new(
         self,
@@ -111,8 +111,8 @@ class OpenShapes(dict[type, Shape | None]):
             self.tracked.add(tracked)
         if tracked and cls is set:
             keep_order_in_copies(tracked)
-        shape.set_flags(0 if kind is Kind.LEAF else OPEN_FLAGS)
-        shape.extend(traits=traits | Trait.IS_UNDECLARED, open_dict=self.dict)
+        shape.set_flags(0 if kind is Kind.LEAF else UNDECLARED_FLAGS)
+        shape.extend(traits=traits | Trait.IS_UNDECLARED, undeclared_dict=self.dict)
         return shape
 
     def __missing__(self, cls: type) -> Shape | None:
@@ -154,7 +154,7 @@ class OpenShapes(dict[type, Shape | None]):
             _native.track_instance_dicts(cls, is_undeclared, check_attributes)
         if kinds.is_model(cls):
             _log_fields_set(cls)
-        parts = tuple((self.place, sys.intern(name), owner) for name, owner in slots.items())
+        parts = tuple((self.location, sys.intern(name), owner) for name, owner in slots.items())
         check = _check_queue if cls in kinds.QUEUES else None
         return self._new(Kind.OBJECT, cls, parts, check, traits)
 
@@ -291,7 +291,11 @@ def _is_later_kind(value: object) -> bool:
 def _check_seeded(value: object) -> None:
     """Raise TypeError for a Random that the running command has not seeded. Its position would
     depend on the history of the process."""
-    if type(value) is random.Random and _native.runs_open_app() and id(value) not in SEEDED:
+    if (
+        type(value) is random.Random
+        and _native.runs_app_with_undeclared()
+        and id(value) not in SEEDED
+    ):
         raise TypeError(
             "a Random can be stored only by the command that has seeded it: store a new one, such "
             "as `random.Random(random.getrandbits(64))`"

@@ -180,7 +180,7 @@ class Till(Actor[str]):
 
 def new_till(**options):
     fold = Folded(App(actors=[Till]), strict=False, **options)
-    assert not fold.app.shapes.has_open_places
+    assert not fold.app.shapes.has_undeclared_locations
     return fold, fold.at(Till, "t")
 
 

@@ -383,13 +383,13 @@ def test_a_command_on_the_copy_is_undone(build, change):
     new = build(*HARMLESS["a new model"])
     with prepared_release(fold, new.app):
         complete(fold)
-    heaps = fold.app.actor_type(new.Market).heaps
-    before = heaps.write(fold.actor(new.Market, "m"))
+    graph_codec = fold.app.actor_type(new.Market).graph_codec
+    before = graph_codec.write(fold.actor(new.Market, "m"))
 
     with pytest.raises(Rejected):
         fold.at(new.Market, "m").run(f"{change}; raise Rejected('undone')")
 
-    assert heaps.write(fold.actor(new.Market, "m")) == before
+    assert graph_codec.write(fold.actor(new.Market, "m")) == before
 
 
 def test_the_switch_neither_reads_nor_checks_what_has_stayed(build, monkeypatch):

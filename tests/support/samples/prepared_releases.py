@@ -8,7 +8,7 @@ from leftfold.actors.protocol.rules import NEWEST
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.actors.releases.converting import preparation
 from leftfold.actors.undeclared.converting import early_copy
-from leftfold.actors.undeclared.serializing.codec import Heaps
+from leftfold.actors.undeclared.serializing.codec import GraphCodec
 
 
 @contextmanager
@@ -37,5 +37,7 @@ def complete(fold):
 @contextmanager
 def whole_conversions():
     """Yields a mock with a call for each heap that is read whole for another build."""
-    with mock.patch.object(Heaps, "_load", autospec=True, side_effect=Heaps._load) as load:
+    with mock.patch.object(
+        GraphCodec, "_load", autospec=True, side_effect=GraphCodec._load
+    ) as load:
         yield load

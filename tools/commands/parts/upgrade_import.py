@@ -20,7 +20,7 @@ def main() -> int:
         # The app may print, and the check lists its mistakes by itself.
         with redirect_stdout(sys.stderr), listing_mistakes():
             app = load_app(sys.argv[1], settings=json.load(sys.stdin), failure_hint=NO_ENVIRONMENT)
-        check_interpreter(with_sets=app.has_sets, with_graphs=app.shapes.has_open_places)
+        check_interpreter(with_sets=app.has_sets, with_graphs=app.shapes.has_undeclared_locations)
     except (OperatorError, RuntimeError) as error:
         print(error)
         return 1

@@ -1,4 +1,4 @@
-"""`Shelf` is a dead-letter queue: it keeps dropped timers, dropped results or given-up effects
+"""A dead-letter queue keeps dropped timers, dropped results or given-up effects
 until an operator retries or discards them.
 
 Guarantees: the items stay in the order in which they were added, and no operation on one item or one
@@ -30,7 +30,7 @@ def _key_of(owner: Owner) -> bytes:
     return actor_type.to_bytes(2) + key
 
 
-class Shelf(MutableMapping[Name, "Dropped"]):
+class DeadLetterQueue(MutableMapping[Name, "Dropped"]):
     """Items by the id of their timer, or by the key of their effect."""
 
     def __init__(self, decode: Callable[[bytes], tuple[int, Dropped]]) -> None:

@@ -40,7 +40,7 @@ class Result(NamedTuple):
 
 
 @frozen(eq=False, slots=False)
-class HeapCheck:
+class GraphCheck:
     """The check of the actors of one type that are stored as graphs."""
 
     old: ActorType
@@ -50,24 +50,24 @@ class HeapCheck:
 
     @cached_property
     def _takes_all(self) -> bool:
-        return self.new.heaps.takes_all_of(self.old.version)
+        return self.new.graph_codec.takes_all_of(self.old.version)
 
     @property
     def is_needed(self) -> bool:
         """Whether a release may harm these actors although their schema says nothing of it."""
-        return self._takes_all or self.old.heaps.may_hold_undeclared
+        return self._takes_all or self.old.graph_codec.may_hold_undeclared
 
     def takes(self, instance: object) -> bool:
         """Return whether this check handles an actor. If not, the actor is a tree in both
         builds."""
-        return self._takes_all or self.old.heaps.is_needed(instance)
+        return self._takes_all or self.old.graph_codec.is_needed(instance)
 
     def examine(
         self, instance: object, change: ClassChange, restored: Mapping[str, bytes]
     ) -> Result:
         """Convert an actor, or raise if the new build cannot read it. `restored` has the fields
         that the inverse of a migration has assigned."""
-        old, new = self.old.heaps, self.new.heaps
+        old, new = self.old.graph_codec, self.new.graph_codec
         if restored:
             converted, loading = new.take_back(instance, old, old.invert(instance, new), restored)
         else:
@@ -93,12 +93,12 @@ class HeapCheck:
                     yield problem
 
     def _check_hooks(self, converted: object) -> None:
-        heaps = self.new.heaps
-        if not any(map(hook_of, heaps.shapes.classes)):
+        graph_codec = self.new.graph_codec
+        if not any(map(hook_of, graph_codec.shapes.classes)):
             return
-        before = heaps.write(converted)
-        heaps.shapes.classes[self.new.cls].check(converted)
-        if heaps.write(converted) != before:
+        before = graph_codec.write(converted)
+        graph_codec.shapes.classes[self.new.cls].check(converted)
+        if graph_codec.write(converted) != before:
             raise Unreadable(
                 "a `__post_init__` would change its values: make that change in an upcaster, and "
                 "let the hook leave the result as it is",
@@ -129,7 +129,7 @@ class HeapCheck:
             declaration = f'@upcast(..., drops=["{loss.name}"]) in {self.new.name}'
         change = LEFT_OUT if loss.is_left_out else GONE
         problem = Problem(owner, loss.name, change, Harm.DROPPED, is_named, declaration, is_upcast)
-        if loss.cls in self.new.heaps.shapes.classes or issubclass(loss.cls, tuple):
+        if loss.cls in self.new.graph_codec.shapes.classes or issubclass(loss.cls, tuple):
             return problem
         step = self.old.version if is_upcast else self.new.version
         upcaster = f'@upcast(from_version={step}, of={owner}, drops=["{loss.name}"])'
