@@ -1,13 +1,17 @@
-/* See undo_log.h. */
+/* Grows, rolls back, checks and commits the undo log. undo_log.h explains the log, and documents the exported
+ * functions.
+ */
 #include "graph.h"
 
 #include "invariant.h"
 
+/* A log that has grown beyond CAPACITY_KEPT changes frees its memory when its transaction ends. */
 enum { CAPACITY_FIRST = 64, CAPACITY_KEPT = 1 << 16 };
 
 THREAD_LOCAL struct undo_log *active_log;
 
-/* Whether savepoint.c refers only to changes that the log still has, which keep its held containers alive. */
+/* Return whether savepoint.c refers only to changes that are still in the log. Its held containers are borrowed from
+ * those changes. Only INVARIANT calls this. */
 static int savepoints_are_sound(const struct undo_log *log)
 {
     for (const struct held *held = log->held; held < log->held + log->held_count; held++)
@@ -52,6 +56,7 @@ struct change *log_uncounted(struct undo_log *log, const struct change_kind *kin
     return change;
 }
 
+/* Drop the references that a change holds. */
 static inline void release(struct change *change)
 {
     Py_CLEAR(change->old);
@@ -60,6 +65,7 @@ static inline void release(struct change *change)
     Py_CLEAR(change->owner);
 }
 
+/* Prepare the log for the next transaction. All changes have been released. */
 static void reset(struct undo_log *log)
 {
     log->count = log->floor = log->covered = log->uncounted = log->indexed = log->held_count = 0;
@@ -73,6 +79,7 @@ static void reset(struct undo_log *log)
     }
 }
 
+/* Run a change of `log_callback`, whose owner is the function and whose key is the argument. */
 static int call_back(struct change *change)
 {
     PyObject *new_result = PyObject_Vectorcall(change->owner, &change->key, 1, NULL);
@@ -125,34 +132,41 @@ int check_changes(struct undo_log *log, size_t *height)
     for (size_t at = 0; is_valid && at < log->count; at++) {
         if (!log->changes[at].is_pending)
             continue;
-        struct change change = log->changes[at]; /* the log may move */
+        struct change change = log->changes[at]; /* a copy, since a hook's writes may reallocate the log */
         struct check check = {.log = log, .validates = at < written, .graph = log->keeps_graphs ? &graph : NULL};
         INVARIANT(change.kind->check && change.kind->adopt);
         is_valid = change.kind->check(&check, &change);
         log->changes[at].is_pending = change.is_pending;
         *height += check.height;
-        log->has_mutable |= check.has_mutable || !is_valid; /* the later changes stay unchecked */
+        /* After a failure, the unchecked changes may have written mutable values. */
+        log->has_mutable |= check.has_mutable || !is_valid;
     }
     if (graph.seen.all)
         free_objects(&graph.seen);
     return is_valid;
 }
 
+/* Adopt what one pending change has written, unless that is unnecessary. */
 static int adopt_change(struct undo_log *log, struct change *change)
 {
-    /* An owner to which only the log refers has left the state. See serials.c for the exception. */
+    /* If only the log refers to the written object, that object has left the state. A commit that gives serials
+     * adopts its values anyway; serials.c says why. */
     if (Py_REFCNT(change->owner) == 1 && !adoption.undeclared_location)
         return 1;
     if (!log->has_graphs)
         return change->kind->adopt(log, change);
-    /* Any other owner is new, or its actor is adopted as a whole. */
+    /* Only a write to an object that has an actor's number is adopted here. Any other object is new, and is adopted
+     * with the change that has stored it, or `commit_graphs` adopts its whole actor. */
     adoption.owner = owner_number(change->owner);
     return !is_actors(adoption.owner) || log->has_new_class || (may_go_on(change->kind->adopt(log, change)) && adopt_waiting());
 }
 
-/* The values of `is_pending` during a commit. */
+/* A commit adopts the pending changes in two turns, and keeps each change's turn in its `is_pending`. The last turn
+ * is for the changes that bring no new object into their actor, and is used only in a commit that gives serials. */
 enum turn { FIRST_TURN = 1, LAST_TURN };
 
+/* Adopt and release the `count` changes of one turn, oldest first. If `done` is 0, an earlier step has failed, and
+ * they are only released. */
 static int adopt_changes(struct undo_log *log, enum turn turn, size_t count, int done)
 {
     for (size_t at = 0; count; at++) {

@@ -1,28 +1,43 @@
-/* Tells cached_results.py which *suspect* keys the caches have gained: those that may hold an object which can change.
- * So a sweep need not ask each cache, and most commands need no sweep.
+/* Tells cached_results.py which keys the app's caches have gained, so that it can drop the results for mutable
+ * objects.
  *
- * Nothing here runs Python code, so no other thread can change a cache meanwhile. */
+ *     @cache
+ *     def total(order): ...  # The result is stale once the order has changed.
+ *
+ * cached_results.py drops such results in a *sweep* before the next transaction. Reading every cache each time would
+ * be slow. So a dict watcher looks at each key as it is added. A key is *suspect* if it may hold an object that can
+ * change, and only a suspect key asks for a sweep. Most commands add none.
+ *
+ * A dict keeps its keys in the order of insertion, so a count for each dict is enough to find the new keys again.
+ *
+ * Nothing here runs Python code, so no other thread can change a cache meanwhile.
+ */
 #include "graph.h"
 
 /* A key that is nested more deeply is left to Python. */
 enum { KEY_DEPTH_MAX = 8 };
 
 int caches_need_sweep;
+/* The id of the dict watcher, or -1 until a cache is watched. */
 static int watcher = -1;
 static PyObject *watched; /* a set of the addresses of dicts */
-/* By such an address: how many keys the dict has gained since the last sweep, starting with the first suspect one. */
+/* Maps the address of a watched dict to the number of keys that it has gained since the last sweep, counting from
+ * the first suspect one. */
 static PyObject *new_key_counts;
 /* cached_results.py lists the classes that it has judged in these two dicts, by address. */
 static PyObject *fixed_classes;       /* an instance changes only if one of its parts does */
 static PyObject *owned_state_classes; /* an instance is state only if it has an owner */
 
+/* The context of `is_suspect_part`. */
 struct key_walk {
-    PyObject *whole; /* whose parts it visits; NULL for the key itself */
+    PyObject *whole; /* the value whose parts are being visited; NULL for the key itself */
     int depth;
-    int knows_owners; /* a new object gets its owner only at the end of a transaction or a restore */
+    /* whether new objects have their owners yet, which they get at the end of a transaction or a restore */
+    int knows_owners;
 };
 
-/* A new reference. A dict watcher cannot fail, and a key that it missed would let replicas differ. */
+/* Return an address as a new int. A dict watcher cannot report a failure, and a missed key would let replicas
+ * differ, so a lack of memory ends the process. */
 static PyObject *address_of(void *object)
 {
     PyObject *new_address = PyLong_FromVoidPtr(object);
@@ -44,6 +59,8 @@ static int is_attributes_of(PyObject *whole, PyObject *part)
     return PyDict_Check(part) && whole && Py_TYPE(whole)->tp_dictoffset && part == attributes_of(whole);
 }
 
+/* Return whether a key, or a part of one, may be or hold mutable state. In doubt it says yes, and Python decides.
+ * This is a `visitproc`. */
 static int is_suspect_part(PyObject *part, void *key_walk)
 {
     const struct key_walk *walk = key_walk;
@@ -74,6 +91,7 @@ static int set_count(PyObject *address, Py_ssize_t count)
     return status == 0;
 }
 
+/* Count a key that the dict at this address is gaining, if this key or an earlier one is suspect. */
 static int count_key(PyObject *address, PyObject *key)
 {
     PyObject *count = PyDict_GetItem(new_key_counts, address);
@@ -105,6 +123,7 @@ static int on_cache_event(PyDict_WatchEvent event, PyObject *dict, PyObject *key
     return 0;
 }
 
+/* Watch a cache's dict, unless it is watched already. The keys that it has by now count as new. */
 static int start_watching(PyObject *address, PyObject *entries)
 {
     int is_watched = PySet_Contains(watched, address);
@@ -131,7 +150,7 @@ static PyObject *watch_keys(PyObject *Py_UNUSED(module), PyObject *entries)
     return done ? Py_NewRef(Py_None) : NULL;
 }
 
-/* The suspect ones among the last `count` keys. */
+/* Return a new list of the suspect keys among a dict's last `count`. */
 static PyObject *newest_suspects(PyObject *entries, Py_ssize_t count)
 {
     /* A subclass's own method might run Python code, or give another order. */
@@ -152,6 +171,7 @@ static PyObject *newest_suspects(PyObject *entries, Py_ssize_t count)
     return new_keys;
 }
 
+/* Append the pair of a dict and its new suspect keys to a list, if there are any. */
 static int append_suspects(PyObject *list, PyObject *entries, Py_ssize_t count)
 {
     PyObject *new_keys = newest_suspects(entries, count);

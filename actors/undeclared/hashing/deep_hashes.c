@@ -1,12 +1,21 @@
-/* Finds the actors with a *deep* key: one whose hash reads inside a list, a dict or another object that it holds.
+/* Finds the actors that have a *deep* key: a key whose hash reads inside a mutable object that the key holds.
  *
- * No note (stored_keys.c) says which writes change such a hash, so each command that writes to such an actor gets a whole
- * verdict (conflict_search.c). A key is tried on a copy, in which a *decoy* stands for each part that can change. The trial only
- * saves work: it fails no command, and an actor that is marked in vain gets the same results.
+ *     def __hash__(self): return hash(tuple(self.cards))
+ *     hand.cards.append(ace)  # This changes the hand's hash, but is no write to the hand.
+ *
+ * stored_keys.c checks a key's hash only after a write to the key itself, and would miss this. So an actor with a
+ * deep key is marked, and each command that writes to it is followed by a full search for conflicts
+ * (conflict_search.c).
+ *
+ * To tell whether a key is deep, this file hashes a copy of it. In the copy, each mutable part is replaced by a
+ * *decoy*, which records any attempt to read it.
+ *
+ * The marks only save work in the actors that have none. The trial fails no command, and an actor that is marked
+ * needlessly gets the same results, only more slowly.
  */
 #include "graph.h"
 
-/* Owners share a mark if they are equal modulo this. */
+/* Each kind of mark is a bit set by owner number. Owners whose numbers are equal modulo MARKS share a bit. */
 enum { MARKS = 1 << 24 };
 static uint8_t marks[KEY_MARKS_COUNT][MARKS / CHAR_BIT];
 
@@ -16,12 +25,14 @@ int may_have_keys(owner_id owner, enum key_mark mark) { return marks[mark][owner
 
 /* Decoys */
 
+/* Stands for a mutable part of a key. It can be hashed, and any other use sets `was_decoy_read` and raises. */
 struct decoy {
     PyObject_HEAD
     PyObject *part; /* a reference */
 };
 
-/* The hash may catch the exception. */
+/* Whether the running trial has read a decoy. The exception alone would not tell, since the app's `__hash__` may
+ * catch it. */
 static int was_decoy_read;
 
 static PyObject *read_decoy(PyObject *Py_UNUSED(self))
@@ -34,7 +45,8 @@ static PyObject *decoy_attribute(PyObject *self, PyObject *Py_UNUSED(name)) { re
 static PyObject *decoy_compare(PyObject *self, PyObject *Py_UNUSED(other), int Py_UNUSED(operation)) { return read_decoy(self); }
 static Py_ssize_t decoy_length(PyObject *self) { return read_decoy(self) ? 0 : -1; }
 
-/* The part's hash is its address, or has a note of its own. */
+/* Hashing a part does not make a key deep. The part's hash either is its address, which never changes, or is watched
+ * by stored_keys.c. */
 static Py_hash_t decoy_hash(PyObject *self) { return PyObject_Hash(((struct decoy *)self)->part); }
 
 static void decoy_end(PyObject *self)
@@ -56,7 +68,7 @@ static PyTypeObject decoy_type = {
     .tp_as_mapping = &(PyMappingMethods){.mp_length = decoy_length, .mp_subscript = decoy_attribute},
 };
 
-/* A `visitproc`, for a value that a graph has adopted. */
+/* Return whether an adopted value is mutable, or holds something mutable. This is a `visitproc`. */
 static int can_change(PyObject *value, void *unused)
 {
     if (kind_of(value))
@@ -66,6 +78,7 @@ static int can_change(PyObject *value, void *unused)
     return is_actors(owner_number(value)) || bound_object(value);
 }
 
+/* Return a new reference to what the copy of a key holds in place of this part. */
 static PyObject *part_or_decoy(PyObject *part)
 {
     if (!can_change(part, NULL))
@@ -80,6 +93,7 @@ static PyObject *part_or_decoy(PyObject *part)
 
 static PyObject **slot_in(PyObject *object, const PyMemberDef *member) { return (PyObject **)((char *)object + member->offset); }
 
+/* Fill the copy's `__slots__`, of all classes in Python that the key derives from. */
 static int copy_slots(PyObject *key, PyObject *copy)
 {
     for (PyTypeObject *class = Py_TYPE(key); class->tp_flags & Py_TPFLAGS_HEAPTYPE; class = class->tp_base) {

@@ -1,18 +1,38 @@
-/* Notices when a mutable object changes its hash while it is the key of a dict or the member of a set; see graph.h.
+/* Notices when an object changes its hash while it is a key of a dict or a member of a set.
  *
- * Plain Python would no longer find it, whereas a replica that has restored it would. So the command fails. The note of such
- * an object is its hash, and the note of its __dict__ is its address. They only tell when to look at the containers.
+ *     self.visited.add(point)  # `__hash__` uses x and y.
+ *     point.x += 1
+ *
+ * The set still has the point under its old hash, and no longer finds it. A replica that restarts inserts the point
+ * under its new hash, and does find it. The replicas would differ, so the command fails.
+ *
+ * An object does not know which containers hold it, so the check has two levels:
+ *
+ * 1. When an object becomes a key, its hash is recorded as its note (owners.h). The note of its __dict__ is the
+ *    object's address, since a write to an attribute is logged as a write to that dict. After a write to a noted
+ *    object, `may_misplace_key` hashes it again.
+ * 2. If the hash differs, conflict_search.c calls `misplaced_key` for each dict and set of the actor. Only that
+ *    fails the command, since the object may have stopped being a key.
+ *
+ * Invariant: the notes only tell when to look. They differ between replicas, so the changes that this file logs do
+ * not count against a command's limit, and no outcome depends on them.
+ *
+ * deep_hashes.c and colliding_keys.c cover the writes that the notes would miss.
  */
 #include "graph.h"
 
+/* Return whether a value is hashable, and by something other than its address. */
 static int has_own_hash(PyObject *value)
 {
     hashfunc hash = Py_TYPE(value)->tp_hash;
     return hash != PyBaseObject_Type.tp_hash && hash != PyObject_HashNotImplemented;
 }
 
+/* Return whether a key's hash could ever change. A value that the garbage collector does not know has no parts that
+ * could. */
 static int may_be_rehashed(PyObject *key) { return PyType_IS_GC(Py_TYPE(key)) && has_own_hash(key); }
 
+/* Undo a change of `log_uncounted`, which keeps the log in `at`. */
 static int undo_reuse(struct change *change)
 {
     ((struct undo_log *)change->at)->uncounted--;
@@ -21,6 +41,7 @@ static int undo_reuse(struct change *change)
 
 static int forget_hash(struct change *change) { return undo_reuse(change) && set_note(change->owner, NULL); }
 
+/* Record an object's current hash. With a `log`, a rollback removes the record again. */
 static int note_hash(struct undo_log *log, PyObject *object)
 {
     static const struct change_kind noted = {.undo = forget_hash};
@@ -38,7 +59,8 @@ static int note_hash(struct undo_log *log, PyObject *object)
     return new_address && set_note(attributes_of(object), new_address);
 }
 
-/* The object whose hash a write to this owner may change, borrowed; or NULL. */
+/* Return the noted object whose hash may change by a write to `owner`, or NULL. That is the owner itself, or the
+ * object whose __dict__ it is. The result is borrowed. */
 static PyObject *noted_for(PyObject *owner)
 {
     PyObject *note = note_of(owner);
@@ -53,6 +75,7 @@ static PyObject *noted_for(PyObject *owner)
     return note && PyLong_CheckExact(note) ? object : NULL;
 }
 
+/* Return whether a noted object's hash differs from the recorded one. A hash that raises counts as different. */
 static int is_rehashed(PyObject *noted)
 {
     Py_hash_t before = PyLong_AsSsize_t(note_of(noted)), hash = PyObject_Hash(noted);
@@ -60,9 +83,11 @@ static int is_rehashed(PyObject *noted)
     return hash != before;
 }
 
-/* An object with a note has become a key again. With the second kind, it had another hash then. */
+/* These changes write nothing. They tell the commit that a noted object has been added as a key again.
+ * `reused_rehashed` says that its hash differed from the note at that time. */
 static const struct change_kind reused = {.undo = undo_reuse}, reused_rehashed = {.undo = undo_reuse};
 
+/* Return how a key collides with the other keys of its container, under its noted hash if it has one. */
 static enum collisions find_collisions(PyObject *container, PyObject *key)
 {
     if (!may_be_rehashed(key))
@@ -73,7 +98,7 @@ static enum collisions find_collisions(PyObject *container, PyObject *key)
     return hash == -1 ? UNEQUAL_COLLISION : collisions_of(container, key, hash);
 }
 
-/* A `visitproc`. */
+/* Give this mark to the actor that holds a key, or the objects inside a tuple or a frozenset. This is a `visitproc`. */
 static int mark_owner_within(PyObject *key, void *mark)
 {
     if (PyTuple_Check(key) || PyFrozenSet_Check(key))
@@ -91,20 +116,22 @@ void note_collisions(PyObject *container, PyObject *key)
         mark_owner_within(key, &mark);
 }
 
-/* A `visitproc`. */
+/* Call `note_collisions` for one member of a frozenset. This is a `visitproc`. */
 static int note_collisions_of_member(PyObject *member, void *frozenset)
 {
     note_collisions(frozenset, member);
     return 0;
 }
 
+/* The context of `note_within`. */
 struct noting {
-    struct undo_log *log; /* NULL in a commit */
+    struct undo_log *log; /* the running transaction's log while a handler adds the key; NULL in a commit */
     size_t depth;
-    int is_attribute;
+    int is_attribute; /* whether the visited value is inside an attribute of a noted object */
 };
 
-/* A `visitproc`. A hash may be made from those of the object's attributes, so they are noted too. */
+/* Record the hash of each object in a key. A hash may be made from the hashes of the object's attributes, so those
+ * are noted too. This is a `visitproc`: it returns 0, or -1 with an exception. */
 static int note_within(PyObject *value, void *context)
 {
     struct noting *outer = context, inner = {outer->log, outer->depth + 1, outer->is_attribute};
@@ -118,8 +145,9 @@ static int note_within(PyObject *value, void *context)
         return Py_TYPE(value)->tp_traverse(value, note_within, &inner);
     if (!owner_number(value) || !has_own_hash(value))
         return 0;
-    if (outer->depth >= RECURSION_MAX) /* the commit goes on from there */
+    if (outer->depth >= RECURSION_MAX) /* `end_adoption` goes on from here, with an empty stack */
         return note_of(value) || note_after_adoption(value) ? 0 : -1;
+    /* Stopping at an attribute that is noted already also ends the walk in a cycle. */
     if (note_of(value) && outer->is_attribute && (outer->log || !is_rehashed(value)))
         return 0;
     if (note_of(value) && outer->log)
@@ -142,7 +170,8 @@ static int note_within(PyObject *value, void *context)
 
 int note_hashes(PyObject *key) { return !note_within(key, &(struct noting){0}); }
 
-/* A rollback takes the key out again, and would not find one whose later writes were not undone. */
+/* A rollback has to find the key in order to remove it, which needs the hash that it had when it was added. So the
+ * key's own writes are logged from now on, even if it is a new object, and are undone first. */
 int watch_new_key(struct undo_log *log, PyObject *key)
 {
     if (!has_own_hash(key) || !PyType_IS_GC(Py_TYPE(key)))
@@ -175,8 +204,9 @@ int renew_note(const struct change *change)
     return note_after_adoption(noted); /* it may have other parts */
 }
 
-/* A lookup in a dict may find a key by its identity alone. One in a set compares the hashes first, and a set that is made
- * from an exact dict takes over its hashes. */
+/* Return a set that has a container's keys under the hashes with which they are stored. A dict will not do, since
+ * its lookup accepts an identical key without comparing hashes. A set that is made from an exact dict takes over the
+ * stored hashes, so a subclass poses as a dict for that moment. */
 static PyObject *with_stored_hashes(PyObject *container)
 {
     if (PyAnySet_Check(container))
@@ -188,7 +218,8 @@ static PyObject *with_stored_hashes(PyObject *container)
     return new_set;
 }
 
-/* An equal key that has not cached its hash, as a tuple and a frozenset do. */
+/* Return a key in which each tuple and frozenset is a new one. The originals have cached their hashes, which may be
+ * out of date. */
 static PyObject *rebuilt(PyObject *key)
 {
     if (Py_TYPE(key)->tp_hash != PyTuple_Type.tp_hash && !PyFrozenSet_CheckExact(key))
@@ -209,12 +240,13 @@ static PyObject *rebuilt(PyObject *key)
 /* How many objects and tuples deep a key is searched for tuples that have cached their hash. */
 enum { CACHES_DEPTH_MAX = 4 };
 
+/* The context of `uncache_within`. */
 struct uncaching {
-    struct object_map *caches; /* by tuple, the hash that it had */
+    struct object_map *caches; /* maps each tuple to the hash that it had cached */
     size_t depth;
 };
 
-/* A `visitproc`. */
+/* Clear the cached hash of each tuple inside a key, and remember it. This is a `visitproc`. */
 static int uncache_within(PyObject *value, void *context)
 {
     struct uncaching *outer = context, inner = {outer->caches, outer->depth + 1};
@@ -234,7 +266,8 @@ static int uncache_within(PyObject *value, void *context)
     return Py_TYPE(value)->tp_traverse(value, uncache_within, &inner);
 }
 
-/* The hash that a key has after a restart. Its tuples keep their caches, which are right again after a rollback. */
+/* Return the hash that a key would have after a restart. The tuples inside it get their cached hashes back
+ * afterwards, since those are right again once the command is rolled back. */
 static Py_hash_t uncached_hash(PyObject *key)
 {
     struct object_map caches = {0};
@@ -245,7 +278,8 @@ static Py_hash_t uncached_hash(PyObject *key)
     return hash;
 }
 
-/* By member, the hash under which it is stored. A lookup could find another member that has become equal to it. */
+/* Map each member of a set to the hash under which it is stored. This reads the set's table directly, since a lookup
+ * could find another member that has become equal. */
 static int map_stored_hashes(PyObject *set, struct object_map *stored)
 {
     const PySetObject *members = (PySetObject *)set;
@@ -260,7 +294,8 @@ static int map_stored_hashes(PyObject *set, struct object_map *stored)
     return 1;
 }
 
-/* Negative: an exception is set. */
+/* Return whether a key is stored under the hash that a restart would give it, and equals no other key. `set` is from
+ * `with_stored_hashes`, and `stored` from `map_stored_hashes`. Returns -1 with an exception. */
 static int is_found_in(PyObject *container, PyObject *set, const struct object_map *stored, PyObject *key)
 {
     PyObject *new_key = rebuilt(key);
@@ -276,7 +311,7 @@ static int is_found_in(PyObject *container, PyObject *set, const struct object_m
     return PySet_Contains(set, key);
 }
 
-/* A `visitproc`. */
+/* A `visitproc` that stops at the first member whose hash could change. */
 static int is_member_with_own_hash(PyObject *member, void *Py_UNUSED(unused)) { return may_be_rehashed(member); }
 
 PyObject *misplaced_key(PyObject *container)

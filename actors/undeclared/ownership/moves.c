@@ -1,28 +1,51 @@
-/* Proves that the objects which a command has moved to an actor have left their former one, without visiting that.
+/* Proves that an object which a command has moved to another actor has left its former actor.
  *
- * It counts references, as the garbage collector does. The *parcel* is all that the command has brought into the receiver. A
- * reference to a part of it is *explained* if it comes from a place that the command has written in the receiver, from the
- * parcel itself, or from what the transaction is about to drop. The former actor can only reach a moved object through a
- * reference that is not explained.
+ *     item = self.inventory.pop("sword")
+ *     Player.at(friend).inventory["sword"] = item
  *
- * Counting too few only costs a verdict (conflict_search.c). Counting one reference twice would hide a conflict.
+ * Two actors may not share an object, so this is allowed only if the first actor has no other reference to the
+ * sword. Visiting all of that actor would answer the question, but would make each move as slow as the actor is
+ * large. This file counts references instead, as the garbage collector does.
+ *
+ * The *parcel* is everything that the command has brought into the receiving actor. A reference to a part of the
+ * parcel is *explained* if it comes from:
+ *
+ * - a location that the command has written in the receiver,
+ * - another part of the parcel, or
+ * - something that the transaction is about to drop, such as the undo log.
+ *
+ * If an object's reference count exceeds its explained references, the former actor may hold it, and may reach
+ * whatever it leads to. The proof succeeds if no moved object can be reached in that way.
+ *
+ * Invariant: no reference is counted twice, since that could hide a shared object. Counting too few is harmless. The
+ * proof then fails, and conflict_search.c decides by visiting the actors in full.
  */
 #include "graph.h"
 #include "used_items.h"
 
-/* The tags of the entries of a map. Any other tag is the container in which a reference was counted. */
+/* The addresses of these variables are the tags of the entries in `proof.objects`:
+ *
+ * - COUNTED: the entry's `number` is the count of the object's explained references.
+ * - IN_PARCEL: the object is in this receiver's parcel.
+ * - IN_ANY_PARCEL: it is in the parcel of this or another receiver.
+ * - REACHED: an unexplained reference leads to it.
+ *
+ * Any other tag is a container whose references to the object have been counted.
+ */
 static char COUNTED, IN_PARCEL, REACHED, IN_ANY_PARCEL;
 
+/* The state of the proof for one receiving actor. */
 struct proof {
     const struct moves *moves;
     owner_id receiver;
-    struct object_map objects; /* under COUNTED, the number of explained references. It has some of its own, which are among them */
-    size_t depth;
+    struct object_map objects; /* see the tags above. Each entry holds a reference, which counts as explained */
+    size_t depth; /* of the recursion in `explain` */
 };
 
 static int has(const struct proof *self, PyObject *object, const void *tag) { return find_object(&self->objects, object, 0, tag) != NULL; }
 
-/* Returns 1 if the entry is new, 0 if it was there, and -1 with an exception. */
+/* Give an object a tag, and count the new entry's own reference as explained. Returns 1 if the entry is new, 0 if it
+ * was there, and -1 with an exception. */
 static int add(struct proof *self, PyObject *object, const void *tag)
 {
     if (has(self, object, tag))
@@ -35,13 +58,15 @@ static int add(struct proof *self, PyObject *object, const void *tag)
     return 1;
 }
 
+/* Return whether all references to this object are explained. */
 static int is_explained(const struct proof *self, PyObject *object)
 {
     return (Py_ssize_t)find_object(&self->objects, object, 0, &COUNTED)->number >= Py_REFCNT(object);
 }
 
-/* A `visitproc`, for one reference. An object outside of the parcel whose references are all explained is about to be freed,
- * so its own references are explained too. */
+/* Count one reference to an object as explained. This is a `visitproc`, so it returns 0, or -1 with an exception. An
+ * object outside of the parcel whose references are all explained is about to be freed, so the references that it
+ * holds are explained too. */
 static int explain(PyObject *object, void *context)
 {
     struct proof *self = context;
@@ -52,7 +77,7 @@ static int explain(PyObject *object, void *context)
     struct mapped *entry = find_object(&self->objects, object, 0, &COUNTED);
     entry->number++;
     int is_freed = (Py_ssize_t)entry->number == Py_REFCNT(object) && !has(self, object, &IN_ANY_PARCEL);
-    /* The references of the receiver's own objects are counted by their places. */
+    /* What the receiver's own objects refer to is counted in `explain_parcel`, by the written locations. */
     if (!is_freed || self->depth == RECURSION_MAX || owner_number(object) == self->receiver)
         return 0;
     self->depth++;
@@ -61,7 +86,8 @@ static int explain(PyObject *object, void *context)
     return result;
 }
 
-/* The references that one container has to an object are counted for only one change. */
+/* Count `count` references from a container to a part of the parcel. Several changes may have written the same
+ * object to the same container, so only the first call for each pair counts. */
 static int explain_once(struct proof *self, PyObject *object, const PyObject *container, int count)
 {
     int result = has(self, object, &IN_PARCEL) ? add(self, object, container) : 0;
@@ -70,6 +96,7 @@ static int explain_once(struct proof *self, PyObject *object, const PyObject *co
     return result >= 0;
 }
 
+/* Return whether this object or container was a part of the receiver before the command. */
 static int is_in_receiver(const struct proof *self, PyObject *holder)
 {
     return owner_number(holder) == self->receiver && !has(self, holder, &IN_ANY_PARCEL);
@@ -82,6 +109,8 @@ static int add_to_parcel(struct proof *self, PyObject *value, owner_id owner)
     return add(self, value, &IN_ANY_PARCEL) >= 0 && (owner != self->receiver || add(self, value, &IN_PARCEL) >= 0);
 }
 
+/* Tag everything that the command has brought into an actor. An object's __dict__ and the dict that keeps a set's
+ * order hold references too, so they belong to the parcel. */
 static int list_parcel(struct proof *self)
 {
     const struct object_map *brought = &self->moves->brought;
@@ -96,6 +125,7 @@ static int list_parcel(struct proof *self)
     return 1;
 }
 
+/* Count the reference that each entry of a map holds. */
 static int explain_map(struct proof *self, const struct object_map *map)
 {
     for (size_t at = 0; at < map->count; at++)
@@ -104,6 +134,7 @@ static int explain_map(struct proof *self, const struct object_map *map)
     return 1;
 }
 
+/* Count the references from the parcel itself, from the receiver's written locations, and from the maps of `moves`. */
 static int explain_parcel(struct proof *self)
 {
     size_t count = self->objects.count;
@@ -119,9 +150,11 @@ static int explain_parcel(struct proof *self)
     return explain_map(self, &self->moves->brought) && explain_map(self, &self->moves->moved) && explain_map(self, locations);
 }
 
-/* The transaction */
+/* The references that the transaction holds */
 
-/* A key is in its dict, or in its set and in that set's order. A key order (tracked_dict.c) keeps it even after a deletion. */
+/* Count the references to a part of the parcel that a change has used as a key. A dict has one. A set has two, since
+ * its order is a dict with the same keys. The key order of a large dict (tracked_dict.c) has another, even after the
+ * key was deleted. */
 static int explain_key(struct proof *self, const struct change *change)
 {
     PyObject *holder = change->owner, *key = change->key, *stored = NULL;
@@ -140,6 +173,7 @@ static int explain_key(struct proof *self, const struct change *change)
     return !is_there || explain_once(self, key, holder, dict == holder ? 1 : 2);
 }
 
+/* Count the references that the undo log and the used items hold. */
 static int explain_log(struct proof *self, const struct undo_log *log)
 {
     for (const struct change *change = log->changes; change < log->changes + log->count; change++) {
@@ -158,16 +192,18 @@ static int explain_log(struct proof *self, const struct undo_log *log)
 
 /* The conclusion */
 
-/* A `visitproc`. */
+/* Tag a part of the parcel as REACHED. This is a `visitproc`. */
 static int reach(PyObject *object, void *context)
 {
     struct proof *self = context;
     return has(self, object, &IN_PARCEL) && add(self, object, &REACHED) < 0 ? -1 : 0;
 }
 
+/* Return whether an unexplained reference leads to a moved object, directly or through the parcel. Returns -1 with
+ * an exception. */
 static int is_any_moved_object_reached(struct proof *self)
 {
-    for (size_t at = 0; at < self->objects.count; at++) { /* it grows */
+    for (size_t at = 0; at < self->objects.count; at++) { /* `reach` appends entries during the loop */
         struct mapped entry = self->objects.all[at];
         if (entry.tag == &IN_PARCEL && !is_explained(self, entry.object) && reach(entry.object, self) < 0)
             return -1;
@@ -187,6 +223,7 @@ int have_left_their_actors(const struct moves *moves, const struct undo_log *log
 {
     enum { RECEIVERS_MAX = 8 }; /* each costs a pass over the log */
     owner_id receivers[RECEIVERS_MAX];
+    /* List the distinct receivers, and then run one proof for each. */
     size_t count = 0;
     for (const struct mapped *entry = moves->moved.all; entry < moves->moved.all + moves->moved.count; entry++) {
         size_t at = 0;

@@ -1,20 +1,28 @@
-/* See owners.h. */
+/* Implements the side tables that owners.h describes: the owner, mark and serial of each object, the notes, and the
+ * maps that walks use to remember objects.
+ *
+ * The tables are indexed by address. An entry that outlived its object would be inherited by the next object at that
+ * address, so freeing an object must always clear its entries. `forget_when_freed` arranges that.
+ */
 #include "owners.h"
 
 #include "table.h"
 
+/* CAPACITY_FIRST is the capacity of a new object_map. Objects within NEIGHBORHOOD_BYTES get neighboring buckets. */
 enum { CAPACITY_FIRST = 32, NEIGHBORHOOD_BYTES = 4096 };
 
 struct region **regions, *newest_region;
 uint8_t search_parity;
 int has_wide_serials;
+/* The number that `new_owner` returned last. */
 static owner_id last_owner;
 static size_t owned_count; /* how many objects have an actor's number */
+/* Maps the address of an object to its note. */
 static struct hash_table notes;
 
-/* Numbers */
+/* Owner numbers */
 
-/* A commit cannot be undone, so a failure ends the process. */
+/* Allocate zeroed memory. The callers run in a commit, which cannot be undone, so a failure ends the process. */
 static void *zeroed(size_t count, size_t bytes)
 {
     void *memory = calloc(count, bytes);
@@ -23,6 +31,7 @@ static void *zeroed(size_t count, size_t bytes)
     return memory;
 }
 
+/* Return the region that covers this address, and create it if there is none yet. */
 static struct region *region_for(const void *object)
 {
     if (!regions)
@@ -37,13 +46,15 @@ static struct region *region_for(const void *object)
     return *region;
 }
 
+/* The `tp_free` slot of each class whose instances may have entries in the side tables. */
 static void free_collected(void *object)
 {
     forget_object(object);
     PyObject_GC_Del(object);
 }
 
-/* A search gets to the object from its mark alone, so that must surely go when it is freed. */
+/* Return the mark for an object that has just joined an actor. unreachable.c turns a mark back into a pointer, so an
+ * object gets one only if freeing it is certain to clear the mark, and if the mark can express its address. */
 static uint8_t first_mark(PyObject *object)
 {
     uintptr_t address = (uintptr_t)object;
@@ -96,7 +107,8 @@ void forget_object(PyObject *object)
 
 void forget_when_freed(PyTypeObject *class)
 {
-    /* Of Python's own classes, the containers stay as they are. That leaves SimpleNamespace. */
+    /* Built-in containers are left alone, since their tracked subclasses and the dict watcher call `forget_object`.
+     * The only built-in class that this changes is SimpleNamespace. */
     int is_built_in_container = !(class->tp_flags & Py_TPFLAGS_HEAPTYPE) && class->tp_iter;
     if (class->tp_free == PyObject_GC_Del && !is_built_in_container)
         class->tp_free = free_collected;
@@ -110,7 +122,8 @@ void free_alike(PyTypeObject *class, PyTypeObject *other)
     }
 }
 
-/* The numbers that were in use when the numbers last began again, in ascending order. */
+/* Owner numbers wrap around. These are the ones that were in use at the last wrap, in ascending order, which
+ * `new_owner` must skip. `passed` counts those that lie below `last_owner`. */
 static struct {
     owner_id *all;
     size_t count, passed;
@@ -122,6 +135,7 @@ static int by_number(const void *a, const void *b)
     return (left > right) - (left < right);
 }
 
+/* Append the owner numbers in one block of a region to `in_use`. The list may have duplicates. */
 static void list_block(const struct region *region, size_t start)
 {
     for (const owner_id *owner = region->owners + start; owner < region->owners + start + BLOCK_GRAINS; owner++) {
@@ -131,7 +145,8 @@ static void list_block(const struct region *region, size_t start)
     }
 }
 
-/* This reads all numbers once in four billion graphs. */
+/* Wrap around, so that the next number is the lowest free one. This reads all regions, but happens only once in four
+ * billion new graphs. */
 static void begin_again(void)
 {
     free(in_use.all);
@@ -161,6 +176,7 @@ owner_id new_owner(void)
 
 /* Notes */
 
+/* Return the record of an object's note, or NULL. `key` receives the key for adding one. */
 static struct record *find_note(const void *object, struct key *key)
 {
     make_key(key, KEY_INT, &object, sizeof object);
@@ -196,12 +212,14 @@ int set_note(const void *object, PyObject *new_note)
 
 /* Maps */
 
-/* The memory of a small map that was freed, if any. Each commit needs a few such maps, one after the other. */
+/* The memory of a small map that was freed, kept for the next map. Each commit needs a few small maps, one after the
+ * other, and so allocates none. */
 static struct object_map spare;
 
 static size_t buckets_count(const struct object_map *map) { return 2 * map->capacity; }
 
-/* Neighbors in memory get buckets near each other, since a walk tends to meet them together. */
+/* Hash an object and an owner. Neighbors in memory get buckets near each other, since a walk tends to meet them
+ * together. The multiplier is 2^64 divided by the golden ratio (Fibonacci hashing). */
 static uint32_t hash_of(PyObject *object, owner_id owner)
 {
     uint64_t address = (uintptr_t)object;
@@ -209,7 +227,7 @@ static uint32_t hash_of(PyObject *object, owner_id owner)
     return (uint32_t)(mixed >> 32) + (uint32_t)(address % NEIGHBORHOOD_BYTES / HALF_GRAIN_BYTES);
 }
 
-/* The bucket that has this entry, or else the free one that would get it. */
+/* Return the bucket that has this entry, or else the free bucket that would get it. The map uses linear probing. */
 static struct map_bucket *bucket_for(const struct object_map *map, PyObject *object, owner_id owner, const void *tag)
 {
     uint32_t hash = hash_of(object, owner);
@@ -272,6 +290,7 @@ struct mapped *map_object(struct object_map *map, PyObject *object, owner_id own
     return &map->all[bucket->rank - 1];
 }
 
+/* Drop the references that the entries hold, and leave the map without entries. */
 static void release_entries(struct object_map *map)
 {
     size_t count = map->count;

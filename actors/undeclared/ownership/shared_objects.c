@@ -1,70 +1,94 @@
-/* Finds a mutable object that a command leaves in two places of a tree. The actor then becomes a graph (graph.h). Under
- * cluster version 16, whose snapshots would make two objects of it, the command fails.
+/* Finds a mutable object to which a command has left two references in an actor that is a tree.
  *
- * The verdict is replicated state, and depends on the actors alone. Reference counts, which differ between replicas, only
- * save work:
+ *     self.orders[order.id] = order
+ *     self.queue.append(order)
  *
- * 1. Before the command each object had one place, so only what it has written can have two. Of that, a *suspect* is
- *    whatever keeps a second reference once the transaction has dropped its own. A constant or a new container had no
- *    place, so it must also have been written twice. Most commands have no suspect.
- * 2. The second reference may be harmless, as from another actor. So the touched actors are searched until no suspect can
- *    be in one of them twice. Of a large container, the first round reads only the items that the command has used
- *    (used_items.h). Further rounds read ever more from both ends, and so follow a handler that has looped over it.
- * 3. Only a search that reads everything in order fails the command, so that all replicas name the same two places.
+ * Stored as a tree, this actor would have two orders after a restart. So it becomes a graph (graph.h). Under cluster
+ * version 16, which has no graphs, the command fails instead.
  *
- * All values are borrowed from the state or the log. No code of the app runs, except to compare the keys that it has used.
+ * Searching the whole actor after each command would be too slow. The check therefore has three stages:
+ *
+ * 1. Before the command, each object was in one location, so only a written object can be in two. A written object
+ *    is a *suspect* if it still has two references once those that end with the transaction are subtracted. A
+ *    constant or a new container was in no location before, so it must also have been written twice. Most commands
+ *    have no suspect, and are done here.
+ * 2. A suspect's second reference may be harmless, such as one from another actor. So the touched actors are
+ *    searched in *rounds*, until no suspect can be in one of them twice. Of a large container, the first round reads
+ *    only the items that the command has used (used_items.h). Each further round reads more items from both ends,
+ *    which is where a handler's loop begins.
+ * 3. To fail a command, a last search reads everything in order, so that all replicas name the same two locations.
+ *
+ * Invariant: the outcome is replicated state, and depends on the actors alone. Reference counts differ between
+ * replicas, and only decide how much is searched.
+ *
+ * All values are borrowed from the state or the log. No code of the app runs, except to compare the keys that the
+ * command has used.
  */
 #include "graph.h"
 #include "transaction_steps.h"
 #include "used_items.h"
 
-enum { NOTES_KEPT = 64, RELEASE_DEPTH_MAX = 64, SMALL_MAX = 4, END_ITEMS_FIRST = 2, END_ITEMS_GROWTH = 4 };
+enum {
+    NOTES_KEPT = 64,        /* the capacity of the table of notes that is kept between commands */
+    RELEASE_DEPTH_MAX = 64, /* how deeply `release` follows objects that are about to be freed */
+    SMALL_MAX = 4,          /* a container with at most this many items is always read whole */
+    END_ITEMS_FIRST = 2,    /* the second round reads this many items at each end of a container */
+    END_ITEMS_GROWTH = 4,   /* each further round reads this many times more */
+};
 
-/* A field of one record. It is all zero for an item of a container. */
+/* Identifies one field of one record. Both members are 0 for an item of a container. */
 struct field_location {
     const PyObject *record;
     uintptr_t field; /* the offset of its slot, or else its name */
 };
 
-/* What is known of one object. */
+/* What this check has learned about one object. These notes are unrelated to those of owners.h. */
 struct note {
     PyObject *object;
-    size_t command;        /* the note is void unless this is `commands` */
-    Py_ssize_t references; /* those that outlast the transaction */
-    Py_ssize_t writes;     /* at least as many as the places that the command has given it */
-    Py_ssize_t references_max; /* in all actors; it is a suspect if this is more than 1 */
-    Py_ssize_t unfound;    /* of a suspect: those of them that this round has not found */
-    struct field_location last_write;
-    size_t search; /* the last one that has found it */
-    size_t round;  /* the last that has searched this actor, or found this suspect in an actor that it read in part */
-    struct note *next_found;
+    size_t command;        /* the value of `commands` when the note was made. An older note counts as a free slot */
+    Py_ssize_t references; /* the reference count, less the references known to end with the transaction */
+    Py_ssize_t writes;     /* an upper bound of the locations to which the command has written the object */
+    Py_ssize_t references_max; /* an upper bound of its locations in all actors. Above 1, it is a suspect */
+    Py_ssize_t unfound;    /* for a suspect: how many of those locations this round has not found */
+    struct field_location last_write; /* see `count_write` */
+    size_t search; /* the last search of an actor that has found it */
+    /* For an actor: the last round that has searched it. For a suspect: the last round that has found it in an actor
+     * which was read only in part. */
+    size_t round;
+    struct note *next_found; /* links the list that begins at `walk.found` */
 };
 
-/* By address, with linear probing. The table is kept, since moving an object needs it, and many commands do that. */
+/* A hash table of the notes by address, with linear probing. Every command that moves an object needs it, so a small
+ * table is kept from one command to the next. Raising `commands` empties it. */
 static struct note *notes;
 static size_t notes_capacity, notes_count, commands;
 
+/* The state of one command's check. */
 struct walk {
     struct transaction *transaction;
-    size_t release_steps; /* how many `counted_note` has taken */
+    size_t release_steps; /* how many of its steps `counted_note` has taken */
     int has_suspects;
-    unsigned int flags;          /* a place that lacks any of these is skipped */
-    unsigned int suspects_flags; /* every place of a suspect has these */
-    Py_ssize_t end_items;        /* how many to read at each end of a container */
-    int is_partial;              /* a container had more */
-    size_t depth, round, search, suspects_above;
-    Py_ssize_t passing; /* references to the visited value that are known to end with the transaction */
+    unsigned int flags;          /* the walk skips a location whose shape lacks any of these flags */
+    unsigned int suspects_flags; /* the flags that any location which can hold a suspect must have */
+    Py_ssize_t end_items;        /* how many items to read at each end of a large container */
+    int is_partial;              /* whether this search has left out items of a container */
+    size_t depth;                /* of the visited value */
+    size_t round, search;        /* the numbers of the current round, and of the current search of one actor */
+    size_t suspects_above;       /* how many suspects lie on the path to the visited value */
+    Py_ssize_t passing; /* how many references to the visited value are known to end with the transaction */
     struct field_location location; /* of the visited value */
-    struct note *found; /* by this search */
-    PyObject *sought;   /* the object that has two places */
-    PyObject *path;     /* a list that receives the steps to it, innermost first; or NULL */
+    struct note *found; /* the list of the suspects that this search has found */
+    PyObject *sought;   /* the object that was found in two locations, or NULL */
+    PyObject *path;     /* a list that receives the path to that object, innermost step first; or NULL */
 };
 
-/* Returns 1 to end the walk: it has found something, or an exception is set. */
+/* Visits one value. Unlike most functions here, a visitor and each `visit_` function return 1 to end the walk,
+ * because they have found something or have set an exception, and 0 to go on. */
 typedef int (*visitor)(struct walk *, PyObject *);
 
 /* Notes */
 
+/* Return the slot with this object's note, or else the free slot that would get it. */
 static struct note *slot_for(PyObject *object)
 {
     size_t at = (size_t)((uint64_t)(uintptr_t)object * UINT64_C(0x9e3779b97f4a7c15) >> 32);
@@ -93,7 +117,8 @@ static int grow_notes(void)
     return 1;
 }
 
-/* It is valid until the next note is made. NULL: an exception is set. */
+/* Return the object's note, and make one if it has none. The pointer is valid until the next note is made. Returns
+ * NULL with an exception. */
 static struct note *note_for(PyObject *object)
 {
     struct note *note = notes ? slot_for(object) : NULL;
@@ -119,7 +144,7 @@ static void forget_notes(void)
 
 /* Values and their parts */
 
-/* A SCALAR stands for anything in which nothing can change. */
+/* How a walk treats a value. SCALAR stands for anything in which nothing can change, and FIXED_ITEMS for a tuple. */
 enum form_of_value { SCALAR, RECORD, FIXED_ITEMS, CONTAINER };
 
 static enum form_of_value form_of(struct walk *walk, PyObject *value)
@@ -138,7 +163,7 @@ static enum form_of_value form_of(struct walk *walk, PyObject *value)
     return is_container ? CONTAINER : SCALAR;
 }
 
-/* NULL unless the container's writes are logged. */
+/* Return the shape of a container whose writes are logged, and NULL for any other value. */
 static const struct shape *tracking_shape(PyObject *value)
 {
     if (is_tracked(value))
@@ -146,10 +171,11 @@ static const struct shape *tracking_shape(PyObject *value)
     return Py_TYPE(value) == table_type ? ((struct table *)value)->shape : NULL;
 }
 
-/* A new container that a savepoint has tracked, or a Table of the machine's own. */
+/* Return whether this shape logs writes without declaring a type. That is so for a new container that a savepoint
+ * has tracked, and for the machine's own Tables. */
 static int is_provisional(const struct shape *tracking) { return tracking && tracking->parts[0].shape->kind == ANYTHING; }
 
-/* NULL if the container is new in this transaction. */
+/* Return a container's declared shape, or NULL if the container is new in this transaction. */
 static const struct shape *shape_in_state(PyObject *container)
 {
     const struct shape *tracking = tracking_shape(container);
@@ -161,7 +187,8 @@ static int may_hold_suspect(const struct walk *walk, const struct shape *declare
     return (declared->flags & walk->flags) == walk->flags;
 }
 
-/* Steals the step: the name of a field, or a key or an index in a tuple. */
+/* End the walk by returning 1, and add one step to the path if that is wanted. The step is the name of a field, or a
+ * tuple that holds a key or an index. This steals the reference to it. */
 static int stop_at(struct walk *walk, PyObject *new_step)
 {
     if (new_step && walk->path && !PyErr_Occurred())
@@ -193,7 +220,7 @@ static int visit_item(struct walk *walk, PyObject *item, visitor visit)
     return visit(walk, item);
 }
 
-/* Each of these four visits `count` items, the oldest or the newest. */
+/* Each of the next four `visit_` functions visits `count` items of a container: the oldest or the newest ones. */
 
 static int visit_sequence(struct walk *walk, PyObject *items, Py_ssize_t count, int are_newest, visitor visit)
 {
@@ -204,7 +231,9 @@ static int visit_sequence(struct walk *walk, PyObject *items, Py_ssize_t count, 
     return 0;
 }
 
-/* The position after the newest item. Deleted keys keep their positions, so it may be beyond the dict's length. */
+/* Return the position after a dict's newest entry. Deleted entries keep their positions, so this may exceed the
+ * dict's length. PyDict_Next tells whether any entry lies at or after a position, which allows a search in halving
+ * steps. */
 static Py_ssize_t end_of_dict(PyObject *dict)
 {
     Py_ssize_t end = PyDict_Size(dict);
@@ -270,7 +299,7 @@ static int visit_used_items(struct walk *walk, PyObject *container, visitor visi
     return 0;
 }
 
-/* Keys and the members of sets are immutable, and so are left out. */
+/* Return whether a container's values need a visit. A tree's keys and set members are immutable, so they never do. */
 static int may_items_hold_suspect(const struct walk *walk, PyObject *container)
 {
     if (PyList_CheckExact(container) || PyTuple_CheckExact(container))
@@ -282,7 +311,7 @@ static int may_items_hold_suspect(const struct walk *walk, PyObject *container)
     return may_hold && !PySet_Check(container);
 }
 
-/* Without the __len__ of a subclass. */
+/* Return a container's length, without calling the `__len__` of a subclass. */
 static Py_ssize_t size_of(PyObject *container)
 {
     if (PyDict_Check(container))
@@ -291,7 +320,7 @@ static Py_ssize_t size_of(PyObject *container)
     return is_table ? (Py_ssize_t)items_of(container)->count : Py_SIZE(container);
 }
 
-/* A partial visit may reach an item more than once. */
+/* Visit all items of a small container. Of a large one, visit the used items and both ends, which may overlap. */
 static int visit_items(struct walk *walk, PyObject *container, visitor visit)
 {
     if (!may_items_hold_suspect(walk, container))
@@ -322,7 +351,8 @@ static int visit_parts(struct walk *walk, PyObject *value, enum form_of_value fo
     return has_stopped;
 }
 
-/* A tuple or a frozen record may be shared, unless something inside it can change. */
+/* Return whether anything in this value can change. If nothing can, as in a tuple of numbers, sharing it is
+ * harmless. */
 static int can_change(struct walk *walk, PyObject *value)
 {
     enum form_of_value form = form_of(walk, value);
@@ -337,12 +367,14 @@ static int can_change(struct walk *walk, PyObject *value)
 
 static inline int release(PyObject *object, void *depth);
 
+/* Release each reference that an object holds, as freeing it would. */
 static int release_parts(PyObject *object, uintptr_t depth)
 {
     traverseproc traverse = (traverseproc)PyType_GetSlot(Py_TYPE(object), Py_tp_traverse);
     return depth < RELEASE_DEPTH_MAX && traverse ? traverse(object, release, (void *)(depth + 1)) : 0;
 }
 
+/* Subtract one reference from an object that may hold others. If none is left, release its parts too. */
 static int release_holder(PyObject *object, uintptr_t depth)
 {
     unsigned long flags = PyType_GetFlags(Py_TYPE(object));
@@ -358,13 +390,15 @@ static int release_holder(PyObject *object, uintptr_t depth)
     return release_parts(object, depth);
 }
 
-/* Count as if a reference were dropped. As for any `visitproc`, -1 is a failure. */
+/* Count as if one reference to this object were dropped. Only the notes change. This is a `visitproc`, so it returns
+ * 0, or -1 with an exception, and its context is the depth. */
 static inline int release(PyObject *object, void *depth)
 {
     return object && !kind_of(object) ? release_holder(object, (uintptr_t)depth) : 0;
 }
 
-/* These explain the second reference to a record that has arrived in a message, or has left in one. */
+/* Release the written values in the log, and the transaction's messages. That explains the most common second
+ * reference: one to a record that has arrived in a message, or has left in one. */
 static int release_values_and_messages(struct transaction *transaction)
 {
     struct undo_log *log = &transaction->log;
@@ -378,6 +412,8 @@ static int release_values_and_messages(struct transaction *transaction)
     return !log->message || class_shape(log, Py_TYPE(log->message)) || !release_parts(log->message, 0);
 }
 
+/* Release all other references that end with the transaction: the rest of the log, the touched actors, and the
+ * baselines of hook_runs.py. */
 static int release_the_rest(struct transaction *transaction)
 {
     struct undo_log *log = &transaction->log;
@@ -393,7 +429,8 @@ static int release_the_rest(struct transaction *transaction)
     return done;
 }
 
-/* The note of an object, once its references are counted or are known to be fewer than two. NULL: an exception is set. */
+/* Return an object's note, after releasing as much as it takes to tell whether two references remain. Each step runs
+ * at most once for a command, the cheaper one first. Returns NULL with an exception. */
 static struct note *counted_note(struct walk *walk, PyObject *object)
 {
     static int (*const steps[])(struct transaction *) = {release_values_and_messages, release_the_rest};
@@ -416,7 +453,8 @@ static int is_constant(const struct walk *walk, PyObject *record)
     return hash_table_find(constants, &key) != NULL;
 }
 
-/* A write to the field of a new record is seen twice: in the log, and in the record. */
+/* Count one write of an object. A write to a field of a new record is seen twice in a row, in the log and in the
+ * record, and counts once. */
 static void count_write(struct note *note, struct field_location location)
 {
     int is_counted = location.record && location.record == note->last_write.record && location.field == note->last_write.field;
@@ -424,7 +462,8 @@ static void count_write(struct note *note, struct field_location location)
     note->last_write = location;
 }
 
-/* Decide whether a written object is a suspect. `is_new`: it had no place before the command. */
+/* Work out in how many locations a written object can be, and so whether it is a suspect. `is_new` says that it was
+ * in no location before the command. */
 static int limit_references(struct walk *walk, PyObject *value, enum form_of_value form, int is_new)
 {
     struct note *note = counted_note(walk, value);
@@ -438,6 +477,7 @@ static int limit_references(struct walk *walk, PyObject *value, enum form_of_val
     return 1;
 }
 
+/* Look for suspects in a written value and in its parts. This is the visitor of stage 1. */
 static int find_suspects(struct walk *walk, PyObject *value)
 {
     enum form_of_value form = form_of(walk, value);
@@ -472,6 +512,8 @@ static int find_suspects(struct walk *walk, PyObject *value)
 
 static int is_suspect(const struct note *note) { return note->command == commands && note->references_max > 1; }
 
+/* Record where the suspects are, and stop at one that this actor holds twice. This is the visitor of stages 2 and 3.
+ * Once `sought` is set, it stops at the first reference to that object instead. */
 static int search(struct walk *walk, PyObject *value)
 {
     walk->transaction->log.searched++;
@@ -484,7 +526,9 @@ static int search(struct walk *walk, PyObject *value)
     if (!note || !is_suspect(note))
         return visit_parts(walk, value, form, search);
     if (note->search == walk->search && walk->is_partial)
-        return 0; /* it may be the same place; if not, the other one stays unfound */
+        /* A partial search may reach one location twice. If this is another location, it stays unfound, and a
+         * further round follows. */
+        return 0;
     if (note->search == walk->search) {
         walk->sought = value;
         return 1;
@@ -505,7 +549,8 @@ static int search_actor(struct walk *walk, const struct visit *visit)
     return visit_fields(walk, visit->object, record_shape(walk, visit->object), search);
 }
 
-/* The search has stopped at the second place. Repeat it up to the first, and have the context raise the error. */
+/* Fail the command after a search has stopped at an object's second location. This repeats the search to get the
+ * path to the first location, and has the context raise the error. */
 static void report(struct walk *walk, const struct visit *visit)
 {
     PyObject *second = walk->path, *new_first = PyList_New(0), *new_details = NULL;
@@ -519,9 +564,10 @@ static void report(struct walk *walk, const struct visit *visit)
     Py_XDECREF(new_first);
 }
 
-/* STOPPED: a suspect has two places, or an exception is set. */
+/* How a round has ended. STOPPED means that a suspect is in two locations, or that an exception is set. */
 enum round_result { READ_WHOLE, READ_IN_PART, STOPPED };
 
+/* Run one round: search each touched actor once. */
 static enum round_result search_actors(struct walk *walk)
 {
     const struct visits *touched = &walk->transaction->touched;
@@ -553,19 +599,21 @@ static enum round_result search_actors(struct walk *walk)
     return result;
 }
 
-/* Whether the unread parts may give a suspect two places in one actor. It also prepares the next round. */
+/* Return whether the unread items could still put a suspect twice into one actor. That takes two unfound references,
+ * or one if the suspect was found in an actor that was read in part. This also resets the counts for the next round. */
 static int is_undecided(const struct walk *walk)
 {
-    int is_open = 0;
+    int may_be_shared = 0;
     for (struct note *note = notes; note < notes + notes_capacity; note++) {
         if (!is_suspect(note))
             continue;
-        is_open |= note->unfound > 1 || (note->unfound == 1 && note->round == walk->round);
+        may_be_shared |= note->unfound > 1 || (note->unfound == 1 && note->round == walk->round);
         note->unfound = note->references_max;
     }
-    return is_open;
+    return may_be_shared;
 }
 
+/* Run stage 3: search the actors in full, and fail the command for the first object that is met twice. */
 static void fail_at_first_pair(struct walk *walk)
 {
     walk->sought = NULL;
@@ -576,6 +624,7 @@ static void fail_at_first_pair(struct walk *walk)
     Py_CLEAR(walk->path);
 }
 
+/* Run stage 2, and act on its result. Returns 0 with an exception. */
 static int search_in_rounds(struct walk *walk)
 {
     sort_used_items(&walk->transaction->log);
@@ -591,7 +640,8 @@ static int search_in_rounds(struct walk *walk)
     return !PyErr_Occurred();
 }
 
-/* A field that was deleted gets its next value without another change. */
+/* Look for suspects in a written field. A change that has deleted the field has no value, and a later assignment
+ * adds no second change, so the field itself is read then. */
 static int find_suspects_in_field(struct walk *walk, const struct change *change)
 {
     struct part field = {.name = change->key, .offset = (size_t)change->at};
@@ -604,7 +654,8 @@ static int find_suspects_in(struct walk *walk, const struct change *change)
 {
     if (change->kind == &field_written)
         return find_suspects_in_field(walk, change);
-    /* What these two hold is reached through the change that has stored them, if there is one. */
+    /* Skip a constant's __dict__ and a new container. If the state holds either, another change has stored it, and
+     * leads to its contents. */
     if (change->kind == &dict_exposed ? is_constant(walk, change->owner) : is_provisional(tracking_shape(change->owner)))
         return 0;
     walk->passing = 1;

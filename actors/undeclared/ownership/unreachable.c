@@ -1,11 +1,22 @@
 /* Finds the objects of graphs that no actor leads to any more, in slices between which commands run.
  *
- * A *search* first marks all that the actors reach, and then sweeps the marks of owners.h for the rest. It frees nothing: it
- * puts those objects into the garbage collector's youngest generation, and the collector decides. So a wrong guess only costs
- * time. Between slices it holds no references.
+ *     self.tree = None  # Its nodes refer to their parents, so no reference count reaches 0.
  *
- * A *step* reads one reference or a few marks. A slice does not stop inside of a container, or of what one unreached object
- * leads to.
+ * Only Python's garbage collector can free such a cycle. But a full collection visits the whole state at once, which
+ * would pause the replica for too long. So this file runs an incremental mark and sweep of its own, called a
+ * *search*:
+ *
+ * 1. It marks everything that the actors reach. The marks are in the side table of owners.h. A commit that stores
+ *    another reference to an object marks that object too (`note_reached`), since the search may have passed the
+ *    location.
+ * 2. It sweeps the table for unmarked objects, and moves them into the collector's youngest generation. Collecting
+ *    that generation is quick.
+ *
+ * Invariant: this file frees nothing. The collector decides what is garbage, so a wrong guess only costs time.
+ * Between slices, the search holds no references.
+ *
+ * machine/dropped_cycles.py drives the search, and gives each slice a budget of *steps*. A step reads one reference
+ * or a few marks. A slice exceeds its budget to finish a container, or all that one unmarked object leads to.
  */
 #include "graph.h"
 
@@ -20,20 +31,23 @@ static struct {
 } waiting;
 
 static struct {
-    struct region *region; /* NULL: the sweep has ended */
-    size_t grain;
+    struct region *region; /* the region that is being swept; NULL once the sweep has ended */
+    size_t grain;          /* the next one to sweep */
 } cursor;
 
 static uint8_t *mark_of(const void *object) { return &regions[region_of(object)]->marks[grain_of(object)]; }
 
+/* Return whether an object belongs to an actor and has a mark, so that the search deals with it. */
 static int is_listed(PyObject *object) { return is_actors(owner_number(object)) && *mark_of(object) & LISTED; }
 
-/* Whether this search has neither reached nor tried the object. */
+/* Return whether this search has neither reached nor swept the object with this mark. Each search flips
+ * `search_parity`, which makes all objects unseen at once. */
 static int is_unseen(uint8_t mark) { return mark & LISTED && (mark & PARITY) != search_parity; }
 
+/* Mark an object as seen by this search. `how` is 0 if it was reached, and TRIED if it was swept. */
 static void set_seen(uint8_t *mark, uint8_t how) { *mark = (uint8_t)((*mark & (LISTED | UPPER_HALF)) | search_parity | how); }
 
-/* The listed object in the grain of this address. */
+/* Return the listed object that begins in the same grain as this address. */
 static PyObject *object_near(uintptr_t address)
 {
     uintptr_t start = address >> GRAIN_BITS << GRAIN_BITS;
@@ -65,12 +79,14 @@ void note_reached(PyObject *object)
     waiting.count++;
 }
 
+/* The state of one slice of marking. */
 struct marking {
-    Py_ssize_t steps;
-    size_t depth; /* of links */
+    Py_ssize_t steps; /* what is left of the budget */
+    size_t depth; /* how many links (see `is_link` in graph.h) lie between the marked object and the visited part */
 };
 
-/* A `visitproc`. */
+/* Mark one part of a reached object. A link has no mark, so its own parts are followed at once. A dict is followed
+ * only directly below the object, where it is the object's __dict__. This is a `visitproc`. */
 static int reach_part(PyObject *part, void *context)
 {
     struct marking *self = context;
@@ -92,7 +108,8 @@ static PyObject *begin_search(PyObject *Py_UNUSED(module), PyObject *Py_UNUSED(u
     Py_RETURN_NONE;
 }
 
-/* It goes backward, since a Table that closes its gaps moves its records toward the start. */
+/* Mark some actors of one Table, and return the position at which to go on, or 0. It goes backward, since a Table
+ * that closes its gaps between two slices moves its records toward the start, and a forward scan would miss some. */
 static PyObject *mark_actors(PyObject *Py_UNUSED(module), PyObject *arguments)
 {
     PyObject *instances;
@@ -109,6 +126,7 @@ static PyObject *mark_actors(PyObject *Py_UNUSED(module), PyObject *arguments)
     return PyLong_FromSsize_t(end > (Py_ssize_t)items->first ? end : 0);
 }
 
+/* Mark the parts of waiting objects, within the budget. Return whether any objects still wait. */
 static PyObject *follow_reached(PyObject *Py_UNUSED(module), PyObject *steps)
 {
     struct marking self = {.steps = PyLong_AsSsize_t(steps)};
@@ -125,16 +143,18 @@ static PyObject *follow_reached(PyObject *Py_UNUSED(module), PyObject *steps)
 
 /* Making objects young */
 
+/* The objects that one slice moves into the youngest generation. The collector frees a cycle only if all of it is
+ * young, so a batch takes everything that its objects lead to. */
 struct batch {
-    struct object_map objects;
-    size_t young;   /* how many of them are young already */
-    size_t most;    /* it takes no more */
-    size_t retried; /* how many have survived an earlier batch of this search */
-    Py_ssize_t steps;
-    int is_of_search;
+    struct object_map objects; /* also the queue of a breadth-first walk */
+    size_t young;   /* how many of `objects` have been moved */
+    size_t most;    /* the limit of their number */
+    size_t retried; /* how many of them have survived an earlier batch of this search */
+    Py_ssize_t steps; /* what is left of the budget */
+    int is_of_search; /* whether to leave out the objects that the search has reached */
 };
 
-/* A `visitproc`. */
+/* Add a listed object or a link to the batch, unless it is known to be in use. This is a `visitproc`. */
 static int add_to_batch(PyObject *object, void *context)
 {
     struct batch *self = context;
@@ -152,7 +172,8 @@ static int add_to_batch(PyObject *object, void *context)
     return map_object(&self->objects, object, 0, NULL) ? 0 : -1;
 }
 
-/* Tracking an object anew puts it into the youngest generation. */
+/* Move an object, and all that it leads to, into the youngest generation. Untracking an object and tracking it again
+ * does that. */
 static int make_young_from(struct batch *self, PyObject *first)
 {
     int done = add_to_batch(first, self) == 0;
@@ -163,13 +184,16 @@ static int make_young_from(struct batch *self, PyObject *first)
             PyObject_GC_UnTrack(object);
             PyObject_GC_Track(object);
         }
-        if (PyDict_Check(object)) /* the collector would take its references for ones from outside */
+        /* The collector cannot see a dict's key order, and would take its references for ones from living objects. */
+        if (PyDict_Check(object))
             forget_key_order(object);
         done = Py_TYPE(object)->tp_traverse(object, add_to_batch, self) == 0;
     }
     return done;
 }
 
+/* Move at most `most` objects of one actor into the youngest generation, without a search. Return how many were
+ * moved. */
 static PyObject *make_young(PyObject *Py_UNUSED(module), PyObject *arguments)
 {
     PyObject *instance;
@@ -194,6 +218,7 @@ static PyObject *begin_sweep(PyObject *Py_UNUSED(module), PyObject *Py_UNUSED(un
     Py_RETURN_NONE;
 }
 
+/* Sweep the next few marks, or skip a whole block that has never had one. */
 static int sweep_step(struct batch *self)
 {
     struct region *region = cursor.region;
@@ -210,8 +235,11 @@ static int sweep_step(struct batch *self)
     return done;
 }
 
-/* Garbage survives while other garbage refers to it, and is then tried again with that. A batch takes at least as many new
- * objects as such ones, so a chain of cycles takes linear time in any order. */
+/* Sweep one slice, and return whether any marks are left.
+ *
+ * Garbage survives a collection while older garbage refers to it, and is then moved again with that. To keep a long
+ * chain of cycles from taking quadratic time, a slice goes on until at least half of its objects are new ones.
+ */
 static PyObject *sweep_unreached(PyObject *Py_UNUSED(module), PyObject *steps)
 {
     struct batch self = {.most = SIZE_MAX, .steps = PyLong_AsSsize_t(steps), .is_of_search = 1};

@@ -1,4 +1,6 @@
-/* See used_items.h. */
+/* Keeps the list of used items that used_items.h describes. The items are only hints, so nothing here fails: an item
+ * for which there is no room is left out.
+ */
 #include "used_items.h"
 
 #include "shape.h"
@@ -23,6 +25,7 @@ void add_used_item(struct used_items *used, PyObject *container, PyObject *key, 
         used->all[used->count++] = (struct used_item){container, Py_XNewRef(key), at};
 }
 
+/* Add the items of a list, a dict or a Table that one change has written. */
 static void add_written_items(struct used_items *used, const struct change *change)
 {
     if (PyList_Check(change->owner)) {
@@ -67,7 +70,8 @@ PyObject *used_value(PyObject *container, const struct used_item *item)
 {
     if (!item->key)
         return PyList_Check(container) && item->at < Py_SIZE(container) ? PyList_GetItem(container, item->at) : NULL;
-    /* Only some replicas may get here, so what a key's __hash__ reads must not be logged. */
+    /* The lookup runs the key's `__hash__`. Whether a replica gets here depends on its reference counts, so the
+     * lookup must add nothing to the undo log, whose length is replicated. */
     struct undo_log *log = active_log;
     active_log = NULL;
     PyObject *value = NULL;
