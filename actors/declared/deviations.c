@@ -1,22 +1,30 @@
 /* Finds how a message deviates from its declared types, so that its encoder runs only the searches that it needs.
  *
- * Only classes count here: no validator, constraint or other code of the app runs. The answer may name a deviation that
- * the message lacks, which only costs time, but it never omits one in the places that were asked for.
+ * A message may hold a record of another class than its field declares, an extra attribute, or a datetime with a
+ * time zone. Python has a slow search for each of these, but nearly all messages have none. This file walks the
+ * message once along its shape, and returns a bit set of what it may contain (see `deviations_of` in shape.h). If
+ * the set is empty, Python skips all of its searches.
+ *
+ * Only classes count here: no validator, constraint or other code of the app runs.
+ *
+ * Invariant: the answer never omits a deviation in the locations that were asked for. It may name one that the
+ * message lacks, which only costs time.
  */
 #include "local_times.h"
 #include "shape.h"
 
+/* The state of one walk. */
 struct search {
-    unsigned int flags; /* it enters the places that have one of these, or all places if there are none */
-    unsigned int found;
+    unsigned int flags; /* it enters the locations that have one of these flags, or all locations if this is 0 */
+    unsigned int found; /* the deviations so far */
 };
 
 static void search_inside(struct search *search, const struct shape *shape, PyObject *value, size_t depth);
 
-/* All that a value may hide if the search cannot look into it. */
+/* Return all deviations that a value in this location could hide, for when the search cannot look into it. */
 static unsigned int possible_deviations(const struct shape *declared)
 {
-    /* ANYTHING is the place of a key that a TypedDict lacks. */
+    /* ANYTHING is the shape of a key that a TypedDict does not declare. */
     int may_be_record = declared->flags & HAS_RECORDS || declared->kind == ANYTHING;
     return OTHER_VALUE | (may_be_record ? OTHER_RECORD : 0);
 }
@@ -26,7 +34,8 @@ static int is_array(enum shape_kind kind)
     return kind == LIST || kind == SET || kind == FROZENSET || kind == TUPLE || kind == SEQUENCE || kind == DEQUE;
 }
 
-/* The only container of a place, if this one is written like it, as a tuple is like a list. Otherwise NULL. */
+/* Return the shape of the one container that a location declares, if this value is encoded in the same way, as a
+ * tuple is like a list. Otherwise return NULL. */
 static const struct shape *container_like(const struct shape *declared, PyObject *value)
 {
     if (declared->count != 1)
@@ -37,7 +46,8 @@ static const struct shape *container_like(const struct shape *declared, PyObject
     return PyDict_Check(value) && shape->kind == DICT && !is_typed_dict(shape) ? shape : NULL;
 }
 
-/* Two kinds of right value have no shape: a time of day, and a subclass of str or int (such as a StrEnum) in a place for scalars. */
+/* Return whether a value is right although it has no shape. That holds for a time of day, and for a subclass of str
+ * or int, such as a StrEnum, in a location for scalars. */
 static int is_shapeless(const struct shape *declared, PyObject *value)
 {
     return is_time_of_day(value) || (!declared->count && (PyUnicode_Check(value) || PyLong_Check(value)));
@@ -58,7 +68,7 @@ static void search_value(struct search *search, const struct shape *declared, Py
         search->found |= possible_deviations(declared);
         return;
     }
-    Py_INCREF(value); /* an allocation may run finalizers, which may change its place */
+    Py_INCREF(value); /* an allocation may run finalizers, which could drop the value */
     search_inside(search, shape, value, depth + 1);
     Py_DECREF(value);
 }
@@ -112,6 +122,7 @@ static void search_collection(struct search *search, const struct shape *shape, 
         search->found |= OTHER_VALUE | OTHER_RECORD;
 }
 
+/* Return whether an object's __dict__ holds nothing but its declared fields. */
 static int has_only_fields(const struct shape *shape, PyObject *object)
 {
     PyObject *new_attributes = PyObject_GenericGetDict(object, NULL);

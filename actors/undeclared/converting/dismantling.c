@@ -1,15 +1,22 @@
-/* Frees a huge actor that a release has replaced, in slices. The garbage collector would have to visit all of it at once.
+/* Frees a huge actor that a release has replaced, in slices between which commands run.
  *
- * The actor must have passed to the new build as a heap, so that the state shares none of its objects.
+ * Just dropping the actor would pause the replica: its objects would be freed in one cascade, and the garbage
+ * collector would have to visit all of its cycles at once. So this file empties one object at a time, with
+ * `tp_clear`. It first puts the object's parts on a list, which keeps them alive until their own turn.
+ *
+ * This destroys the objects, whoever else refers to them. It is safe only for an actor that has passed to the new
+ * build as a serialized graph, since the state then shares none of its objects.
  */
 #include "serialized_graph.h"
 
+/* The state of one slice. */
 struct dismantling {
-    PyObject *waiting; /* a list of the objects that are yet to be emptied. Since it holds them, no long chain is freed at once */
-    Py_ssize_t steps;
+    PyObject *waiting; /* a list of the objects that are yet to be emptied */
+    Py_ssize_t steps; /* what is left of the slice's budget; each object and each reference costs one */
 };
 
-/* A `visitproc`. An object loses its number, and so is met only once. */
+/* Put a part of the actor on the list, or the parts inside a tuple or a method. The part loses its owner number, so
+ * that it is listed only once. This is a `visitproc`. */
 static int add_part(PyObject *part, void *context)
 {
     struct dismantling *self = context;
@@ -21,6 +28,8 @@ static int add_part(PyObject *part, void *context)
     return is_link(part) && !PyDict_Check(part) ? Py_TYPE(part)->tp_traverse(part, add_part, self) : 0;
 }
 
+/* List an object's parts, and drop its references to them. An actor that something else still refers to is left
+ * whole. */
 static int empty_object(struct dismantling *self, PyObject *object)
 {
     PyTypeObject *class = Py_TYPE(object);

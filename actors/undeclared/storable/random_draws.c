@@ -1,17 +1,27 @@
-/* The draws of a stored Random (stored_random.py), which read its Mersenne Twister from its attributes. */
+/* Implements `random()` and `getrandbits()` for a Random in the state (stored_random.py).
+ *
+ * CPython's generator keeps its state in a C struct, so a rollback could not take back a draw. The stand-in keeps
+ * the same state in two attributes, whose writes are logged like any others: `words`, a bytes object, and
+ * `position`, the index of the next word. Most draws only replace `position`.
+ *
+ * The algorithm is the Mersenne Twister MT19937, whose published constants appear below. Invariant: with the same
+ * seed, it draws exactly the numbers that `random.Random` draws.
+ */
 #include "graph.h"
 
+/* WORDS and MIDDLE are the parameters n and m of MT19937. */
 enum { WORDS = 624, MIDDLE = 397, WORD_BYTES = 4, WORD_BITS = 32 };
 
 static PyObject *words_name, *position_name;
 
-/* The words are stored in little-endian order. */
+/* Return one word of the state. The words are stored in little-endian order on every machine. */
 static uint32_t word_at(const uint8_t *words, size_t at)
 {
     const uint8_t *bytes = words + at * WORD_BYTES;
     return bytes[0] | (uint32_t)bytes[1] << 8 | (uint32_t)bytes[2] << 16 | (uint32_t)bytes[3] << 24;
 }
 
+/* Return the next WORDS words as a new bytes object. The former one stays intact for a rollback. */
 static PyObject *twisted(PyObject *former)
 {
     PyObject *new_words = PyBytes_FromStringAndSize(PyBytes_AS_STRING(former), WORDS * WORD_BYTES);
@@ -25,6 +35,7 @@ static PyObject *twisted(PyObject *former)
     return new_words;
 }
 
+/* Turn a word of the state into a word of output. */
 static uint32_t tempered(uint32_t word)
 {
     word ^= word >> 11;
@@ -33,7 +44,7 @@ static uint32_t tempered(uint32_t word)
     return word ^ word >> 18;
 }
 
-/* Steals the value, which may be NULL. */
+/* Set an attribute. This steals the reference to the value, which is NULL if making it has failed. */
 static int store(PyObject *attributes, PyObject *name, PyObject *new_value)
 {
     int done = new_value && PyDict_SetItem(attributes, name, new_value) == 0;
@@ -41,6 +52,7 @@ static int store(PyObject *attributes, PyObject *name, PyObject *new_value)
     return done;
 }
 
+/* Draw `count` words, and advance the generator's attributes. */
 static int draw_words(PyObject *generator, uint32_t *drawn, size_t count)
 {
     PyObject *attributes = attributes_of(generator);
@@ -59,7 +71,7 @@ static int draw_words(PyObject *generator, uint32_t *drawn, size_t count)
         }
         drawn[at] = tempered(word_at((uint8_t *)PyBytes_AS_STRING(words), position));
         position++;
-        /* Under older rules, each word counts toward the limit of changes. */
+        /* Older rules logged a change for each word, which counts toward a command's limit of changes. */
         int is_stored = at + 1 == count || (active_log && !active_log->follows_builtins);
         if (is_stored && !store(attributes, position_name, PyLong_FromSize_t(position)))
             return 0;
@@ -67,6 +79,7 @@ static int draw_words(PyObject *generator, uint32_t *drawn, size_t count)
     return 1;
 }
 
+/* Join the upper 27 bits of one word and the upper 26 of the next into the 53 bits of a float, as CPython does. */
 static PyObject *draw_float(PyObject *self, PyObject *Py_UNUSED(unused))
 {
     uint32_t words[2];
@@ -75,6 +88,7 @@ static PyObject *draw_float(PyObject *self, PyObject *Py_UNUSED(unused))
     return PyFloat_FromDouble((double)((uint64_t)(words[0] >> 5) << 26 | words[1] >> 6) * 0x1p-53);
 }
 
+/* Draw up to 32 bits. Any other argument is left to Python. */
 static PyObject *draw_bits(PyObject *self, PyObject *count)
 {
     int overflows;

@@ -1,6 +1,13 @@
-/* Marks the values that are stored without their attributes: constants, functions and those of bare_values.py.
+/* Guards the *bare* values, which have a __dict__ but are stored without it: constants, functions, and the values of
+ * bare_values.py.
  *
- * The __dict__ of such a value is watched under the number CONSTANT, so a write to it fails the command.
+ *     self.callback.calls = 1  # A snapshot stores only the function's name.
+ *
+ * A restart would lose that attribute, so the command has to fail. The __dict__ of a bare value is therefore watched
+ * under the owner number CONSTANT. The write is logged like any other, and `check_constants` (graph_commit.c) finds
+ * it in the log.
+ *
+ * This file also records which actor holds a function that a handler has made.
  */
 #include "graph.h"
 
@@ -8,9 +15,10 @@ void keep_bare(PyObject *value) { watch_dict(attributes_of(value), CONSTANT); }
 
 int is_kept_bare(PyObject *value) { return owner_number(attributes_of(value)) == CONSTANT; }
 
-/* Functions. Freeing one would not clear a number, so the note of its __dict__ holds that of its actor. */
+/* Functions. Freeing a function would not clear an owner number, so a function has none. The number of its actor is
+ * kept as the note (owners.h) of its __dict__. */
 
-/* Borrowed. NULL: the function is not kept bare. */
+/* Return a function's __dict__ if the function is kept bare, or else NULL. The result is borrowed. */
 static PyObject *watched_attributes(PyObject *function)
 {
     PyObject *dict = ((PyFunctionObject *)function)->func_dict;
@@ -31,6 +39,8 @@ int set_owner_of_function(PyObject *function, owner_id owner)
     return new_note && set_note(attributes_of(function), new_note);
 }
 
+/* Return whether a function is a lambda or was defined inside another, as `<lambda>` or `<locals>` in its name
+ * shows. */
 static int is_inner(PyObject *function)
 {
     PyObject *name = ((PyFunctionObject *)function)->func_qualname;

@@ -1,13 +1,18 @@
-/* Tells undeclared/storable/buffers.py when to adopt and to compare the bytearrays and NumPy arrays of actors.
+/* Connects transactions with ../storable/buffers.py, which makes writes to bytearrays and NumPy arrays undoable.
  *
- * A process that has stored none pays only for a look at an empty dict.
+ * Compiled code writes straight to the memory of such a *buffer*, so no write can be logged when it happens. Python
+ * keeps a copy of each stored buffer instead. This file collects the owners that a transaction has touched, and has
+ * Python compare their buffers with the copies. Each difference is then logged as a callback that restores the
+ * former bytes.
+ *
+ * A process that has stored no buffer pays only for a look at an empty dict.
  */
 #include "graph.h"
 #include "handler_calls.h"
 
-static PyObject *python; /* that module */
-static PyObject *records; /* a dict of the records of each owner that has any */
-static PyObject *touched; /* a dict whose keys are those of these owners that the transaction has touched */
+static PyObject *python; /* the module buffers.py; NULL until an app may store buffers */
+static PyObject *records; /* maps each owner that has buffers to Python's records of them */
+static PyObject *touched; /* a dict whose keys are the owners in `records` that the transaction has touched */
 
 int is_buffer(PyObject *value)
 {
@@ -15,7 +20,8 @@ int is_buffer(PyObject *value)
     return python && (class == &PyByteArray_Type || (class->tp_as_buffer && strcmp(class->tp_name, "numpy.ndarray") == 0));
 }
 
-/* The module's own lists and dicts are no state. */
+/* Call a function of buffers.py with arguments as for Py_BuildValue. The checks on a handler's calls are off
+ * meanwhile, since that module's own lists and dicts are no state. */
 static PyObject *call_python(const char *name, const char *format, ...)
 {
     va_list values;
@@ -64,7 +70,7 @@ int log_buffer_changes(struct undo_log *log)
     PyObject *new_changes = call_python("find_changes", "(O)", touched);
     PyObject *new_restore = new_changes ? PyObject_GetAttrString(python, "restore") : NULL;
     int done = new_restore != NULL;
-    log->is_unlimited++; /* the writes have happened */
+    log->is_unlimited++; /* these writes have happened already, and cannot be refused */
     for (Py_ssize_t at = 0; done && at < Py_SIZE(new_changes); at++)
         done = log_callback(log, new_restore, PyList_GET_ITEM(new_changes, at), 0);
     log->is_unlimited--;

@@ -1,16 +1,23 @@
 /* Gives each stored object a *serial*: a number that stays with it for as long as its actor holds it.
  *
- * Sets sort by serials where nothing else tells two members apart, and the tools use them as ids. Unlike the number of an
- * owner (owners.h), a serial is replicated state: it is the same on all replicas, and a serialized graph stores it.
+ *     self.players = {Player(), Player()}  # In which order does a loop give them?
  *
- * Only the instances in an actor with an open field have serials, since any other actor may be stored as a tree. Containers
- * have none. The actor's own entry is its counter, which holds the next serial. It is 0 until the actor is first numbered.
+ * Two objects may have equal attributes, and their addresses differ between replicas. Their serials tell them apart,
+ * so sets sort by serials as a last resort, and the tools use serials as ids. Unlike an owner number (owners.h), a
+ * serial is replicated state: it is the same on all replicas, and a serialized graph stores it.
  *
- * A commit numbers its new objects in the order in which it adopts them. So that order must not depend on the process:
+ * Only the instances in an actor with an undeclared field have serials, since any other actor may be stored as a
+ * tree, which has no room for them. Containers have none. The actor's own serial serves as its counter, and is the
+ * next serial to give. It is 0 until the actor is first numbered.
  *
- * - The commit also adopts what was written to dropped objects, since a reference count cannot tell the same on each replica.
- * - A replica does not log a write of the object that is already there, and a restart changes which values are one object.
- *   So the writes that bring nothing new are adopted after all others.
+ * Invariant: a commit numbers its new objects in the order in which it adopts them, and that order is the same in
+ * every process. This takes two precautions:
+ *
+ * - The commit also adopts what was written to objects that have left the state. Skipping those would rely on
+ *   reference counts, which differ between replicas.
+ * - Assigning the very object that is already there is not logged, and whether two equal values are one object may
+ *   change with a restart. So replicas may differ in such writes, and the writes that bring no new object are
+ *   adopted after all others, where they cannot affect the order.
  */
 #include "graph.h"
 
@@ -20,7 +27,8 @@ static PyObject *arrivals;
 
 /* Commits */
 
-/* A `visitproc`, whose context is the change. */
+/* Return whether a value may be, or hold, an object that the changed actor does not have yet. This is a `visitproc`,
+ * whose context is the change. */
 static int is_new_to_owner(PyObject *value, void *context)
 {
     const struct change *change = context;
@@ -56,6 +64,7 @@ int pass_serial(PyObject *object, PyObject *original)
     return arrivals && PyList_Append(arrivals, object) == 0;
 }
 
+/* Give an object its actor's next serial. It gets 0 if `actor` is NULL or is not numbered. */
 static void give_next_serial(PyObject *actor, PyObject *object)
 {
     uint64_t serial = actor ? serial_of(actor) : 0;
@@ -64,9 +73,10 @@ static void give_next_serial(PyObject *actor, PyObject *object)
         set_serial(actor, serial + 1);
 }
 
+/* Number a list of new objects, each from the counter of the actor that has adopted it. */
 static int number_listed(PyObject *objects, PyObject *const *actors, size_t count)
 {
-    struct object_map ranks = {0}; /* of the actors, by owner */
+    struct object_map ranks = {0}; /* maps each owner number to its actor's index; None fills in as the object */
     int done = 1;
     for (size_t at = 0; done && count > 1 && at < count; at++) {
         struct mapped *entry = map_object(&ranks, Py_None, owner_number(actors[at]), NULL);
@@ -94,19 +104,22 @@ int number_arrivals(int done, PyObject *const *actors, size_t count)
 
 /* Whole actors */
 
-/* A `part_visitor`. The map lists the values with an identity in the order of a breadth-first walk, with their shapes as tags. */
+/* Add a part to the map `found` if it has an identity, with its shape as the tag. The map keeps its order, and so
+ * serves as the queue of a breadth-first walk. This is a `part_visitor`. */
 static int find_part(void *found, const struct shape *location, PyObject *part, const struct part *Py_UNUSED(field))
 {
     const struct shape *shape = kind_of(part) ? NULL : shape_for(location, part);
     if (!shape || shape->kind == LEAF)
         return 1;
-    /* Such a value may have several places in one process, and a copy for each in another. */
+    /* A value without identity is entered at once, each time that it is met. Listing it would make the order depend
+     * on whether equal values are one object, which differs between processes. */
     if (!has_identity(shape))
         return visit_parts_of(shape, part, find_part, found);
     return map_object(found, part, 0, shape) != NULL;
 }
 
-/* With a counter of 0, this takes all serials away. */
+/* Number all objects of an actor in breadth-first order. With `keeps_serials`, only those without a serial get one.
+ * If the actor's counter is 0, this takes all serials away. */
 static int renumber(const struct shape *shape, PyObject *actor, int keeps_serials)
 {
     struct object_map found = {0};
