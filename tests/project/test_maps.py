@@ -71,6 +71,8 @@ def test_the_first_reading_has_about_two_thousand_lines():
     assert 1_700 <= lines_named("\n".join(steps)) <= 2_300
 
 
-@pytest.mark.parametrize("title", ["The life of a command", "The life of a web request"])
-def test_the_life_of_a_request_names_functions_that_exist(title):
-    assert lines_named(section(title))
+@pytest.mark.parametrize(
+    "subject", ["a command", "a timer", "a web request", "an undeclared object", "a release"]
+)
+def test_each_path_through_the_code_names_functions_that_exist(subject):
+    assert lines_named(section(f"The life of {subject}"))
