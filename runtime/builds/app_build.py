@@ -1,13 +1,14 @@
 """The build of an app: the names by which logs and replicas identify its code.
 
 Two replicas may work together, and a log may be replayed, if the code is the same; a hash of the
-code decides that (code_hash.py). The first release uses another name (first_build.py), which
-identifies the code to such replicas and in their logs.
+code decides that (code_hash.py). The first release of leftfold computed another name
+(first_release/first_build.py). A build that this release could run carries both names, so that its
+logs and replicas still recognize the code.
 
-The names are in the log, in each TERM_START, and in the header of each snapshot. On startup,
-entries of another build that no snapshot covers are replayed with that build's sources, which the
-log keeps (build_loader.py). In a log without them they are refused, unless the operator accepts
-them (build_check.py).
+The names are in the log, in each entry that starts a leader's term (TERM_START), and in the header
+of each snapshot. On startup, entries of another build that no snapshot covers are replayed with
+that build's sources, which the log keeps (build_loader.py). In a log without them they are refused,
+unless the operator accepts them (runtime/logic/build_check.py).
 """
 
 import json
@@ -22,17 +23,22 @@ from .load_app import settings_of
 
 
 def build_of(app: App, module: str | None = None, code: Code | None = None) -> Build:
-    """The build of an app. `module` is the module of the `App` object, if its code is part of the
-    build. Afterwards `code` holds the modules that were hashed, if any."""
+    """Return the build of an app: its names, and what a leader must do to activate it. `module` is
+    the module of the `App` object, if its code is part of the build. Afterwards `code` holds the
+    modules that were hashed, if any."""
     build = _build_by_name(app, module, code or Code())
     has_conversions = app.has_upcasters or app.migrations or app.stray_migrations()
     has_objects = any(actor.graph_codec.is_always for actor in app.actor_types.values())
+    # To *screen* a build is to look for mistakes in such code before the build is proposed.
     if has_conversions or has_objects or app.has_computed_fields:
         build = build.with_screening()
+    # An app that uses `context.secure_rng` needs the leader to log a random key.
     return build.with_entropy() if app.needs_entropy else build
 
 
 def _build_by_name(app: App, module: str | None, code: Code) -> Build:
+    """Return a build that has only its names. The name is the one that the App gives, or else the
+    hash of its code. If the app has settings, it is a hash of both."""
     settings = settings_of(app).values
     named = None if app.build is None else app.build + fix_numbers(app)
     if settings:  # The same code answers differently with other settings.

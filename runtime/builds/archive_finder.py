@@ -30,6 +30,7 @@ from .libraries import PYTHON
 from .source_archive import DecimalContext, SourceArchive
 
 USES_FILES = re.compile(r"__file__|__path__|__spec__|importlib|pkgutil")
+"""Matches a source that may look for files next to itself."""
 MOVED_MODULES = {
     "leftfold.actors.build_record": "leftfold.actors.protocol.build_record",
     "leftfold.actors.default_values": "leftfold.actors.fields.default_values",
@@ -56,6 +57,7 @@ import {0} as _current
 from {0} import *
 __getattr__ = _current.__getattribute__
 """
+"""The source of a module in MOVED_MODULES, which passes every name on to the module's successor."""
 
 
 @define(eq=False)
@@ -65,15 +67,18 @@ class ArchiveFinder(MetaPathFinder, InspectLoader):
     build: Build
     archive: SourceArchive
     directory: Path
-    """Where the offered application was imported from."""
+    """The directory of the *offered* app, which is the one that this process was started with."""
     rules: int = NEWEST
     """The cluster version with which the log names the build."""
     root: Path | None = field(default=None, init=False)
     """The build's own directory, if it has one."""
     imported: set[str] = field(factory=set[str], init=False)
+    """The names of the modules that this finder has provided. They are removed from `sys.modules`
+    when another build is loaded."""
     context: decimal.Context = field(factory=lambda: DecimalContext().make(), init=False)
     """The `decimal` context in which the modules are imported and run."""
     django: DjangoState = field(factory=DjangoState, init=False)
+    """The build's Django settings and models, which are kept here while another build is loaded."""
 
     @property
     def uses_files(self) -> bool:
@@ -86,7 +91,8 @@ class ArchiveFinder(MetaPathFinder, InspectLoader):
         return bool(self.archive.extras.files) or any(map(USES_FILES.search, own))
 
     def write(self, parent: Path, current_files: Mapping[str, Path]) -> None:
-        """Make the build's directory within `parent`, which is empty. Raises OSError."""
+        """Make the build's directory within `parent`, which is empty. It gets the archive's modules
+        and data files, and links to the `current_files` that the archive lacks. Raises OSError."""
         root = parent / self._label
         contents = {
             self._file(name): module.text.encode() for name, module in self.archive.modules.items()
@@ -130,6 +136,7 @@ class ArchiveFinder(MetaPathFinder, InspectLoader):
         return "build-" + re.sub(r"[^\w.+-]", "_", str(self.build))[:100]
 
     def _file(self, name: str) -> str:
+        """Return the path of a module's file, relative to the build's directory."""
         module = self.archive.modules.get(name)
         is_package = module is None or module.is_package
         return f"{name.replace('.', '/')}{'/__init__' if is_package else ''}.py"

@@ -1,9 +1,9 @@
 """Loads the application of a *build*, one version of its code, that the log names.
 
-Logic is started with one build of the application, which this replica *offers*; the log says which
-build is *active*. Where these differ, the modules of the active build are imported from the sources
-that the log keeps (source_archive.py). The same happens for the same code, if its classes had
-another meaning under the log's cluster version.
+The logic process is started with one build of the application, which this replica *offers*; the log
+says which build is *active*. Where these differ, the modules of the active build are imported from
+the sources that the log keeps (source_archive.py). The same happens for the same code, if its
+classes had another meaning under the log's cluster version.
 
 Both builds have modules of the same names. `sys.modules` holds only the modules of the build that
 was loaded last, so that an `import` inside a handler finds its own build's modules. Each build has
@@ -69,6 +69,8 @@ class BuildLoader:
     _finder: ArchiveFinder | None = field(default=None, init=False)
     """Finds the modules of the build that is loaded instead of the offered one."""
     _loaded: ImportedBuild | None = field(default=None, init=False)
+    """The build from the log whose modules are now in `sys.modules`; None if the offered build's
+    are."""
     _last: ImportedBuild | None = field(default=None, init=False)
     """The build that was loaded before. If the next build cannot read the state, this one continues
     with the same modules, since its handlers may import classes from them."""
@@ -93,6 +95,7 @@ class BuildLoader:
     """The source text that tracebacks show for the offered code. If the log has recorded another
     text, the sources from the log run instead."""
     _django: DjangoState = field(factory=DjangoState, init=False)
+    """The offered build's Django settings and models, while another build is loaded."""
     _unkept_reads: list[Path] = field(factory=list[Path], init=False)
     """The files that the last import read, but that the log does not keep."""
 
@@ -109,7 +112,7 @@ class BuildLoader:
         tried: bool = True,
         last_trial: Path | None = None,
     ) -> BuildLoader:
-        """A loader that offers this App, which was loaded by this name.
+        """Create a loader that offers this App, which was loaded by this name.
 
         If `tried` is set, a child process first loads the App from its packed sources as a trial. A
         failure then shows now, and not later when a replay depends on these sources. The file
@@ -149,7 +152,8 @@ class BuildLoader:
         return self.local_files.wanted | self.local_files.others
 
     def _try(self, build: Build, archive: SourceArchive) -> str:
-        """Why the App in the archive differs from the offered one; empty if it does not."""
+        """Import the App from its archive, and return why it differs from the offered one, or "" if
+        it does not."""
         try:
             reimported = self._import(build, archive)
         except ImportError as error:
@@ -173,7 +177,8 @@ class BuildLoader:
         return changes_since(SourceArchive.unpack(record.sources).extras.libraries)
 
     def load(self, record: BuildRecord) -> App:
-        """The App of a build. Raises OperatorError if it cannot be loaded here."""
+        """Return the App of a build, and make its modules the ones that `import` finds. Raises
+        OperatorError if it cannot be loaded here."""
         build = Build.read(record.names)
         if record.rules > NEWEST:
             raise OperatorError(
@@ -185,6 +190,8 @@ class BuildLoader:
             return self._load_without_sources(build)
         archive = SourceArchive.unpack(record.sources)
         version = min(record.rules, archive.extras.written_for)
+        # Importing is the last resort. First try the loaded build, the offered one, and the one
+        # that was loaded before.
         if self._loaded is not None and self._loaded.can_run(build, archive, version):
             return self._loaded.app
         last = self._last
@@ -197,6 +204,7 @@ class BuildLoader:
             _restore_modules(last.modules)
             self._loaded = last
             return last.app
+        # `_unload` has just displaced `last`, so nothing can return to that build any more.
         if last is not None and last is not self._last:
             passed, last = last.classes, None
             free_build(passed)
@@ -217,12 +225,17 @@ class BuildLoader:
         return app
 
     def _load_without_sources(self, build: Build) -> App:
+        """Return the App for a build whose sources the log lacks: the loaded one if that can run
+        the build, and otherwise the offered one."""
         if self._loaded is not None and self._loaded.build.can_run(build):
             return self._loaded.app
         self._unload()
         return self.app
 
     def _offered_can_run(self, logged: Build, archive: SourceArchive, version: int) -> bool:
+        """Return whether the offered build can stand in for a logged one. It needs the same code
+        and data files, the same text in tracebacks, and classes that mean the same under the log's
+        cluster version."""
         return (
             _has_code_and_data(Build.read(self.offered.names), logged, archive)
             and archive.tracebacks in ({}, self._tracebacks)
@@ -264,9 +277,10 @@ class BuildLoader:
     def _import_logged(self, build: Build, archive: SourceArchive, rules: int) -> App:
         """Import an App from the log. Raises ImportError.
 
-        Up to 0.12.0, a build took in the library of every base class. If those sources no longer work
-        with what is installed, the installed library replaces them, unless it has fields or handlers.
-        A package that is installed from a working tree (`pip install -e`) is the app's own code.
+        Up to 0.12.0, a build included the sources of every library from which the app inherited a
+        class. If those sources no longer work with what is installed, the installed library
+        replaces them, unless it gives the app fields or handlers. A package that is installed from
+        a working tree (`pip install -e`) is the app's own code.
         """
         try:
             return self._import(build, archive, rules)
@@ -301,6 +315,8 @@ class BuildLoader:
         resolve_annotations(app, finder.imported)
         if archive.extras.decimal is not None:
             setcontext(archive.extras.decimal.make())
+        # Note the files that did not come from the log: those outside of the build's directory,
+        # except the files of libraries, and those for which that directory has only a link.
         self._unkept_reads = []
         for path in read:
             name = None if finder.root is None else name_within(finder.root, path)
@@ -419,6 +435,8 @@ def _unless_passed(trial: Callable[[], str], inputs: bytes, note: Path | None) -
 
 
 def _has_code_and_data(build: Build, logged: Build, archive: SourceArchive) -> bool:
+    """Return whether `build` has the code of the logged build, and also its data files if the log
+    lists them."""
     return build.can_run(logged) and (build.data == logged.data or not _names_all_data(archive))
 
 

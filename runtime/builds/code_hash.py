@@ -53,7 +53,9 @@ from .library_bases import (
 
 DIGEST_BYTES = 8
 SOURCES_MAX = 5_000
+"""The most modules that an app may have."""
 OWN = __name__.partition(".")[0]
+"""The name of leftfold's own top-level package."""
 SHIPPED = {
     f"{OWN}.actors.{app}": number
     for app, number in (
@@ -193,7 +195,8 @@ class ImportRoot:
     app."""
 
     def find(self, name: str) -> Path | None:
-        """The file of a module, if it is in this directory."""
+        """Return the file of a module if it is in this directory, or else None. pydantic and its
+        helpers are never found, since no build may contain them (library_bases.py)."""
         if self.package and not f"{name}.".startswith(f"{self.package}."):
             return None
         if package_of(name) in PYDANTIC:
@@ -208,8 +211,9 @@ class ImportRoot:
 
 
 def _root_of(name: str, file: Path) -> ImportRoot:
-    """The directory from which a module was imported, if the modules there belong to the app; else
-    the directory of its package alone."""
+    """Return the directory in which to look for the app's other modules, given one of them. That is
+    the directory from which the module was imported. If the module is installed, or its path does
+    not match its name, it is only the directory of its top-level package."""
     module = file.parent if file.name == "__init__.py" else file.with_suffix("")
     parts = name.split(".")
     if module.parts[-len(parts) :] == tuple(parts) and INSTALLED.isdisjoint(file.parts):
@@ -264,7 +268,9 @@ class Code:
     other_imports: dict[str, Place] = field(factory=dict[str, Place], init=False)
     """The first line of each import that `words` has not followed, by its top-level name."""
     _declared: list[ImportRoot] = field(factory=list[ImportRoot], init=False)
+    """The directories of the packages in `App(packages=...)`."""
     _numbers: dict[Path, int] = field(factory=dict[Path, int], init=False)
+    """The number of each module by its file, which is its position in `sources`, counted from 1."""
 
     def add_loaded(self, module: ModuleType) -> None:
         """Add a module that was imported."""
@@ -346,9 +352,10 @@ class Code:
         self.has_schedules |= _is_schedule(node)
 
     def _imported(self, source: AppModule, run: Iterator[Any]) -> Iterator[str]:
-        """The names that adjacent imports bind, in alphabetical order, each with what it refers
-        to."""
-        bound: list[tuple[str, str, str, int]] = []
+        """Yield a word for each name that a run of adjacent imports binds, with what the name
+        refers to. The names are sorted, so that the order of the imports does not change the
+        hash."""
+        bound: list[tuple[str, str, str, int]] = []  # name, module, member of the module, line
         for statement in run:
             origin = ""
             if isinstance(statement, ast.ImportFrom):
@@ -363,7 +370,9 @@ class Code:
             yield f"{name} = {self._target(source, origin, member, line)}"
 
     def _target(self, source: AppModule, origin: str, name: str, line: int) -> str:
-        """What an import refers to: `name` in the module `origin`, or the whole module."""
+        """Describe what an import refers to: `name` in the module `origin`, or the whole module if
+        `name` is empty. A module of the app is described by its number, which adds it to `sources`
+        if it is new."""
         module = self._find(source, f"{origin}.{name}") if name else None
         if module is not None:
             return f"module {self._number(module)}"
@@ -379,6 +388,8 @@ class Code:
 
 
 def _is_schedule(node: ast.AST) -> bool:
+    """Return whether the node is `context.schedule` or `ctx.schedule`, perhaps as an attribute of
+    something else."""
     if not isinstance(node, ast.Attribute) or node.attr != "schedule":
         return False
     return getattr(node.value, "id", getattr(node.value, "attr", "")) in ("context", "ctx")

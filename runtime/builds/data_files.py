@@ -7,7 +7,8 @@ A data file is one of these, if it is stored with the app's modules:
     or, next to a module in a package, its suffix alone, as in f"{country}.json"
 
 Anyone who can read the log or a backup can read these files. So hidden files, and those whose names
-suggest a secret, are never kept. Nor is a file that a tracker's variable names, such as its key.
+suggest a secret, are never kept. Nor is a file that an error tracker's environment variable names,
+such as its key.
 """
 
 import ast
@@ -58,8 +59,12 @@ PRIVATE = re.compile(
     r"(^|/)\.|secret|credential|passw|token|\.(key|pem|p12|env)$|(^|/)leftfold[^/]*\.toml$",
     re.IGNORECASE,
 )
+"""Matches the files that are never kept: hidden ones, likely secrets, and leftfold's own
+configuration."""
 FOLDER_FILES_MAX = 1_000
+"""The most files that are taken from a folder that the code names."""
 WORD_MAX = 255
+"""A longer string in the code is not taken for a path."""
 
 
 @frozen
@@ -100,15 +105,19 @@ def files_read(substitute: Callable[[Path], Path | None] = lambda _: None) -> Ge
 
 
 def find_data_files(sources: list[AppModule], directory: Path, read: Iterable[Path]) -> DataFiles:
-    """The files of an app with these modules, which was started in `directory` and has `read` these
-    files."""
+    """Find the files of an app with these modules, which was started in `directory` and has `read`
+    these files while it was imported."""
+    # Collect the folders of the modules and of the packages above them, by their names in the
+    # build. The name "" is the folder from which the modules are imported.
     folders = {"/".join(source.package): source.file.parent for source in sources}
     for source in sources:
         for up in range(1, len(source.package) + (not source.root.package)):
             folders.setdefault("/".join(source.package[:-up]), source.file.parents[up])
+    # The files in site-packages itself do not belong to the app.
     if "" in folders and not INSTALLED.isdisjoint(folders[""].parts):
         del folders[""]
     words = {word for source in sources for word in _words(source.file)}
+    # First take the files that were read at import.
     wanted: dict[str, Path] = {}
     for path in read:
         for prefix, folder in (*folders.items(), ("", directory)):
@@ -116,6 +125,7 @@ def find_data_files(sources: list[AppModule], directory: Path, read: Iterable[Pa
             if name is not None and INSTALLED.isdisjoint(name.split("/")):
                 wanted.setdefault(f"{prefix}/{name}".lstrip("/"), path)
                 break
+    # Then take the files and folders that a string in the code names.
     others: dict[str, Path] = {}
     for prefix, folder in sorted(folders.items()):
         for path in _entries(folder):
@@ -133,13 +143,15 @@ def find_data_files(sources: list[AppModule], directory: Path, read: Iterable[Pa
         for name, path in (wanted | others).items()
         if path.suffix not in CODE_SUFFIXES and os.path.isfile(path)
     }
-    of_trackers = {
+    tracker_files = {
         os.path.realpath(value) for name, value in os.environ.items() if is_for_trackers(name)
     }
     kept = {
         name: path
         for name, path in files.items()
-        if name in wanted and not PRIVATE.search(name) and os.path.realpath(path) not in of_trackers
+        if name in wanted
+        and not PRIVATE.search(name)
+        and os.path.realpath(path) not in tracker_files
     }
     unkept = {name: path for name, path in files.items() if name not in kept}
     return DataFiles(kept, unkept, {source.name: source.file for source in sources})
@@ -161,7 +173,8 @@ def _entries(folder: Path) -> list[Path]:
 
 
 def _files_under(name: str, folder: Path) -> Iterator[tuple[str, Path]]:
-    """The files with one of SUFFIXES in a folder, at any depth. A replica's directory has none."""
+    """Yield the files with one of SUFFIXES in a folder, at any depth, each with its name in the
+    build. The directories of replicas, clusters and virtual environments are skipped."""
     entries = _entries(folder)
     is_foreign = any(path.name in (IDENTITY_NAME, "cluster.json", "pyvenv.cfg") for path in entries)
     for path in () if is_foreign or folder.name in INSTALLED else entries:

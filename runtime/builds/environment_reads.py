@@ -1,7 +1,7 @@
 """Finds the environment variables that an app's own modules read while they are imported.
 
-Logic does not inherit them, so the app's author is warned. Reads by libraries, and later reads by
-handlers, are not detected.
+A replica's logic process does not inherit them, so the app's author is warned. Reads by libraries,
+and later reads by handlers, are not detected.
 """
 
 import os
@@ -16,6 +16,7 @@ from .code_hash import OWN
 from .library_bases import INSTALLED
 
 WRAPPERS = ("Mapping.get", "Mapping.__contains__", "getenv")
+"""The functions through which code reads `os.environ`. Their caller counts as the reader."""
 
 
 @contextmanager

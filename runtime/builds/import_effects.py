@@ -28,13 +28,15 @@ from ...shm import die_with_parent
 
 DJANGO_VARIABLE = "DJANGO_SETTINGS_MODULE"
 CHILD_S = 60.0
+"""How long `in_child` waits for its child."""
 REASON_BYTES_MAX = 4_000
 _LOGGER_FIELDS = ("handlers", "filters", "level", "disabled", "propagate")
 
 
 @contextmanager
 def contained() -> Generator[None]:
-    """Wraps the import of a module from the log, and discards what it logs."""
+    """Contain the side effects of importing a module from the log: discard what it logs, undo its
+    changes to the loggers, and let it register metrics that already exist."""
     _share_metrics()
     root = logging.root
     loggers = [
@@ -116,6 +118,8 @@ class DjangoState:
 
 
 def _new_registry(before: dict[str, Any], own: Collection[str]) -> dict[str, Any]:
+    """Return the attributes of a Django registry that has not been set up, but keeps the models
+    that were defined outside of the modules in `own`."""
     models = defaultdict[str, dict[str, type]](dict)
     for label, named in before["all_models"].items():
         models[label] = {name: cls for name, cls in named.items() if cls.__module__ not in own}
@@ -151,6 +155,8 @@ def in_child(trial: Callable[[], str], bytes_max: int = REASON_BYTES_MAX) -> str
             os.close(writing)
         waiting = select.poll()
         waiting.register(pipe, select.POLLIN)
+        # The child writes a dot before its reason, so no output at all means that it has died. A
+        # timeout counts as a dot without a reason.
         output = pipe.read(1 + bytes_max) if waiting.poll(CHILD_S * 1e3) else b"."
     os.kill(pid, signal.SIGKILL)
     os.waitpid(pid, 0)

@@ -17,7 +17,9 @@ from .code_hash import OWN
 from .library_bases import INSTALLED
 
 PYTHON = "Python"
+"""The key under which Python's own version is recorded among those of the libraries."""
 ZONE_FILES = "the time zone database of ZoneInfo"
+"""The key for the release of the time zone rules. Messages show it as it is."""
 CHANGES_NAMED_MAX = 10
 
 
@@ -26,6 +28,7 @@ def versions_of(modules: Collection[str]) -> dict[str, str]:
     installed = _installed()
     wanted = set(modules) - sys.stdlib_module_names - {OWN}
     names = {name for module in wanted if (name := _normalized(module)) in installed}
+    # A module may be named differently from its distribution, as `yaml` is from PyYAML.
     others = {
         module
         for module in wanted
@@ -104,6 +107,8 @@ def _installed() -> dict[str, tuple[str, Path]]:
 
 
 def _modules_in(folder: Path) -> set[str]:
+    """Return the top-level modules that the distribution with this `*.dist-info` folder
+    provides."""
     with suppress(OSError):
         return set((folder / "top_level.txt").read_text(errors="replace").split())
     with suppress(OSError):

@@ -124,6 +124,7 @@ def _check_not_shadowed(name: str, module: object, directory: Path) -> None:
 
 
 def _correction(name: str) -> str:
+    """Suggest how to write a name that is not `module:attribute`."""
     if name.endswith(".py"):
         return f"write {name.removesuffix('.py').replace('/', '.')}:app"
     return f"write module:attribute, {EXAMPLE}"
@@ -164,7 +165,8 @@ def load_module(name: str, directory: Path = Path("."), failure_hint: str = "") 
             "the directory that holds it, or correct its name."
         ) from None
     except Refused as error:
-        # Remove the modules, as if their imports had failed.
+        # Remove the requested module, and each whose file the error names, as if their imports had
+        # failed.
         for known, module in list(sys.modules.items()):
             if known == name or f"({getattr(module, '__dict__', {}).get('__file__')}:" in str(
                 error

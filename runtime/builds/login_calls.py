@@ -1,7 +1,8 @@
 """Warns when a release adds or changes a method that the web server's caller function calls.
 
-That function is no part of the build. A replica's web server runs the new one from its restart on, while
-the old build stays active until the last replica has restarted. So the two need separate releases.
+The *caller function* is the app's login: it tells the web server who has sent a request. It is not
+part of the build. A replica's web server runs the new one from its restart on, while the old build
+stays active until the last replica has restarted. So the two need separate releases.
 
 It reads the function's source, and imports nothing, since a login may need secrets. It follows names
 through the project's own modules, so it misses a call whose name is computed. None of this is replicated.
@@ -76,6 +77,8 @@ def _reply_layouts(message: Schema, schema: Schema) -> list[object]:
 
 
 def _routes_called_by(caller: str, app: App) -> list[Route]:
+    """Return the commands and queries whose names the caller function mentions, directly or through
+    the globals that it uses."""
     routes = [each for each in (app.commands | app.queries).values() if not each.method.internal]
     module, _, function = caller.partition(":")
     mentions = _mentions_in(module)

@@ -42,12 +42,19 @@ builds."""
 FILE_BYTES_MAX = 4 * 1024 * 1024
 """A larger data file is not even tried."""
 IMPORT = re.compile(r"^\s*(?:lazy\s+)?(?:import|from)\s+(\w+)", re.MULTILINE)
+"""Finds the top-level name of each imported module, so that the versions of libraries can be
+recorded."""
 SCHEDULES = re.compile(r"\.\s*schedule\b")
+"""Matches code that may call `context.schedule`. Its archive then records the time zone rules of
+schedules."""
 USES_ZONES = re.compile(r"\b(?:zoneinfo|ZoneInfo|django|pendulum|Hours)\b")
+"""Matches code that may use `ZoneInfo`. Its archive then holds the time zone files."""
 SHOWS_PATHS = re.compile(
     r"\b(?:format_(?:exc|exception|tb|stack)|extract_(?:tb|stack)|print_(?:exc|exception|tb|stack)"
     r"\(.*file=|TracebackException|co_filename|getframeinfo|inspect\.stack)\b"
 )
+"""Matches code that may turn a traceback into text. Its archive then records the paths of its
+files, so that a replay gives the same text."""
 
 
 @frozen
@@ -85,6 +92,8 @@ class Extras(Environment):
     files: dict[str, bytes] = field(factory=dict[str, bytes])
     """The build's data files (data_files.py)."""
     decimal: DecimalContext | None = None
+    """The `decimal` context after the app's import; None if the release that packed the sources did
+    not record it."""
     paths: dict[str, str] = field(factory=dict[str, str])
     """The file of each module, if the code may show that in a traceback."""
     written_for: int = 15
@@ -172,6 +181,8 @@ class SourceArchive:
                 content = path.read_bytes() if path.stat().st_size <= FILE_BYTES_MAX else None
             except OSError:
                 content = None
+            # The size allows for the name twice, since an `__init__.py` may be added below, and for
+            # the overhead of the encoding.
             if content is None or (size := 2 * len(name) + 64 + len(zlib.compress(content))) > room:
                 omitted.append(name)
                 continue

@@ -1,6 +1,7 @@
-"""Mistakes that only an app's source files show, for the two checks and for a starting replica.
+"""Finds the mistakes that only an app's source files show. `leftfold schema --check`,  `leftfold
+upgrade --check` and a starting replica report them.
 
-It imports nothing, and none of its findings is replicated.
+It imports none of those files, and none of its findings is replicated.
 """
 
 import ast
@@ -179,6 +180,8 @@ def _statements_if_marked(file: Path) -> list[ast.stmt]:
 
 
 def _files_near(sources: list[AppModule]) -> Iterator[Path]:
+    """Return the Python files in the app's packages and beside its top-level modules, except
+    tests."""
     sources = [each for each in sources if each.name.partition(".")[0] != OWN]
     flat = {each.file.parent for each in sources if not (each.package or each.root.package)}
     files = [file for folder in flat for file in folder.glob("*.py")]

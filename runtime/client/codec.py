@@ -86,12 +86,14 @@ several objects."""
 
 
 class Reader(NamedTuple):
-    """How C decodes the messages of one class (request.c). It leaves a body to Python if that has
-    another version or a name outside the outline, or if its decoder fails."""
+    """How request.c decodes the messages of one class. C leaves a body to Python if it has another
+    version or an unknown field, or if `decode` fails."""
 
     version: int
     decode: _native.MessageCodec | Callable[[bytes], Any]
     is_boxed: bool = False
+    """Whether the message only wraps a reply of another type, such as an int, in its field
+    `value`."""
     outline: object = None
     """The names that the message may contain (field_names.py). A MessageCodec needs no outline,
     since it declines an unknown field."""
@@ -101,6 +103,7 @@ Readers: TypeAlias = dict[int | None, Reader | None]
 """The reader for each message id. A reader of None decodes as None, and the key None stands for all
 other ids."""
 LEFT_TO_PYTHON = Reader(-1, bytes)
+"""A reader whose version matches no message, so that C leaves each one to Python."""
 
 
 @frozen
@@ -141,7 +144,7 @@ class Call:
     """The class that request.c calls with the reason of a rejection that has no details."""
 
     def request(self, is_query: bool) -> Request:
-        """A request with exactly these bytes."""
+        """Create a request with exactly these bytes."""
         request = Request(self.message_id, self.key, self.body, None, self.version, "", is_query)
         request.call = self
         return request
@@ -157,11 +160,11 @@ class Call:
         return self.decode(reply)
 
     def outcome(self, reply: frames.Reply | frames.Answer | bytes) -> Any:
-        """`result`, for a reply in either of the forms in which a request stores it."""
+        """Return or raise as `result` does, for a reply that is either a frame or its bytes."""
         return self.result(frame_of(reply))
 
     def decode(self, reply: frames.Reply | frames.Answer) -> Any:
-        """The reply object."""
+        """Decode a successful reply. Raises Unreadable."""
         decoders = _reply_decoders(self.message)
         decode = decoders.get(reply.message_id, decoders.get(None) if reply.message_id else None)
         try:
@@ -183,21 +186,22 @@ class Call:
 
 
 def frame_of(reply: frames.Reply | frames.Answer | bytes) -> frames.Reply | frames.Answer:
-    """The frame of `Request.reply`."""
+    """Return `Request.reply` as a frame. C stores only the frame's bytes there."""
     frame = frames.decode(reply) if isinstance(reply, bytes) else reply
     assert isinstance(frame, frames.Reply | frames.Answer)
     return frame
 
 
 def position_of(query: Request, cluster_id: bytes) -> ClusterPosition:
-    """The log position that the answer to a query reflects."""
+    """Return the log position that the answer to a query reflects."""
     answer = frame_of(query.reply)
     assert isinstance(answer, frames.Answer)
     return position_in(cluster_id, answer.position)
 
 
 class Route(NamedTuple):
-    """How C encodes the messages of one class and decodes their replies (request.c)."""
+    """All that C needs to encode the messages of one class (request_encoding.c), and to decode
+    their replies (request.c). C reads the fields by position."""
 
     key_class: type
     message_id: int
@@ -218,7 +222,7 @@ class Route(NamedTuple):
 
 
 def add_route(routes: dict[type, Route], key: Any, encoded: Call, name: str = "") -> None:
-    """Let C encode the next calls like this one."""
+    """Cache a route, so that C can encode later calls with this message class and type of key."""
     cls = encoded.message
     if len(routes) >= ROUTES_MAX:
         routes.clear()
@@ -242,6 +246,8 @@ def add_route(routes: dict[type, Route], key: Any, encoded: Call, name: str = ""
 
 
 def _key_encoder(cls: type, key: Any) -> Callable[[Any], bytes] | None:
+    """Return the function that encodes keys like this one, or None if C needs none or must leave
+    them to Python."""
     if type(key) is UUID:
         return attrgetter("bytes")
     if isinstance(key, tuple | Enum) and isinstance(key_as_sent(cls, key), str):
@@ -333,7 +339,7 @@ def _encoded_call(key: Key, message: Command[Any]) -> Call:
 
 @lru_cache(maxsize=4096)
 def _id_and_version(cls: type) -> tuple[int, int]:
-    """The id and version of a message class; TypeError if it cannot be sent."""
+    """Return the id and the version of a message class. Raises TypeError if it cannot be sent."""
     if _native.Method in cls.__mro__:
         raise TypeError("call the method to build its message, as in Account.deposit(100)")
     if not is_message(cls):
@@ -378,7 +384,7 @@ def _reply_decoders(message: type) -> dict[int | None, Any]:
 
 @lru_cache(maxsize=4096)
 def _reply_readers(message: type) -> Readers:
-    return {0: None, **_readers(reply_types(message))}
+    return {0: None, **_readers(reply_types(message))}  # A reply of None has the id 0.
 
 
 def _readers(classes: Iterable[type]) -> Readers:
@@ -430,7 +436,8 @@ def _keeping_decoder(cls: type) -> Callable[[bytes], Any]:
 
 
 def _decoder(cls: type) -> Callable[[int, bytes], Any]:
-    """Decodes any version of the class, upcast to the current one."""
+    """Return a function that decodes any version of the class, and upcasts it to the current
+    one."""
     versions = message_versions(cls)
     decode = _keeping_decoder(cls)
     unwraps = is_boxed(cls)
@@ -505,6 +512,7 @@ class EventFilter:
     names: list[str] = field(factory=list[str], kw_only=True, repr=False)
     """The names whose ids only the cluster knows."""
     actor_name: str = field(default="", kw_only=True, repr=False)
+    """The name of the actor class, if only the cluster knows its id."""
 
     @classmethod
     def of(
@@ -522,6 +530,7 @@ class EventFilter:
         for emitted in classes:
             if not is_message(emitted):
                 raise TypeError(f"{emitted!r} is not a message; decorate it with @message(id=...)")
+            # A plain actor, which has names, may emit any event class of its app.
             may_be_borrowed = declared and declared.names and is_event(emitted)
             if declared and emitted not in declared.emits and not may_be_borrowed:
                 raise TypeError(f"{actor!r} does not emit {emitted.__qualname__}: see its `emits=`")
@@ -555,7 +564,8 @@ class EventFilter:
         return wanted
 
     def take_ids(self, ids: Mapping[str, int]) -> int:
-        """Decode events by these ids of `names`. Returns the id of the actor type."""
+        """Prepare the decoders, given the ids that the cluster has assigned to `names`. Returns the
+        id of the actor type."""
         self.decoders.clear()
         self.readers.clear()
         for cls in self.classes:
@@ -572,7 +582,7 @@ class EventFilter:
     def events(
         self, received: Iterable[frames.EventFrame], cluster_id: bytes = frames.ANY_CLUSTER
     ) -> Iterator[Event[Any]]:
-        """The event objects of the frames that match the filter."""
+        """Decode the frames that match the filter."""
         return chain.from_iterable(self._chunks(iter(received), cluster_id))
 
     def _chunks(
@@ -600,7 +610,7 @@ class EventFilter:
                 yield self.event(item, cluster_id)
 
     def event(self, frame: frames.EventFrame, cluster_id: bytes = frames.ANY_CLUSTER) -> Event[Any]:
-        """The event object of a frame."""
+        """Decode one frame. Raises Unreadable, with the position after which to subscribe again."""
         position = position_in(cluster_id, frame.position)
         decode = self.decoders.get(frame.message_id)
         try:

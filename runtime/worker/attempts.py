@@ -4,7 +4,8 @@
        │                           │                      │
        └───────────────────────────┴──the function ends───┴──► reporting
 
-An attempt in the second process (trials.py) is *delegated* throughout: that process has its own record.
+An effect that may have killed its workers is tried in a second process (trials.py). Such an attempt
+is *delegated* throughout, since that process keeps its own record.
 """
 
 import asyncio

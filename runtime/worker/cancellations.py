@@ -1,6 +1,7 @@
 """Tells running attempts that their effects were cancelled.
 
-It asks with a query, and only while attempts are running, so it writes nothing to the log.
+An *attempt* is one call of an effect's function. The worker asks the cluster with a query, and only
+while attempts are running, so it writes nothing to the log.
 """
 
 import asyncio

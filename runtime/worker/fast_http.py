@@ -6,7 +6,8 @@ route. Whatever is unusual stays with httpx's own: a proxy that speaks TLS or SO
 that the two might frame or judge differently. Both are needed: httpx takes over ten times the CPU
 time at 100 requests at once, and aiohttp has no SOCKS.
 
-Each response is copied into the current transcript (transcripts.py). No error quotes a URL or a header.
+The bytes of each response are copied into a *transcript*, so that its status counts even if the
+rest cannot be parsed (transcripts.py). No error quotes a URL or a header.
 """
 
 import asyncio
@@ -65,22 +66,22 @@ class FastClient(PlainClient):
         self._cookies = _NoCookies()
 
     def _init_transport(self, *arguments: Any, **options: Any) -> httpx.AsyncBaseTransport:
-        usual = super()._init_transport(*arguments, **options)
-        return _Transport(usual, self._tls, destinations=self._destinations)
+        httpx_transport = super()._init_transport(*arguments, **options)
+        return _Transport(httpx_transport, self._tls, destinations=self._destinations)
 
     def _route_through(
         self, proxy: httpx.Proxy, *arguments: Any, **options: Any
     ) -> httpx.AsyncBaseTransport:
-        usual = super()._route_through(proxy, *arguments, **options)
+        httpx_transport = super()._route_through(proxy, *arguments, **options)
         if proxy.url.scheme != "http" or not "".join(proxy.auth or ()).isascii():
-            return usual
+            return httpx_transport
         url = _without_credentials(proxy.url)
         if proxy.auth is not None:
             user, password = proxy.auth
             if not user or ":" in user:
-                return usual
+                return httpx_transport
             url = url.with_user(user).with_password(password)
-        return _Transport(usual, self._tls, url)
+        return _Transport(httpx_transport, self._tls, url)
 
     @cached_property
     def _tls(self) -> ssl.SSLContext:
@@ -91,17 +92,19 @@ class FastClient(PlainClient):
 class _Transport(httpx.AsyncBaseTransport):
     """One route: through this proxy, or direct to these destinations."""
 
-    usual: httpx.AsyncBaseTransport
+    httpx_transport: httpx.AsyncBaseTransport
+    """Takes the same route, for the requests that are not plain."""
     tls: ssl.SSLContext
     proxy: URL | None = None
     destinations: Destinations | None = None
     _session: aiohttp.ClientSession | None = field(default=None, init=False)
     _kept_hosts: set[bytes] = field(factory=set[bytes], init=False)
+    """The hosts whose connections are kept alive. The set is emptied every KEEP_ALIVE_S."""
     _kept_since_s: float = field(default=0.0, init=False)
 
     async def handle_async_request(self, request: httpx.Request) -> httpx.Response:
         if not _is_plain(request):
-            return await self.usual.handle_async_request(request)
+            return await self.httpx_transport.handle_async_request(request)
         headers = [(name.decode(), value.decode()) for name, value in request.headers.raw]
         if not self._keeps_connection(request.url.netloc):
             headers.append(("Connection", "close"))
@@ -123,7 +126,7 @@ class _Transport(httpx.AsyncBaseTransport):
     async def aclose(self) -> None:
         if self._session is not None:
             await self._session.close()
-        await self.usual.aclose()
+        await self.httpx_transport.aclose()
 
     def _new_session(self) -> aiohttp.ClientSession:
         return aiohttp.ClientSession(
@@ -139,6 +142,8 @@ class _Transport(httpx.AsyncBaseTransport):
         )
 
     def _keeps_connection(self, host: bytes) -> bool:
+        """Return whether the connection to this host may stay open after the request, and count the
+        host if so."""
         if (now_s := time.monotonic()) > self._kept_since_s + KEEP_ALIVE_S:
             self._kept_hosts, self._kept_since_s = set(), now_s
         if len(self._kept_hosts) < KEPT_HOSTS_MAX:
@@ -239,6 +244,8 @@ def _without_credentials(url: httpx.URL) -> URL:
 
 
 def _translated(error: Exception) -> httpx.TransportError:
+    """Return the httpx error that corresponds to one of aiohttp, without any text that could quote
+    a URL or a header."""
     if isinstance(error, aiohttp.ClientHttpProxyError):
         return httpx.ProxyError(f"the proxy answered {error.status}")
     if isinstance(error, aiohttp.ClientConnectorError):

@@ -1,9 +1,12 @@
 """Renews a worker's leases, and hands them back if it has to exit before their attempts end.
 
-Both run in threads with connections of their own, so a function that blocks the event loop stops
-neither. An attempt that is handed back is an ordinary failure. It counts as an attempt, since it
-may have reached the provider, but the effect is not suspected of having killed its worker. Its
-effect starts again only after this process has ended.
+A *lease* reserves an effect for this worker while it makes an *attempt*, one call of the effect's
+function.
+
+Renewing and handing back run in threads with connections of their own, so a function that blocks
+the event loop stops neither. An attempt that is handed back is an ordinary failure. It counts as an
+attempt, since it may have reached the provider, but the effect is not suspected of having killed
+its worker. Its effect starts again only after this process has ended.
 """
 
 import asyncio
@@ -46,6 +49,8 @@ class HeldLease(NamedTuple):
     end_s: float
     """When the attempt has lasted for its `lease_s`, by the monotonic clock."""
     is_renewed: bool
+    """Whether the worker has to keep renewing the lease, because the effect has a
+    `heartbeat_timeout_s`."""
 
 
 @define(eq=False)
@@ -83,7 +88,7 @@ class HeldLeases:
         is_connected = threading.Event()
 
         async def connect_and_hand_back(cluster: ServiceClient) -> None:
-            await cluster.query(FindCancelled([]))
+            await cluster.query(FindCancelled([]))  # Any query will do: it only connects.
             is_connected.set()
             await self.hand_back(cluster)
 

@@ -1,9 +1,9 @@
 """Keeps count of the calls that hang, and decides when only a restart helps. No I/O.
 
 Neither a thread nor a coroutine that ignores its cancellation can be ended. So once a call has
-lasted for HUNG_LEASES times its lease, it loses its slot, and the worker carries on beside it. The
-call still counts toward the `concurrency` that its function declares, which may protect something
-that cannot be shared.
+lasted for HUNG_LEASES times its lease, it loses its *slot*: it no longer counts toward the worker's
+concurrency, and the worker carries on beside it. The call still counts toward the `concurrency`
+that its function declares, which may protect something that cannot be shared.
 """
 
 from asyncio import Task
@@ -41,6 +41,7 @@ class HungCall:
     message_id: int
     effect: str
     place: str
+    """The function and the line in which the call waits."""
     limit: int | None
     """The `concurrency` that the call's function declares."""
 
@@ -54,7 +55,9 @@ class HungCalls:
     limited: Counter[int] = field(factory=Counter[int], init=False)
     """How many hung calls count toward a declared limit, by message id."""
     _lost: set[Task[Any]] = field(factory=set[Task[Any]], init=False)
+    """The tasks whose calls have lasted for LOST_LEASES."""
     _cause: str = field(default="", init=False)
+    """Why the worker has to restart; empty while it can carry on."""
 
     def add(self, task: Task[Any], call: HungCall) -> None:
         """Record a call that has lasted for HUNG_LEASES times its lease."""

@@ -1,4 +1,9 @@
-"""Follows the lease of one attempt, with a single timer."""
+"""Cancels an effect's coroutine when its lease expires, and notices a call that goes on
+nonetheless.
+
+An *attempt* is one call of an effect's function, and its *lease* is the time that the cluster
+allows for it.
+"""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -25,7 +30,9 @@ class LeaseTimer:
     _timer: asyncio.TimerHandle = field(init=False)
     _has_expired: bool = field(default=False, init=False)
     _is_awaiting: bool = field(default=False, init=False)
+    """Whether the task is inside of `limit`. Only then may it be cancelled."""
     _has_cancelled: bool = field(default=False, init=False)
+    """Whether this timer has cancelled the task, as opposed to someone else."""
 
     def __attrs_post_init__(self) -> None:
         self._timer = self.task.get_loop().call_later(self.lease_s, self._expire)

@@ -33,6 +33,7 @@ async def warn_of_missing_functions(worker: Worker) -> None:
             }
             unmoved = {key: unmoved.get(key, -1) + 1 for key in queues}
             for key, count in queues.items():
+                # The count starts at 0, so this warns at the second check, and then at intervals.
                 if unmoved[key] % CHECKS_PER_WARNING == 1:
                     cause = NO_FUNCTION if count.message_id in worker.app.messages else NO_CLASS
                     warning = f"No worker takes {count.name} ({count.pending:,} pending), {cause}."

@@ -71,6 +71,7 @@ def _cpu_time_ns(thread: threading.Thread) -> int | None:
 
 
 def _stacks_in(functions: Iterable[Any]) -> dict[threading.Thread, Stack]:
+    """Return the stacks of the threads that have a frame in the files of these functions."""
     files = _files_of(functions)
     return {
         thread: stack for thread, stack in stacks_of_threads().items() if _is_in_files(stack, files)
@@ -92,8 +93,8 @@ def _files_of(functions: Iterable[Any]) -> set[str]:
 
 
 def place_of(stack: Stack, functions: Iterable[Any]) -> str:
-    """The first and the last frame in the files of these functions, and the innermost of all, as in
-    `send (mail.py:17) > readinto (socket.py:707)`."""
+    """Describe where a call is, as in `send (mail.py:17) > readinto (socket.py:707)`. It names the
+    first and the last frame in the files of these functions, and the innermost frame of all."""
     files = _files_of(functions)
     own = [(frame, line) for frame, line in stack if frame.f_code.co_filename in files]
     names = (

@@ -41,8 +41,8 @@ class PlainClient(httpx.AsyncClient):
         super().__init__(**options)
 
     def _init_transport(self, *arguments: Any, **options: Any) -> httpx.AsyncBaseTransport:
-        usual = super()._init_transport(*arguments, **options)
-        return _with_backend(usual, _DirectBackend(self._destinations))
+        inner = super()._init_transport(*arguments, **options)
+        return _with_backend(inner, _DirectBackend(self._destinations))
 
     def _init_proxy_transport(
         self, proxy: httpx.Proxy, *arguments: Any, **options: Any
@@ -78,12 +78,12 @@ def _with_backend(
 
 @frozen
 class _Transport(httpx.AsyncBaseTransport):
-    """Closes a connection that has brought more than its response."""
+    """Closes a connection on which more bytes have arrived than its response has."""
 
-    usual: httpx.AsyncBaseTransport
+    inner: httpx.AsyncBaseTransport
 
     async def handle_async_request(self, request: httpx.Request) -> httpx.Response:
-        response = await self.usual.handle_async_request(request)
+        response = await self.inner.handle_async_request(request)
         transcript, length = current_transcript.get(), _length_of(response)
         if transcript and length is not None and transcript.body_bytes > length:
             # Closing loses nothing, since httpx has all of the body.
@@ -91,14 +91,14 @@ class _Transport(httpx.AsyncBaseTransport):
         return response
 
     async def aclose(self) -> None:
-        await self.usual.aclose()
+        await self.inner.aclose()
 
 
 @define(eq=False)
 class _ProxyCheck(httpx.AsyncBaseTransport):
-    """Judges a request's host before its proxy hears of it."""
+    """Checks that a request's host is allowed before the request goes to the proxy."""
 
-    usual: httpx.AsyncBaseTransport
+    inner: httpx.AsyncBaseTransport
     destinations: Destinations
     _checked_until_s: dict[str, float] = field(factory=dict[str, float], init=False)
 
@@ -110,10 +110,10 @@ class _ProxyCheck(httpx.AsyncBaseTransport):
             if len(self._checked_until_s) >= CHECKED_MAX:
                 self._checked_until_s.clear()
             self._checked_until_s[host] = time.monotonic() + CHECKED_S
-        return await self.usual.handle_async_request(request)
+        return await self.inner.handle_async_request(request)
 
     async def aclose(self) -> None:
-        await self.usual.aclose()
+        await self.inner.aclose()
 
 
 async def _addresses_of(host: str) -> list[str]:
@@ -140,9 +140,11 @@ def _length_of(response: httpx.Response) -> int | None:
 
 
 class _Backend(httpcore.AsyncNetworkBackend):
+    """Opens connections that copy what they read into the current transcript."""
+
     async def connect_tcp(self, *arguments: Any, **options: Any) -> httpcore.AsyncNetworkStream:
-        usual = cast(httpcore.AsyncNetworkBackend, httpcore.AnyIOBackend())
-        return _Stream(await usual.connect_tcp(*arguments, **options))
+        inner = cast(httpcore.AsyncNetworkBackend, httpcore.AnyIOBackend())
+        return _Stream(await inner.connect_tcp(*arguments, **options))
 
 
 @frozen
@@ -170,13 +172,13 @@ class _DirectBackend(_Backend):
 class _Stream(httpcore.AsyncNetworkStream):
     """A connection, which the task that has sent a request reads."""
 
-    usual: httpcore.AsyncNetworkStream
+    inner: httpcore.AsyncNetworkStream
     _is_tunnel: bool | None = field(default=None, init=False)
     """Whether this connection is a tunnel through a proxy, which is known after the first write.
     The data that passes through a tunnel has a stream of its own."""
 
     async def read(self, max_bytes: int, timeout: float | None = None) -> bytes:
-        data = await self.usual.read(max_bytes, timeout)
+        data = await self.inner.read(max_bytes, timeout)
         if not self._is_tunnel and (transcript := current_transcript.get()):
             transcript.add(data)
         return data
@@ -184,10 +186,10 @@ class _Stream(httpcore.AsyncNetworkStream):
     async def write(self, buffer: bytes, timeout: float | None = None) -> None:
         if self._is_tunnel is None:
             self._is_tunnel = buffer.startswith(b"CONNECT ")
-        await self.usual.write(buffer, timeout)
+        await self.inner.write(buffer, timeout)
 
     async def aclose(self) -> None:
-        await self.usual.aclose()
+        await self.inner.aclose()
 
     async def start_tls(
         self,
@@ -195,7 +197,7 @@ class _Stream(httpcore.AsyncNetworkStream):
         server_hostname: str | None = None,
         timeout: float | None = None,
     ) -> httpcore.AsyncNetworkStream:
-        return _Stream(await self.usual.start_tls(ssl_context, server_hostname, timeout))
+        return _Stream(await self.inner.start_tls(ssl_context, server_hostname, timeout))
 
     def get_extra_info(self, info: str) -> Any:
-        return self.usual.get_extra_info(info)
+        return self.inner.get_extra_info(info)

@@ -6,6 +6,9 @@ the log. The cluster decides on backoff and on giving up (actors/machine/request
 
 An *effect* is work with the outside world that a handler has asked for. A *lease* reserves an
 effect for one worker for a limited time, and an *attempt* is one call of the effect's function.
+While the function runs, it occupies a *slot*, one unit of the worker's concurrency (slots.py). A
+*suspect* is an effect that may have killed its workers, and its *trial* is an attempt in a second
+process (trials.py).
 """
 
 import asyncio
@@ -115,11 +118,13 @@ class Worker:
     postpone_exit: Callable[[], None] = field(default=lambda: None, init=False)
     """A worker that is stopping calls this every few seconds while its results wait for timers."""
     finished: int = field(default=0, init=False)
+    """How many results the cluster has accepted from this worker."""
     _attempts: dict[asyncio.Task[None], LeasedAttempt] = field(
         factory=dict[asyncio.Task[None], LeasedAttempt], init=False
     )
     """The attempts by task, each from its lease until its task ends."""
     _watching: asyncio.Task[None] = field(init=False)
+    """The task that polls for cancelled effects. It is cancelled only when the worker ends."""
     _is_leasing: bool = field(default=False, init=False)
     """Whether a request for leases awaits its reply."""
     _is_stopping: bool = field(default=False, init=False)
@@ -133,12 +138,15 @@ class Worker:
     _results: Results = field(init=False)
     _ids: LogIds = field(init=False)
     _standing: Standing = field(init=False)
+    """What the worker may run if the cluster was restored from a backup."""
     _by_class: dict[type, Function] = field(init=False)
+    """The function of each effect class. Unlike `functions`, it does not depend on ids."""
     _options: dict[int, EffectOptions] = field(factory=dict[int, EffectOptions], init=False)
     """The options of each effect, by its id in the cluster's log. The ids that it had earlier stay
     listed."""
     _error_log: ErrorLog = field(factory=ErrorLog, init=False)
     _unknown: str = field(default="", init=False)
+    """The names of the effect classes that the cluster's app lacks, as they were last reported."""
     _passed: tuple[tuple[int, str], ...] = field(default=(), init=False)
     """The class and the name of each receiver that was in the cluster's last offer, but for which
     nothing could start. The next query moves them behind the other receivers, since it can leave
@@ -289,6 +297,7 @@ class Worker:
             await asyncio.wait(attempts, timeout=min(left_s, STOPPING_POLL_S))
 
     async def _lease_effects(self) -> None:
+        """Lease ready effects and begin their attempts, until the worker stops."""
         await self._refresh_ids()
         poll, refresh_s = Poll(), time.monotonic() + IDS_S
         while not self._is_stopping:
@@ -307,11 +316,14 @@ class Worker:
             await poll.wait(found_work=bool(taken) or ready.has_advanced)
 
     async def _begin_attempts(self, taken: list[Slot]) -> None:
+        """Ask the cluster to lease the effects in these slots. Begin an attempt for each lease that
+        it grants, and free the other slots."""
         self._is_leasing = True
         renewed = {id for id, options in self._options.items() if options.heartbeat_timeout_s}
-        alone = "" if self.trials.obstacle else self.trials.running
+        isolated_key = "" if self.trials.obstacle else self.trials.running
         requests = [
-            LeaseEffect(slot.key, slot.key == alone, slot.message_id in renewed) for slot in taken
+            LeaseEffect(slot.key, slot.key == isolated_key, slot.message_id in renewed)
+            for slot in taken
         ]
         leases = await self.cluster.ask_each(requests)
         self._is_leasing = False
@@ -373,6 +385,8 @@ class Worker:
             self._waiting = None
 
     def _end_wait(self) -> None:
+        """Interrupt the query for ready effects, if one is waiting, so that the worker looks
+        again."""
         if self._waiting is not None:
             (_, wait), self._waiting = self._waiting, None
             wait.reschedule(0)
@@ -449,7 +463,8 @@ class Worker:
             await self._run_and_report(attempt)
 
     async def _run(self, attempt: LeasedAttempt) -> Outcome | BaseException:
-        """What the effect's function returns or raises, whatever that is."""
+        """Run an attempt within its lease. Return its encoded result, or whatever its function
+        raises."""
         lease_s = self._options[attempt.pending.message_id].lease_s
         timer = LeaseTimer(attempt.task, lease_s, partial(self._note_overdue, attempt))
         try:
@@ -576,6 +591,7 @@ class Worker:
             running_attempt.reset(token)
 
     async def _outcome(self, attempt: LeasedAttempt, timer: LeaseTimer) -> Outcome:
+        """Decode the effect, call its function, and encode the result for the cluster."""
         pending = attempt.pending
         effect = read_effect(self.app, pending)
         result = await self._call(self.functions[pending.message_id], effect, attempt, timer)
@@ -632,6 +648,7 @@ class Worker:
         self.cluster.report("warning", warning)
 
     def _track(self, pending: PendingEffect, error: BaseException) -> None:
+        """Report an error to the app's error tracker."""
         effect, module = self.app.messages[pending.message_id].__name__, type(error).__module__
         name, _, message = describe_error(error).partition(": ")
         details = {"effect_key": pending.key, "attempt": pending.attempts}

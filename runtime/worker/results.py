@@ -30,8 +30,11 @@ from .held_leases import RENEW_S
 TICK_S = 0.25
 """Results count as waiting for timers once none was answered for a whole tick."""
 WARNING_TICKS = 40
+"""The operator is warned when no result has been answered for this many ticks."""
 WAITING_MAX = 4_000
+"""While more results than this wait for timers, the worker leases no further effects."""
 PROBE_S = 1.5
+"""How long `count_held` waits for the cluster to answer a renewal."""
 
 
 @define(eq=False)
@@ -87,13 +90,14 @@ class Results:
             self._changed.set()
 
     async def wait_for_room(self) -> None:
-        """Call this before leasing more effects."""
-        while len(self._unanswered) > (WAITING_MAX if self._is_silent else self.concurrency):
+        """Wait until few enough results are unanswered. Call this before leasing more effects."""
+        while len(self._unanswered) > (WAITING_MAX if self._waits_for_timers else self.concurrency):
             self._changed.clear()
             await self._changed.wait()
 
     @property
-    def _is_silent(self) -> bool:
+    def _waits_for_timers(self) -> bool:
+        # The first tick may come just after a result was sent, so only the second proves a wait.
         return self._silent_ticks > 1
 
     async def count_held(self) -> int:
@@ -102,7 +106,7 @@ class Results:
         A renewal of their leases tells this apart from an outage: while results wait for timers,
         the cluster still answers other requests.
         """
-        if not self._is_silent:
+        if not self._waits_for_timers:
             return 0
         with suppress(TimeoutError):
             async with asyncio.timeout(PROBE_S):
@@ -111,6 +115,7 @@ class Results:
         return 0
 
     async def _watch(self) -> None:
+        """Count the ticks without an answer, and renew the leases of the results that wait."""
         while True:
             await asyncio.sleep(TICK_S)
             if not self._unanswered:

@@ -1,5 +1,9 @@
 """Shares a worker's concurrency, so that effects which hang do not delay the others. No I/O.
 
+A *slot* is one unit of that concurrency. An effect may belong to a *group*, which is either
+declared by the app, or is the *host* of a webhook's URL. A host may serve several *receivers*,
+which are told apart so that one of them cannot hold up the others.
+
 Each effect class keeps a reserve of slots that the others cannot take. Within a class:
 
 - A host gets a further slot only while it has fewer than are free: alone it can take half, and leaves
@@ -86,7 +90,9 @@ class Slots:
     _by_receiver: Counter[tuple[str, str]] = field(factory=Counter[tuple[str, str]], init=False)
     """The slots in use, by group and receiver."""
     _firsts_by_host: Counter[str] = field(factory=Counter[str], init=False)
+    """How many slots with `is_first` each host has."""
     _by_delay: Counter[tuple[int, Delay]] = field(factory=Counter[tuple[int, Delay]], init=False)
+    """The slots in use, by the class and the delay with which their attempts began."""
     _delays: OrderedDict[str, tuple[int, Delay]] = field(
         factory=OrderedDict[str, tuple[int, Delay]], init=False
     )
@@ -154,6 +160,7 @@ class Slots:
             self._delays.popitem(last=False)
 
     def _load_of(self, offer: ReadyGroup) -> tuple[int, int]:
+        """Return the slots that an offer's group has, and then those of its receiver."""
         if not offer.host:
             return 0, 0
         return self._by_group[offer.host], self._by_receiver[offer.host, offer.receiver]
@@ -173,6 +180,9 @@ class Slots:
         return Slot(key, id, group, receiver, delay, self._is_first(group, receiver))
 
     def _free_for(self, id: int) -> int:
+        """Return how many slots a class may still take: the free ones, less what the other classes
+        have not used of their reserves. Half of all slots are divided evenly into these
+        reserves."""
         if id not in self.limits:
             return self.total - self.used
         if self._by_class[id] + self.hung.get(id, 0) >= self.limits[id]:
@@ -187,6 +197,8 @@ class Slots:
         return free
 
     def _admits(self, group: str, receiver: str, free: int) -> bool:
+        """Return whether a group and its receiver are within their share, given the `free` slots of
+        their class."""
         if is_declared(group):
             return free > min(self._by_group[group], self.total // SPARE_SHARE)
         if self._is_first(group, receiver):
@@ -194,6 +206,8 @@ class Slots:
         return self._by_group[group] < (self.per_host or free)
 
     def _is_first(self, group: str, receiver: str) -> bool:
+        """Return whether a new attempt would be one of the receiver's first few, which need not fit
+        into its host's share. A receiver with a delay has no such attempts."""
         if not receiver or receiver in self._delays:
             return False
         return self._by_receiver[group, receiver] < max(1, self.total // SPARE_SHARE)
@@ -212,6 +226,7 @@ class Slots:
         return free > min(self._by_delay[id, Delay.SLOW], spare)
 
     def _spent_shares(self) -> set[tuple[int, Delay]]:
+        """Return the pairs of a class and a delay whose groups may take no further slot."""
         return {
             (id, delay)
             for id, delay in self._by_delay

@@ -26,7 +26,9 @@ class Standing:
     sends_webhooks: bool
     """Whether the worker sends webhooks even for a copy of a cluster."""
     is_waiting: bool = field(default=False, init=False)
+    """Whether the cluster was restored, and no operator has stated its purpose yet."""
     copy_id: str = field(default="", init=False)
+    """The id of the cluster if it is a copy; otherwise empty."""
     _is_final: bool = field(default=False, init=False)
 
     async def refresh(self, *, has_webhooks: bool) -> None:

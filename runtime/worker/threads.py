@@ -57,7 +57,9 @@ class Threads:
     _ended: deque[tuple[_Generation, _Call]] = field(
         factory=deque[tuple[_Generation, _Call]], init=False
     )
+    """The calls that have ended, and whose tasks the event loop has yet to resume."""
     _is_waking_loop: bool = field(default=False, init=False)
+    """Whether `_resume_tasks` is already scheduled."""
     _running: dict[int, _Call] = field(factory=dict[int, _Call], init=False)
     """The running calls, by the identifier of their thread."""
 

@@ -51,11 +51,15 @@ class Trials:
     obstacle: str = field(default="", init=False)
     """Why suspects run in the worker's own process, if they do."""
     _restart_s: float = field(default=0.0, init=False)
+    """The earliest time for another attempt to start the second process, by the monotonic clock."""
     _used_s: float = field(default=0.0, init=False)
+    """When a suspect last waited or ended, by the monotonic clock."""
     _process: subprocess.Popen[bytes] = field(init=False)
     _pipe: Connection[Any, Any] = field(init=False)
     _is_ready: bool = field(default=False, init=False)
+    """Whether the second process is running, and has loaded the functions."""
     _keeper: asyncio.Task[None] | None = field(default=None, init=False)
+    """The task that starts the second process, and kills it once it is idle."""
 
     def prepare(self) -> bool:
         """Get ready for the suspects that are waiting, and return whether one may begin now."""

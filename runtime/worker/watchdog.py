@@ -65,6 +65,7 @@ class _Probe:
     """Whether the probed loop or pool could take more work, so that a late answer only shows a wait
     for the GIL."""
     silent_ticks: int = 0
+    """The watchdog's ticks since the probe last answered."""
     ticks_since_warning: float = inf
 
     @property
@@ -95,10 +96,14 @@ class Watchdog:
     deadline."""
     _probes: list[_Probe] = field(factory=list[_Probe], init=False)
     _ticks_left: float = field(default=inf, init=False)
+    """The ticks until the watchdog ends the process; infinite until the worker is stopping."""
     _grace_end_s: float = field(default=inf, init=False)
     _is_signalled: bool = field(default=False, init=False)
     _is_urgent: bool = field(default=False, init=False)
+    """Whether Ctrl-C has followed an earlier signal. The exit can then no longer be postponed."""
     _failure: str = field(default="", init=False)
+    """The error with which the worker has ended, which is printed if the process then fails to
+    exit."""
 
     @asynccontextmanager
     async def watching(self) -> AsyncGenerator[None]:
@@ -155,6 +160,8 @@ class Watchdog:
         _exit(0, ". ".join([*blocked, notice]), self.before_exit)
 
     def _check_probes(self) -> None:
+        """Count a tick for each probe. Warn of one that is blocked, and end the process if it stays
+        blocked for LOST_LEASES."""
         lease_ticks = ceil(max(self.lease_s, LEASE_MIN_S) / TICK_S)
         for probe in self._probes:
             probe.silent_ticks += 1
