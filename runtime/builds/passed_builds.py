@@ -11,7 +11,6 @@ from functools import lru_cache
 from typing import Any
 
 from ...actors import _native
-from ...actors.codec.records import CLASSES_MAX
 
 CACHE: Any = type(lru_cache(str))
 
@@ -20,17 +19,17 @@ def free_build(classes: Iterable[type]) -> None:
     """Let go of the build that has defined these message classes."""
     for cls in classes:
         _native.forget_message_class(cls)
-    for cache in _caches_by_class():
+    for cache in _bounded_caches():
         cache.cache_clear()
     if gc.isenabled():  # Logic turns the collector off, and chooses its own moments to collect.
         gc.collect()
 
 
-def _caches_by_class() -> Iterator[Any]:
-    """Yield the caches that are keyed by class. They are recognized by their size limit,
-    CLASSES_MAX, so that a new one need not be added to any list."""
+def _bounded_caches() -> Iterator[Any]:
+    """Yield the caches that have a size limit. Any of them may hold a class, and all may lose an
+    entry at any time. A cache without a limit is left alone, since it makes a step run only once."""
     for name, module in list(sys.modules.items()):
         if name.startswith(f"{_native.__package__}."):
             for value in vars(module).values():
-                if type(value) is CACHE and value.cache_info().maxsize == CLASSES_MAX:
+                if type(value) is CACHE and value.cache_info().maxsize is not None:
                     yield value

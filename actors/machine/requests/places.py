@@ -36,9 +36,6 @@ from .open_places import Attribute
 MISSING: Any = object()
 """The value of a key that its dict lacks."""
 HINTS_MAX = 256
-_list_hints: dict[int, tuple[inspect.Type, Any]] = {}
-"""The cache of `list_hint_of`, by the id of a type, since a type is not hashable. Holding the type
-keeps its id from being reused."""
 _is_record = lru_cache(HINTS_MAX)(is_record)
 """A cached `is_record`. Asking the class takes longer than reading or writing its field."""
 
@@ -251,11 +248,17 @@ def plain(encoded: bytes) -> Any:
 
 def list_hint_of(info: inspect.Type) -> Any:
     """The annotation of a list of this type. A correction in bulk asks for it in every row."""
-    if id(info) not in _list_hints:
-        if len(_list_hints) >= HINTS_MAX:
-            _list_hints.clear()
-        _list_hints[id(info)] = info, cast(Any, list)[hint_of(info)]
-    return _list_hints[id(info)][1]
+    entry = _list_hint_entry(id(info))
+    if not entry:
+        entry += info, cast(Any, list)[hint_of(info)]
+    return entry[1]
+
+
+@lru_cache(HINTS_MAX)
+def _list_hint_entry(_address: int) -> list[Any]:
+    """Return the list in which `list_hint_of` keeps a type and its result. A type is not hashable,
+    so its address is the key. Holding the type keeps that address from being reused."""
+    return []
 
 
 def hint_of(info: inspect.Type) -> Any:
