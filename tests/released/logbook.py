@@ -1,5 +1,7 @@
 """The application of test_mixed_web.py, and its caller function."""
 
+from inspect import signature
+
 from leftfold import Actor, App, Guest, command, event, query
 
 
@@ -36,7 +38,7 @@ class Logbook(Actor[str], emits=[Written], allow="anyone"):
 
 
 # The latest release runs this file too, and lacks the option.
-OPTIONS = {"scratch": []} if hasattr(App, "watch_modules") else {}
+OPTIONS = {"scratch": []} if "scratch" in signature(App).parameters else {}
 app = App(actors=[Logbook, Diary], name="logbook", **OPTIONS)
 
 

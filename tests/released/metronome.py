@@ -3,6 +3,7 @@
 # ruff: noqa: RUF012
 
 from datetime import datetime, timedelta
+from inspect import signature
 
 from leftfold import Actor, App, command, query, timer
 
@@ -82,5 +83,5 @@ class Metronome(Actor[int]):
 
 
 # The latest release runs this file too, and lacks the option.
-OPTIONS = {"scratch": []} if hasattr(App, "watch_modules") else {}
+OPTIONS = {"scratch": []} if "scratch" in signature(App).parameters else {}
 app = App(actors=[Metronome, Listener], **OPTIONS)
