@@ -48,7 +48,8 @@ class Constants:
             seen.update(entered)
             records = {*filter(is_record, {*map(type, entered.values())})}
             yield from (value for value in entered.values() if type(value) in records)
-            level = gc.get_referents(*entered.values())
+            # The collector does not track a scalar, or a tuple of scalars.
+            level = [*filter(gc.is_tracked, gc.get_referents(*entered.values()))]
 
     def _holders_in(self, values: list[object]) -> Iterator[object]:
         """The app's containers, objects, classes and modules. A function stands for its variables."""

@@ -7,7 +7,7 @@ else a process has imported, so all replicas agree on it.
 
 import builtins
 import sys
-from collections.abc import Container, Iterable, Iterator
+from collections.abc import Collection, Container, Iterable, Iterator
 from contextlib import suppress
 from itertools import filterfalse
 from types import FunctionType, MemberDescriptorType, ModuleType, NoneType
@@ -26,9 +26,6 @@ MAPPINGS = (dict, getattr(builtins, "frozendict", dict))
 TABLES = (*MAPPINGS, list, tuple)
 DEAD_ENDS = (str, NoneType, bool, int, MemberDescriptorType)
 """A value of these classes leads to no other. Most members of a class are such values."""
-DATA_CLASS_IDS = frozenset(map(id, (*TABLES, *DEAD_ENDS, float, bytes)))
-"""The ids of the classes that large tables mostly hold. A lookup by `id` runs no code of a
-metaclass."""
 PLACEHOLDERS = "pydantic._internal._mock_val_ser"
 """The module of what a model holds until it is complete. Reading any attribute of that raises."""
 
@@ -123,14 +120,29 @@ def _named_by(thing: object, packages: set[str]) -> Iterator[object]:
             yield from (members[name] for name in members if _is_code(name))
     elif type(thing) in TABLES:  # Such as a table of event classes.
         table: Any = thing
-        values: Iterable[object] = table.values() if type(thing) in MAPPINGS else table
-        others = (value for value in values if id(type(value)) not in DATA_CLASS_IDS)
-        entries = filterfalse(_is_dead_end, others)
-        yield from (value for value in entries if isinstance(value, type | FunctionType))
+        yield from _code_among(table.values() if type(thing) in MAPPINGS else table)
     elif isinstance(thing, FunctionType):
         yield getattr(thing, "__wrapped__", None)
         if not is_library(thing, packages):
             yield from values_named_by(thing)
+
+
+def _code_among(values: Collection[object]) -> Iterator[object]:
+    """Yield the classes and functions in a table. A table may have a million rows, so one value of
+    each class decides whether the other values of that class need a look."""
+    samples = dict(zip(map(id, map(type, values)), values, strict=True))
+    wanted = {address for address, sample in samples.items() if _may_be_code(sample)}
+    candidates = [value for value in values if id(type(value)) in wanted] if wanted else []
+    entries = filterfalse(_is_dead_end, candidates)
+    yield from (value for value in entries if isinstance(value, type | FunctionType))
+
+
+def _may_be_code(value: object) -> bool:
+    """Return whether a value is a class or a function, or a proxy that might stand for one."""
+    cls = type(value)
+    if issubclass(cls, type | FunctionType) or cls.__module__ == PLACEHOLDERS:
+        return True
+    return is_opaque(value) or value.__class__ is not cls
 
 
 def _is_code(member: str) -> bool:

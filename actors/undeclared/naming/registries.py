@@ -28,6 +28,7 @@ from typing import Any
 MAPPINGS = (dict, defaultdict, OrderedDict, frozendict, MappingProxyType)
 CONTAINERS = frozenset((*MAPPINGS, list, tuple, deque, set, frozenset))
 SCALAR_CLASS_IDS = frozenset(map(id, (NoneType, bool, int, float, str, bytes, Decimal)))
+FLAT_CLASS_IDS = SCALAR_CLASS_IDS | frozenset(map(id, CONTAINERS))
 WRAPPERS = staticmethod, classmethod, property, cached_property, partial, partialmethod, MethodType
 HOLDERS: Any = (*CONTAINERS, *WRAPPERS, CellType, SimpleNamespace)
 
@@ -39,6 +40,8 @@ def items_in(
     waiting: list[tuple[str | None, Any]] = [("", registry)] if _is_container(registry) else []
     entered = {id(registry)}
     for path, container in waiting:  # The list grows during the loop.
+        if _has_only_flat_rows(container):
+            continue
         for key, item in _entries(container):
             if not _is_container(item):
                 if is_wanted(item):
@@ -92,6 +95,15 @@ def _has_only_scalars(container: object) -> bool:
     """Tell whether a container holds only scalars, as the rows of a large table do. This test takes
     a fraction of the time needed to search the container."""
     return SCALAR_CLASS_IDS.issuperset(map(id, map(type, gc.get_referents(container))))
+
+
+def _has_only_flat_rows(container: object) -> bool:
+    """Tell whether a container holds only scalars, and containers of scalars. It tests all rows at
+    once, which is several times faster than one by one."""
+    rows = gc.get_referents(container)
+    if not FLAT_CLASS_IDS.issuperset(map(id, map(type, rows))):
+        return False
+    return SCALAR_CLASS_IDS.issuperset(map(id, map(type, gc.get_referents(*rows))))
 
 
 def _entries(container: Any) -> list[tuple[object, object]]:
