@@ -106,7 +106,7 @@ class Namespace(Mapping[str, Any]):
         return name in self._names
 
     def __iter__(self) -> Iterator[str]:
-        return iter(self._names)
+        return iter([*self._names])  # Inspecting an incomplete model of pydantic may complete it.
 
     def __len__(self) -> int:
         return len(self._names)
