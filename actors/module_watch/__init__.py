@@ -13,6 +13,7 @@ walk.py        finds the objects that the modules hold, and which of them are li
 changes.py     tells a change from a write that was taken back, and restores objects without a barrier
 barriers.py    prepares the process for the barriers
 barriers.c     sees each write before it happens; start at module_watch.h
+caches.c       lets the results of `functools` outlast a section, unnoticed by any handler
 writes.c       saves what a write replaces, and puts it back
-sections.c     the steps that a transaction takes, and the comparison of objects without a barrier
+sections.c     the steps of a transaction and of its imports, and the comparison of objects without a barrier
 """

@@ -1,6 +1,6 @@
 /* Sees each write to an app's modules before it happens, and decides whether it counts; see module_watch.h.
  *
- * A dict has a watcher. A list, a set or a deque gets a subclass (containers.py). The descriptor of a slot reports
+ * A dict has a watcher. A list, a set or a deque gets a subclass (barriers.py). The descriptor of a slot reports
  * (transaction/tracked_fields.c). A dict watcher should run no Python code, so the stack is inspected here.
  */
 #include "module_watch.h"
@@ -9,15 +9,18 @@
 #include "tracked.h"
 #include "type_object.h"
 
-uint8_t has_watched_slots[251];
+#include <opcode_ids.h>
+
+uint8_t may_be_watched[1 << 13];
 static int watcher = -1;
 static PyObject *watched_classes; /* by their bases */
 static PyObject *name_key;
 
-/* Borrowed from the tuple that containers.py passes. The first three are sets of top-level packages. */
+/* Borrowed from the tuple that barriers.py passes. The first three are sets of top-level packages. */
 static PyObject *observers, *bookkeepers, *standard_packages;
 static PyObject *machine_prefixes; /* a tuple of the beginnings of module names */
-static PyObject *own_package, *cached_property_code, *lazy_import_class;
+static PyObject *own_package, *lazy_import_class;
+static PyObject *readers; /* a set of the names of methods */
 
 /* Frames */
 
@@ -78,10 +81,53 @@ static int is_bookkeeping(PyObject *namespace, PyObject *key, PyObject *value)
     return (author.is_leftfold || author.is_bookkeeper) && !acts_for_caller;
 }
 
-static int is_caching_property(void)
+static int opcode_of(PyFrameObject *frame)
 {
-    PyFrameObject *frame = PyEval_GetFrame();
-    return frame && author_of(frame).code == cached_property_code;
+    PyCodeObject *new_code = PyFrame_GetCode(frame);
+    PyObject *new_bytes = PyCode_GetCode(new_code);
+    if (!new_bytes)
+        Py_FatalError("no memory to note a write to a module");
+    int at = PyFrame_GetLasti(frame);
+    int opcode = at < 0 ? NOP : (uint8_t)PyBytes_AS_STRING(new_bytes)[at];
+    Py_DECREF(new_bytes);
+    Py_DECREF(new_code);
+    return opcode;
+}
+
+static int is_of_app(const struct module_watch *watch, PyFrameObject *frame)
+{
+    PyObject *new_globals = PyFrame_GetGlobals(frame);
+    int is_watched = watched_entry(watch, new_globals) != NULL;
+    Py_DECREF(new_globals);
+    return is_watched;
+}
+
+/* Whether a write is a *fill*, with which a library keeps what it has computed on first use. A fill is undone, and fails
+ * nothing. The app's own code makes none. A library's code makes one in two ways:
+ *
+ * - It writes while it serves a read, as in `URL.host`, `hash(VERSION)` or `SORTED[5]`.
+ * - It assigns an attribute that `was_empty`: missing, or None. That does not count if the app is assigning one too. */
+static int is_fill(const struct module_watch *watch, int was_empty)
+{
+    PyFrameObject *new_frame = (PyFrameObject *)Py_XNewRef(PyEval_GetFrame());
+    int fills_attribute = was_empty && new_frame && opcode_of(new_frame) == STORE_ATTR;
+    int is_read = 0;
+    while (new_frame && !is_read) {
+        int opcode = opcode_of(new_frame);
+        if (is_of_app(watch, new_frame)) {
+            is_read = opcode == LOAD_ATTR;
+            fills_attribute &= opcode != STORE_ATTR && opcode != STORE_SUBSCR;
+            break;
+        }
+        struct author author = author_of(new_frame);
+        if (author.is_machine)
+            break;
+        is_read = !author.is_leftfold && (opcode == LOAD_ATTR || PySet_Contains(readers, ((PyCodeObject *)author.code)->co_name) == 1);
+        Py_SETREF(new_frame, PyFrame_GetBack(new_frame));
+    }
+    Py_XDECREF(new_frame);
+    PyErr_Clear();
+    return is_read || fills_attribute;
 }
 
 /* Whether the machine is running the code that writes, and not a test, an import of a build, or a logger that only some
@@ -113,31 +159,34 @@ static int is_run_by_machine(const struct module_watch *watch, struct module_wri
 
 /* Writes */
 
-/* The watch that may care about a write of this thread, or NULL. */
-static struct module_watch *attentive_watch(void)
+/* Whether the write has to be saved. A write to a listed object costs no look at the stack. */
+static int counts(struct module_watch *watch, struct module_write *write, int was_empty)
 {
-    struct module_watch *watch = current_watch;
-    if (!watch || watch->thread != &active_log || watch->is_busy)
-        return NULL;
-    return watch->is_open || !active_log ? watch : NULL; /* a build that is not watched may write anything */
+    if (!(write->is_listed && watch->is_open) && (watch->pauses || !is_run_by_machine(watch, write)))
+        return 0;
+    if (!write->is_listed && is_fill(watch, was_empty))
+        write->is_listed = 1;
+    else
+        watch->changes_count++;
+    return 1;
 }
 
-/* Whether the write has to be saved. A write to a listed object costs no look at the stack. */
-static int counts(const struct module_watch *watch, struct module_write *write)
+/* Whether the section has saved the whole content of this object, so that a further write needs no saving. */
+static int has_saved_content(struct module_watch *watch, const struct mapped *entry)
 {
-    if (write->is_listed && watch->is_open)
-        return 1;
-    return !watch->pauses && is_run_by_machine(watch, write);
+    int is_saved = (entry->number & HAS_SAVED_CONTENT) != 0;
+    watch->changes_count += (size_t)is_saved;
+    return is_saved;
 }
 
 int before_container_write(PyObject *container)
 {
     struct module_watch *watch = attentive_watch();
     const struct mapped *entry = watch ? watched_entry(watch, container) : NULL;
-    if (!entry || entry->number & HAS_SAVED_CONTENT)
+    if (!entry || has_saved_content(watch, entry))
         return 1;
     struct module_write write = {.subject = container, .is_listed = entry->number & IS_LISTED};
-    return !counts(watch, &write) || save_content(watch, write);
+    return !counts(watch, &write, 0) || save_content(watch, write);
 }
 
 int note_slot_write(PyObject *object, size_t offset)
@@ -147,7 +196,8 @@ int note_slot_write(PyObject *object, size_t offset)
     if (!entry)
         return 1;
     struct module_write write = {.subject = object, .is_listed = entry->number & IS_LISTED};
-    return !counts(watch, &write) || save_slot(watch, write, offset);
+    PyObject *old = *(PyObject **)((char *)object + offset);
+    return !counts(watch, &write, !old || old == Py_None) || save_slot(watch, write, offset);
 }
 
 int before_function_write(PyObject *function, PyObject *name)
@@ -157,7 +207,7 @@ int before_function_write(PyObject *function, PyObject *name)
     if (!entry)
         return 1;
     struct module_write write = {.subject = function, .is_listed = entry->number & IS_LISTED};
-    return !counts(watch, &write) || save_attribute(watch, write, name);
+    return !counts(watch, &write, 0) || save_attribute(watch, write, name);
 }
 
 static int save_all_entries(struct module_watch *watch, struct module_write write, PyObject *source, int are_new)
@@ -187,21 +237,20 @@ static int save_dict_event(struct module_watch *watch, struct module_write write
 static int note_dict_event(struct module_watch *watch, PyDict_WatchEvent event, PyObject *dict, PyObject *key, PyObject *value)
 {
     const struct mapped *entry = watched_entry(watch, dict);
-    if (!entry || entry->number & HAS_SAVED_CONTENT)
+    if (!entry || has_saved_content(watch, entry))
         return 1;
     size_t number = entry->number;
     if (number & IS_CACHE)
-        return event != PyDict_EVENT_ADDED || (save_result(watch, dict, key) && watch_cache_entry(watch, key, value, number));
+        return event != PyDict_EVENT_ADDED || note_result(watch, dict, key, value, number);
     if (PyODict_Check(dict) && event != PyDict_EVENT_MODIFIED) /* a comparison finds the changes of its keys */
         return 1;
     int has_name = key && PyUnicode_CheckExact(key);
     int is_listed = number & IS_LISTED || (has_name && entry->value && PySet_Contains(entry->value, key) == 1);
     if (number & IS_NAMESPACE && is_bookkeeping(dict, key, value))
         return 1;
-    if (!is_listed && has_name && event == PyDict_EVENT_ADDED && is_caching_property())
-        return save_result(watch, dict, key) && watch_cached(watch, value, number);
     struct module_write write = {.subject = dict, .is_listed = is_listed};
-    if (!counts(watch, &write))
+    int was_empty = !is_listed && has_name && (event == PyDict_EVENT_ADDED || PyDict_GetItem(dict, key) == Py_None);
+    if (!counts(watch, &write, was_empty))
         return 1;
     if (number & IS_LISTED && !(number & IS_NAMESPACE) && !PyDict_GET_SIZE(dict))
         return save_content(watch, write); /* so the further writes to a memo need no saving */
@@ -270,7 +319,7 @@ static PyObject *prepare_barriers(PyObject *Py_UNUSED(module), PyObject *argumen
 {
     if (!PyArg_ParseTuple(arguments, "O!O!O!O!UOO", &PyFrozenSet_Type, &observers, &PyFrozenSet_Type, &bookkeepers,
                           &PyFrozenSet_Type, &standard_packages, &PyTuple_Type, &machine_prefixes, &own_package,
-                          &cached_property_code, &lazy_import_class))
+                          &readers, &lazy_import_class))
         return NULL;
     Py_INCREF(arguments); /* it lasts as long as the process */
     watcher = PyDict_AddWatcher(on_dict_event);
@@ -280,7 +329,7 @@ static PyObject *prepare_barriers(PyObject *Py_UNUSED(module), PyObject *argumen
 int add_module_barriers(PyObject *module)
 {
     static PyMethodDef functions[] = {
-        {"prepare_barriers", prepare_barriers, METH_VARARGS, "Say whose frames are whose (containers.py). Call it once."},
+        {"prepare_barriers", prepare_barriers, METH_VARARGS, "Say whose frames are whose (barriers.py). Call it once."},
         {"new_watched_class", new_watched_class, METH_O, "(list, set or deque): make its subclass for the objects of modules."},
         {"announce_write", announce_write, METH_O, "(container of a module): note that it is about to change."},
         {NULL, NULL, 0, NULL},

@@ -6,13 +6,14 @@ These lists decide whether a command fails, so changing one requires a new rule 
 import sys
 from collections import deque
 from collections.abc import Callable, Sequence
-from functools import cache
+from functools import cache, cached_property, partial
+from importlib import _bootstrap  # pyright: ignore[reportAttributeAccessIssue]
 from types import LazyImportType
 from typing import Any
 
 from .. import _native
 from ..declared.shapes import prepare_process
-from ..determinism.logged_sources import CACHED_PROPERTY
+from ..determinism.caching import FUNCTOOLS_CACHE
 from ..determinism.stack_frames import EXEMPT
 
 OWN = __name__.partition(".")[0]
@@ -31,6 +32,12 @@ MACHINE = tuple(
     )
 )
 """The packages that run the app's code on a replica."""
+READERS = frozenset({
+    "__get__", "__getattr__", "__getattribute__", "__getitem__", "__contains__", "__iter__", "__len__",
+    "__bool__", "__hash__", "__eq__", "__ne__", "__lt__", "__le__", "__gt__", "__ge__", "__str__",
+    "__repr__", "__format__",
+})  # fmt: skip
+"""The methods with which Python reads an object. A library's write in one of them fails nothing."""
 
 _OF_SEQUENCES = "__iadd__ __imul__ __setitem__ __delitem__ append clear extend insert pop remove"
 MUTATORS: dict[type, Sequence[str]] = {
@@ -49,8 +56,11 @@ def prepare_barriers() -> None:
     prepare_process()
     standard = frozenset(sys.stdlib_module_names)
     _native.prepare_barriers(
-        OBSERVERS, BOOKKEEPERS, standard, MACHINE, OWN, CACHED_PROPERTY, LazyImportType
+        OBSERVERS, BOOKKEEPERS, standard, MACHINE, OWN, READERS, LazyImportType
     )
+    _native.intercept_caches(FUNCTOOLS_CACHE, cached_property)
+    importer = vars(_bootstrap)
+    importer["_load_unlocked"] = partial(_native.load_module, importer["_load_unlocked"])
     for base in MUTATORS:
         _complete(_native.new_watched_class(base), base)
 

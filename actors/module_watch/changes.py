@@ -48,6 +48,8 @@ class Write(NamedTuple):
     """What the slot holds now, in the same form."""
     code: CodeType | None
     line: int
+    is_of_import: int
+    """Whether the write happened while the handler imported a module."""
 
 
 def lasting_writes(writes: Iterable[Write]) -> Iterator[Write]:

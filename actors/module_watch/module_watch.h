@@ -21,6 +21,9 @@ enum watch_flags {
     ORIGIN_SHIFT = 8,
 };
 
+/* Tuples up to this depth are entered at once, and need no entry. */
+enum { TUPLE_DEPTH_MAX = 4 };
+
 /* What the walk does with the instances of a class, as `Plan` in walk.py. */
 enum plan { SKIP, ASK_PYTHON, ENTER, ENTER_AND_MARK };
 
@@ -28,6 +31,8 @@ enum plan { SKIP, ASK_PYTHON, ENTER, ENTER_AND_MARK };
 struct module_write {
     enum { SAVED_ENTRY, SAVED_ORDER, SAVED_SLOT, SAVED_CONTENT, SAVED_RESULT } kind; /* as `Saved` in changes.py */
     int is_listed, line;
+    int is_fleeting; /* this cached result is forgotten even if the section passes; see caches.c */
+    int is_of_import;
     PyObject *subject, *key, *old, *code; /* references, or NULL. `code` and `line` locate a write that is not listed */
     size_t offset;                        /* of a slot */
 };
@@ -48,6 +53,7 @@ struct module_watch {
     struct object_map lasting, cached;
     struct object_map plans;   /* by class */
     struct object_map classes; /* by the dict of each class */
+    struct object_map properties; /* by object, a dict of the results of its `cached_property`s */
     size_t cached_max;         /* beyond this count, the results that caches have dropped are let go */
     struct module_write *writes;
     size_t count, capacity;
@@ -61,6 +67,9 @@ struct module_watch {
     int has_chores;     /* even a section without writes needs the slow steps */
     int has_unlisted;   /* one of the writes is not listed */
     int has_passed;     /* the last check has found no change, and no such write has followed it */
+    size_t changes_count;   /* of all writes so far, apart from the fills of barriers.c */
+    size_t changes_at_call; /* that count when the innermost cached function was called */
+    int has_fleeting;       /* the section has cached a fleeting result */
     int marks_constants;
 };
 
@@ -101,6 +110,8 @@ static inline void close_section(struct module_watch *watch)
 /* Call a method that watch.py defines, outside of the handler's checks and unseen by the barriers. Steals `new_arguments`,
  * which is NULL after an error. */
 PyObject *ask_watch(struct module_watch *watch, const char *method, PyObject *new_arguments);
+/* Whether an object without a barrier has changed. `of_listed` chooses between the listed ones and the others. */
+int has_changed_compared(const struct module_watch *watch, int of_listed);
 int add_module_watch(PyObject *module);
 
 /* Whether the running handler belongs to a build whose modules are watched. */
@@ -116,23 +127,41 @@ static inline int is_of_current_build(PyObject *object) { return current_watch &
 static inline int is_of_modules(PyObject *object) { return is_section_open() && watched_entry(current_watch, object); }
 /* Watch these values and their parts under `number`. Returns a list of the objects that Python has to take apart. */
 PyObject *watch_values(struct module_watch *watch, PyObject *values, size_t number);
-/* Watch a value that a function or a property has cached in a watched dict. */
-int watch_cached(struct module_watch *watch, PyObject *value, size_t number);
-int watch_cache_entry(struct module_watch *watch, PyObject *key, PyObject *entry, size_t number);
-/* Remove a result from the dict of a cache, or from the object whose property has cached it. */
-int forget_result(PyObject *dict, PyObject *key);
+/* What the walk does with the instances of a class. Negative: an exception is set. */
+int plan_for(struct module_watch *watch, PyTypeObject *class);
 /* Keep an object out of the state, if a copy of it would not equal it. */
 int mark_if_unique(struct module_watch *watch, PyObject *value);
+
+/* caches.c */
+
+/* Watch a result that is about to enter the dict of a cache. `number` is that dict's. */
+int note_result(struct module_watch *watch, PyObject *dict, PyObject *key, PyObject *entry, size_t number);
+/* Watch the results in the dict of a cache. */
+int watch_results(struct module_watch *watch, PyObject *dict);
+/* Watch the results of properties again, after the watch has forgotten all cached objects. */
+int renew_properties(struct module_watch *watch);
+/* Remove a result from the dict of a cache. */
+int forget_result(PyObject *dict, PyObject *key);
+int add_cache_hooks(PyObject *module);
 
 /* barriers.c */
 
 extern PyGetSetDef watched_attributes[];
-/* A filter by the address of a class: 0 if no watched object of that class has slots. */
-extern uint8_t has_watched_slots[251];
+/* A filter by the address of an object: 0 if no watch has ever held an instance of a Python class there. */
+extern uint8_t may_be_watched[1 << 13];
 
 static inline int is_watched_container(PyObject *value) { return Py_TYPE(value)->tp_getset == watched_attributes; }
 static inline PyTypeObject *unwatched_class_of(PyObject *value) { return is_watched_container(value) ? Py_TYPE(value)->tp_base : Py_TYPE(value); }
-static inline uint8_t *slot_filter_of(PyTypeObject *class) { return &has_watched_slots[(uintptr_t)class % sizeof has_watched_slots]; }
+static inline uint8_t *filter_of(PyObject *object) { return &may_be_watched[((uintptr_t)object >> 4) % sizeof may_be_watched]; }
+
+/* The watch that may care about a write of this thread, or NULL. */
+static inline struct module_watch *attentive_watch(void)
+{
+    struct module_watch *watch = current_watch;
+    if (!watch || watch->thread != &active_log || watch->is_busy)
+        return NULL;
+    return watch->is_open || !active_log ? watch : NULL; /* a build that is not watched may write anything */
+}
 
 void add_dict_barrier(PyObject *dict);
 void add_container_barrier(PyObject *container);
@@ -151,7 +180,11 @@ int save_order(struct module_watch *watch, struct module_write write);
 int save_slot(struct module_watch *watch, struct module_write write, size_t offset);
 int save_content(struct module_watch *watch, struct module_write write);
 /* Note that a result is about to be cached under this key. */
-int save_result(struct module_watch *watch, PyObject *dict, PyObject *key);
+int save_result(struct module_watch *watch, PyObject *dict, PyObject *key, int is_fleeting);
+/* Make the next write to each object save it anew, so that `undo_listed_writes` can return to this moment. */
+void begin_saving_anew(struct module_watch *watch);
+/* Undo the listed writes after the first `kept` writes, and leave the others in the log. No exception may be set. */
+int undo_listed_writes(struct module_watch *watch, size_t kept);
 /* Undo all writes, newest first. No exception may be set. */
 int undo_writes(struct module_watch *watch);
 void release_write(struct module_write *write);

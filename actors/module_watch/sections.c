@@ -69,20 +69,20 @@ static int differs(const struct compared *compared)
 }
 
 /* Take the object's present content for the one that handlers have to leave. */
-static int accept_content(struct module_watch *watch, size_t at)
+static int accept_content(struct module_watch *watch, struct compared *compared)
 {
-    PyObject *new_content = ask_watch(watch, "content_of", PyTuple_Pack(1, watch->compared[at].object));
+    PyObject *new_content = ask_watch(watch, "content_of", PyTuple_Pack(1, compared->object));
     if (!new_content)
         return 0;
     size_t bytes;
-    const void *memory = memory_of(&watch->compared[at], &bytes);
+    const void *memory = memory_of(compared, &bytes);
     PyObject *new_bytes = PyBytes_FromStringAndSize(memory, (Py_ssize_t)bytes);
     if (!new_bytes) {
         Py_DECREF(new_content);
         return 0;
     }
-    Py_XSETREF(watch->compared[at].bytes, new_bytes);
-    Py_XSETREF(watch->compared[at].content, new_content);
+    Py_XSETREF(compared->bytes, new_bytes);
+    Py_XSETREF(compared->content, new_content);
     return 1;
 }
 
@@ -90,24 +90,38 @@ static int accept_content(struct module_watch *watch, size_t at)
 static int accept_changes(struct module_watch *watch)
 {
     for (size_t at = 0; at < watch->compared_count; at++)
-        if (!watch->compared[at].was_changed && differs(&watch->compared[at]) && !accept_content(watch, at))
+        if (!watch->compared[at].was_changed && differs(&watch->compared[at]) && !accept_content(watch, &watch->compared[at]))
             return 0;
     return 1;
 }
 
-static int restore_compared(struct module_watch *watch)
+static int restore_compared(struct module_watch *watch, struct compared *all, size_t count)
 {
-    for (size_t at = 0; at < watch->compared_count; at++) {
-        struct compared *compared = &watch->compared[at];
+    for (size_t at = 0; at < count; at++) {
+        struct compared *compared = &all[at];
         compared->was_changed = 0;
         if (!differs(compared))
             continue;
         if (compared->content == Py_True) /* its memory holds only numbers */
             memcpy(compared->object + 1, PyBytes_AS_STRING(compared->bytes), compared->size);
-        else if (!tell_watch(watch, "put_back", PyTuple_Pack(2, compared->object, compared->content)) || !accept_content(watch, at))
+        else if (!tell_watch(watch, "put_back", PyTuple_Pack(2, compared->object, compared->content)) || !accept_content(watch, compared))
             return 0;
     }
     return 1;
+}
+
+static int is_listed(const struct module_watch *watch, const struct compared *compared)
+{
+    const struct mapped *entry = watched_entry(watch, compared->object);
+    return entry && entry->number & IS_LISTED;
+}
+
+int has_changed_compared(const struct module_watch *watch, int of_listed)
+{
+    for (size_t at = 0; at < watch->compared_count; at++)
+        if (differs(&watch->compared[at]) && is_listed(watch, &watch->compared[at]) == of_listed)
+            return 1;
+    return 0;
 }
 
 static void release_compared(struct compared *compared)
@@ -157,7 +171,7 @@ static int renew_cached(struct module_watch *watch)
     watch->cached = (struct object_map){0};
     free_objects(&former);
     watch->is_busy--;
-    int done = tell_watch(watch, "renew_cached", PyTuple_New(0));
+    int done = tell_watch(watch, "renew_cached", PyTuple_New(0)) && renew_properties(watch);
     watch->cached_max = 2 * watch->cached.count + CACHED_SLACK;
     return done;
 }
@@ -205,7 +219,8 @@ static PyObject *describe_write(const struct module_write *write)
     PyObject *new_old = write->old ? PyTuple_Pack(1, write->old) : PyTuple_New(0);
     PyObject *now = write->kind == SAVED_SLOT ? *(PyObject **)((char *)write->subject + write->offset) : NULL;
     PyObject *new_now = now ? PyTuple_Pack(1, now) : PyTuple_New(0);
-    return Py_BuildValue("iONNNOi", write->kind, write->subject, new_key, new_old, new_now, write->code ? write->code : Py_None, write->line);
+    return Py_BuildValue("iONNNOii", write->kind, write->subject, new_key, new_old, new_now, write->code ? write->code : Py_None, write->line,
+                         write->is_of_import);
 }
 
 int check_slowly(struct module_watch *watch)
@@ -229,12 +244,12 @@ int check_slowly(struct module_watch *watch)
     return watch->has_passed;
 }
 
-static int has_changed_unlisted_compared(const struct module_watch *watch)
+static void end_restoring(struct module_watch *watch, int done)
 {
-    for (size_t at = 0; at < watch->compared_count; at++)
-        if (!(watched_entry(watch, watch->compared[at].object)->number & IS_LISTED) && differs(&watch->compared[at]))
-            return 1;
-    return 0;
+    if (!done && PyErr_ExceptionMatches(PyExc_MemoryError))
+        Py_FatalError("no memory to restore the app's modules");
+    if (!done) /* an interrupt, which is possible only in a test */
+        PyErr_WriteUnraisable((PyObject *)watch);
 }
 
 void close_slowly(struct module_watch *watch)
@@ -242,17 +257,65 @@ void close_slowly(struct module_watch *watch)
     if (!watch->is_open)
         return;
     PyObject *new_raised = PyErr_GetRaisedException();
-    int may_have_spoiled_imports = watch->has_unlisted;
-    watch->has_unlisted |= watch->count && has_changed_unlisted_compared(watch); /* see `save_result` */
+    watch->has_unlisted |= watch->count && has_changed_compared(watch, 0); /* see `save_result` */
     allow_array_writes(watch, 1);
-    int done = undo_writes(watch) && restore_compared(watch);
-    if (done && may_have_spoiled_imports)
-        done = tell_watch(watch, "forget_imports", PyTuple_New(0));
-    if (!done && PyErr_ExceptionMatches(PyExc_MemoryError))
-        Py_FatalError("no memory to restore the app's modules");
-    if (!done) /* an interrupt, which is possible only in a test */
-        PyErr_WriteUnraisable((PyObject *)watch);
+    end_restoring(watch, undo_writes(watch) && restore_compared(watch, watch->compared, watch->compared_count));
     PyErr_SetRaisedException(new_raised);
+}
+
+/* Imports */
+
+/* Copy the present content of the listed objects without a barrier. `copies` has room for all compared objects. */
+static int copy_listed_compared(struct module_watch *watch, struct compared *copies, size_t *count)
+{
+    for (size_t at = 0; at < watch->compared_count; at++) {
+        const struct compared *compared = &watch->compared[at];
+        if (!is_listed(watch, compared))
+            continue;
+        struct compared *copy = &copies[(*count)++];
+        *copy = (struct compared){.object = Py_NewRef(compared->object), .size = compared->size};
+        if (!accept_content(watch, copy))
+            return 0;
+    }
+    return 1;
+}
+
+/* Only the first handler of a process runs an import, so none may find what the import has put into a listed object. To
+ * import the module for each handler anew would give its classes other identities than those in the state. */
+static PyObject *import_and_undo(struct module_watch *watch, PyObject *load, PyObject *spec, struct compared *copies, size_t copies_count)
+{
+    size_t earlier_count = watch->count;
+    begin_saving_anew(watch);
+    PyObject *new_module = PyObject_CallOneArg(load, spec);
+    PyObject *new_raised = PyErr_GetRaisedException();
+    end_restoring(watch, undo_listed_writes(watch, earlier_count) && restore_compared(watch, copies, copies_count));
+    PyErr_SetRaisedException(new_raised);
+    for (size_t at = earlier_count; at < watch->count; at++)
+        watch->writes[at].is_of_import = 1;
+    return new_module;
+}
+
+/* Stands around the function with which Python loads each new module. */
+static PyObject *load_module(PyObject *Py_UNUSED(module), PyObject *arguments)
+{
+    PyObject *load, *spec, *new_module = NULL;
+    if (!PyArg_ParseTuple(arguments, "OO", &load, &spec))
+        return NULL;
+    struct module_watch *watch = attentive_watch();
+    if (!watch || !watch->is_open)
+        return PyObject_CallOneArg(load, spec);
+    size_t copies_count = 0;
+    struct compared *copies = calloc(watch->compared_count + 1, sizeof *copies);
+    if (!copies)
+        return PyErr_NoMemory();
+    if (copy_listed_compared(watch, copies, &copies_count))
+        new_module = import_and_undo(watch, load, spec, copies, copies_count);
+    while (copies_count)
+        release_compared(&copies[--copies_count]);
+    free(copies);
+    if (new_module && PyModule_Check(new_module) && !tell_watch(watch, "add_import", PyTuple_Pack(1, new_module)))
+        Py_CLEAR(new_module);
+    return new_module;
 }
 
 /* For Python: the methods */
@@ -317,12 +380,15 @@ static PyObject *add_results(PyObject *self, PyObject *dict)
     const struct mapped *entry = PyDict_Check(dict) ? watched_entry(watch, dict) : NULL;
     if (!entry)
         return PyErr_Format(PyExc_TypeError, "it takes the watched dict of a cache");
-    size_t number = entry->number;
-    PyObject *key, *value;
-    for (Py_ssize_t at = 0; PyDict_Next(dict, &at, &key, &value);)
-        if (!watch_cache_entry(watch, key, value, number))
-            return NULL;
-    Py_RETURN_NONE;
+    return none_if(watch_results(watch, dict));
+}
+
+static PyObject *forget_if_changed(PyObject *self, PyObject *arguments)
+{
+    PyObject *dict, *key;
+    if (!PyArg_ParseTuple(arguments, "O!U", &PyDict_Type, &dict, &key))
+        return NULL;
+    return none_if(save_result((struct module_watch *)self, dict, key, 0));
 }
 
 static PyObject *add_compared(PyObject *self, PyObject *arguments)
@@ -343,7 +409,7 @@ static PyObject *add_compared(PyObject *self, PyObject *arguments)
     watch->compared = all;
     size_t behind_header = size ? (size_t)size - sizeof(PyObject) : 0;
     all[watch->compared_count] = (struct compared){.object = Py_NewRef(object), .size = behind_header, .is_cached = is_cached};
-    if (!accept_content(watch, watch->compared_count)) {
+    if (!accept_content(watch, &all[watch->compared_count])) {
         release_compared(&watch->compared[watch->compared_count]);
         return NULL;
     }
@@ -465,7 +531,7 @@ static int traverse_map(const struct object_map *map, visitproc visit, void *arg
 static int watch_traverse(PyObject *self, visitproc visit, void *arg)
 {
     struct module_watch *watch = (struct module_watch *)self;
-    const struct object_map *maps[] = {&watch->lasting, &watch->cached, &watch->plans, &watch->classes};
+    const struct object_map *maps[] = {&watch->lasting, &watch->cached, &watch->properties, &watch->plans, &watch->classes};
     for (size_t at = 0; at < Py_ARRAY_LENGTH(maps); at++) {
         int status = traverse_map(maps[at], visit, arg);
         if (status)
@@ -500,6 +566,7 @@ static int watch_clear(PyObject *self)
         release_write(&watch->writes[--watch->count]);
     while (watch->compared_count)
         release_compared(&watch->compared[--watch->compared_count]);
+    free_objects(&watch->properties);
     free_objects(&watch->cached);
     free_objects(&watch->lasting);
     free_objects(&watch->classes);
@@ -527,6 +594,7 @@ int add_module_watch(PyObject *module)
         {"add_values", add_values, METH_VARARGS, "(list, number): watch them and their parts. Returns the objects that it cannot take apart."},
         {"add_alone", add_alone, METH_VARARGS, "(object, number[, the class whose dict it is]): watch it without its parts."},
         {"add_results", add_results, METH_O, "(dict of a cache): watch the results in it."},
+        {"forget_if_changed", forget_if_changed, METH_VARARGS, "(dict, name): remove that entry if the section leaves a change."},
         {"add_compared", add_compared, METH_VARARGS, "(watched object, its size or 0): compare it around each section."},
         {"add_array", add_array, METH_O, "(array of NumPy): make it read-only during each section."},
         {"list_key", list_key, METH_VARARGS, "(watched dict, name): let sections change that entry."},
@@ -539,7 +607,6 @@ int add_module_watch(PyObject *module)
     };
     static PyMemberDef members[] = {
         {"marks_constants", Py_T_INT, offsetof(struct module_watch, marks_constants), 0, "Whether the state may hold undeclared objects."},
-        {"has_unlisted", Py_T_INT, offsetof(struct module_watch, has_unlisted), Py_READONLY, "Whether the section has made such a write."},
         {"is_open", Py_T_INT, offsetof(struct module_watch, is_open), Py_READONLY, "Whether a section is running."},
         {NULL, 0, 0, 0, NULL},
     };
@@ -559,11 +626,12 @@ int add_module_watch(PyObject *module)
     static PyMethodDef functions[] = {
         {"current_watch", get_current, METH_NOARGS, "The watch that sees this thread's writes, or None."},
         {"mark_named", mark_named, METH_VARARGS, "(list[, bool]): have the state refer to these objects by name, or no longer."},
+        {"load_module", load_module, METH_VARARGS, "(function, spec): load a module with that function of importlib."},
         {"pause_watch", pause_watch, METH_O, "(bool): begin or end a block whose writes to the modules stay."},
         {NULL, NULL, 0, NULL},
     };
     module_watch_type = (PyTypeObject *)PyType_FromSpec(&spec);
     if (!module_watch_type || PyModule_AddType(module, module_watch_type) < 0)
         return 0;
-    return PyModule_AddFunctions(module, functions) == 0 && add_module_barriers(module);
+    return PyModule_AddFunctions(module, functions) == 0 && add_module_barriers(module) && add_cache_hooks(module);
 }

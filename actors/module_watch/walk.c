@@ -7,9 +7,6 @@
 
 #include "graph.h"
 
-/* Tuples up to this depth are entered at once, and need no entry. */
-enum { TUPLE_DEPTH_MAX = 4 };
-
 struct walk {
     struct module_watch *watch;
     size_t number;
@@ -28,8 +25,7 @@ struct mapped *watched_entry(const struct module_watch *watch, PyObject *object)
 
 static int is_container_class(PyTypeObject *class) { return class == &PyList_Type || class == &PySet_Type || class == deque_type; }
 
-/* Negative: an exception is set. */
-static int plan_for(struct module_watch *watch, PyTypeObject *class)
+int plan_for(struct module_watch *watch, PyTypeObject *class)
 {
     if (class == &PyDict_Type || class == &PyTuple_Type || class == &PyFrozenSet_Type || is_container_class(class))
         return ENTER;
@@ -70,6 +66,8 @@ static int visit(PyObject *value, void *context)
     if (!entry)
         return -1;
     entry->number = walk->number;
+    if (PyType_HasFeature(Py_TYPE(value), Py_TPFLAGS_HEAPTYPE))
+        *filter_of(value) = 1;
     if (plan == ENTER_AND_MARK && watch->marks_constants)
         set_owner(value, CONSTANT);
     return PyList_Append(plan == ASK_PYTHON ? walk->others : walk->waiting, value);
@@ -107,74 +105,4 @@ int mark_if_unique(struct module_watch *watch, PyObject *value)
     if (plan == ENTER_AND_MARK && !is_actors(owner_number(value)))
         set_owner(value, CONSTANT);
     return plan >= 0;
-}
-
-/* Cached results */
-
-int watch_cached(struct module_watch *watch, PyObject *value, size_t number)
-{
-    if (kind_of(value))
-        return 1;
-    number &= ~(size_t)(IS_NAMESPACE | IS_CACHE | HAS_SAVED_CONTENT | HAS_SAVED_ORDER | IS_COMPARED);
-    PyObject *new_values = PyTuple_Pack(1, value);
-    PyObject *new_others = new_values ? watch_values(watch, new_values, number) : NULL;
-    Py_XDECREF(new_values);
-    if (!new_others)
-        return 0;
-    watch->has_chores |= watch->cached.count > watch->cached_max;
-    PyObject *new_none = Py_SIZE(new_others) ? ask_watch(watch, "enter_all", Py_BuildValue("(On)", new_others, (Py_ssize_t)number)) : Py_NewRef(Py_None);
-    Py_DECREF(new_others);
-    Py_XDECREF(new_none);
-    return new_none != NULL;
-}
-
-/* Whether a key holds no object of a handler. A result may refer to its key, and only a replica with a cold cache would
- * then watch that object. Negative: an exception is set. */
-static int is_lasting_key(struct module_watch *watch, PyObject *key, int depth)
-{
-    if (kind_of(key) || PyType_Check(key) || find_object(&watch->lasting, key, 0, NULL))
-        return 1;
-    if (!PyTuple_Check(key)) {
-        int plan = plan_for(watch, Py_TYPE(key));
-        return plan < 0 ? -1 : plan == SKIP;
-    }
-    int result = depth < TUPLE_DEPTH_MAX;
-    for (Py_ssize_t at = 0; result > 0 && at < Py_SIZE(key); at++)
-        result = is_lasting_key(watch, PyTuple_GET_ITEM(key, at), depth + 1);
-    return result;
-}
-
-/* A cache with a `maxsize` keeps each result in such a link, which the garbage collector does not see. */
-struct cache_link {
-    PyObject_HEAD
-    struct cache_link *previous, *next;
-    Py_hash_t hash;
-    PyObject *key, *result;
-};
-
-static int is_cache_link(PyObject *entry)
-{
-    PyTypeObject *class = Py_TYPE(entry);
-    return class->tp_basicsize == sizeof(struct cache_link) && strcmp(class->tp_name, "functools._lru_list_elem") == 0;
-}
-
-int forget_result(PyObject *dict, PyObject *key)
-{
-    PyObject *new_entry;
-    int found = PyDict_Pop(dict, key, &new_entry);
-    if (found > 0 && is_cache_link(new_entry) && Py_REFCNT(new_entry) == 2) { /* the other reference is that of the cache's ring */
-        struct cache_link *link = (struct cache_link *)new_entry;
-        link->previous->next = link->next;
-        link->next->previous = link->previous;
-        Py_DECREF(new_entry);
-    }
-    Py_XDECREF(new_entry);
-    return found >= 0;
-}
-
-int watch_cache_entry(struct module_watch *watch, PyObject *key, PyObject *entry, size_t number)
-{
-    PyObject *result = is_cache_link(entry) ? ((struct cache_link *)entry)->result : entry;
-    int is_lasting = kind_of(result) ? 0 : is_lasting_key(watch, key, 0);
-    return is_lasting > 0 ? watch_cached(watch, result, number | IS_CACHED) : is_lasting == 0;
 }

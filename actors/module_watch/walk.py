@@ -26,7 +26,6 @@ from types import (
     CodeType,
     FunctionType,
     MappingProxyType,
-    MemberDescriptorType,
     MethodType,
     MethodWrapperType,
     ModuleType,
@@ -47,11 +46,11 @@ ORIGIN_SHIFT = 8
 
 SKIPPED_PACKAGES = OBSERVERS | {
     *(OWN, "typing", "typing_extensions", "dataclasses", "attr", "pydantic", "pydantic_core"),
-    *("re", "ctypes", "pathlib", "threading", "random", "unittest", "pytest", "_pytest"),
-    *("numpy", "pandas", "scipy"),
+    *("re", "threading", "random", "unittest", "pytest", "_pytest", "numpy", "pandas", "scipy"),
 }
-"""The packages whose objects are not watched. They only describe classes, fill caches when they are read,
-or keep half of their state in compiled code. A generator of `random` has a check of its own."""
+"""The packages whose objects are not watched. They only describe classes, belong to a test, or keep half
+of their state in compiled code. A generator of `random` has a check of its own. A library that caches
+values when they are read needs no entry here: see `is_fill` in barriers.c."""
 HOLDERS = (dict, frozendict, tuple, frozenset, MappingProxyType, SimpleNamespace, CellType)
 WRAPPERS = (MethodType, staticmethod, classmethod, property, partial)
 CODE = (FunctionType, BuiltinFunctionType, MethodWrapperType, _native.Method, kinds.CACHE)
@@ -371,5 +370,4 @@ def _slots_of(value: object) -> dict[str, object]:
 
 def _watch_slots(cls: type) -> None:
     for name, owner in kinds.slot_owners(cls).items():
-        slot = vars(owner)[name]
-        _native.watch_slot(cls, slot if type(slot) is MemberDescriptorType else None)
+        _native.watch_slot(vars(owner).get(name))

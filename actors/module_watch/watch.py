@@ -7,8 +7,6 @@ or which ran last. The garbage collector frees it with its build.
 
 import sys
 from collections.abc import Callable, Iterable
-from functools import cache
-from importlib import _bootstrap  # pyright: ignore[reportAttributeAccessIssue]
 from types import ModuleType
 from typing import Any
 
@@ -16,7 +14,6 @@ from .. import _native
 from ..declared.shapes import Shapes
 from ..protocol.failure import ModuleChanged
 from ..protocol.file_paths import file_name
-from ..undeclared.hashing.cached_results import call_on_return
 from ..undeclared.naming.names import Names
 from . import changes
 from .barriers import OWN, prepare_barriers
@@ -47,7 +44,6 @@ class ModuleWatch(_native.WatchedObjects):
         """The packages of the build that are left alone, as any library is."""
         self._are_watched: dict[str, bool] = {}
         self._walk: Walk | None = None
-        self._spoiled_imports: list[ModuleType] = []
         self.noted: dict[str, str] | None = None
         """None, unless a check wants to hear of all changes. Then they fail nothing, and this has the
         first line of each, by its name."""
@@ -59,7 +55,6 @@ class ModuleWatch(_native.WatchedObjects):
         """Make this the current watch, and find the objects if that has not been done."""
         if self._walk is None:
             prepare_barriers()
-            _follow_imports()
             shapes = self._shapes()
             self.marks_constants = shapes.has_undeclared_locations
             if shapes.has_undeclared_locations:
@@ -93,7 +88,7 @@ class ModuleWatch(_native.WatchedObjects):
         }
         return [*named.values(), *(others[name] for name in sorted(others.keys() - named.keys()))]
 
-    def _error_for(self, found: dict[str, str]) -> ModuleChanged:
+    def _error_for(self, found: dict[str, str], *, is_of_import: bool) -> ModuleChanged:
         names = [*found][:NAMES_SHOWN_MAX]
         places = ", ".join(f"{name} (at {found[name]})" if found[name] else name for name in names)
         text = (
@@ -106,6 +101,8 @@ class ModuleWatch(_native.WatchedObjects):
             text += (
                 f". For a library, write {scratch_option(sorted(libraries))}, which ends its watch"
             )
+        if is_of_import:
+            text += ". A module that changes others has to be imported at the top, not in a handler"
         return ModuleChanged(text)
 
     # What C calls
@@ -139,7 +136,8 @@ class ModuleWatch(_native.WatchedObjects):
         without a barrier whose memory has changed, each with its former content."""
         name_of = self._started_walk.name_of
         found: dict[str, str] = {}
-        for write in lasting_writes(map(Write._make, writes)):
+        lasting = [*lasting_writes(map(Write._make, writes))]
+        for write in lasting:
             line = f"{file_name(write.code.co_filename)}:{write.line}" if write.code else ""
             found.setdefault(name_of(write.subject, write.key), line)
         for subject, content in compared:
@@ -149,25 +147,18 @@ class ModuleWatch(_native.WatchedObjects):
         if self.noted is not None:
             self.noted = found | self.noted
         elif found:
-            raise self._error_for(found)
+            raise self._error_for(found, is_of_import=any(write.is_of_import for write in lasting))
 
     def add_import(self, module: ModuleType) -> None:
-        """Watch a module that a handler has just imported. If that import may have changed another
-        module, it has to run again in the next handler, as it would on a replica that has restarted."""
+        """Watch a module that a handler has just imported. If the handler leaves a change, the import
+        may be the cause. It then has to run again, as it would on a replica that has restarted."""
         if not self.is_watched(module.__name__):
             return
-        if self.has_unlisted:
-            self._spoiled_imports.append(module)
         self.add_modules([vars(module)])
-
-    def forget_imports(self) -> None:
-        """Take the modules that `add_import` has set aside out of `sys.modules` and their packages."""
-        while self._spoiled_imports:
-            name = self._spoiled_imports.pop().__name__
-            package, _, last = name.rpartition(".")
-            sys.modules.pop(name, None)
-            if package in sys.modules:
-                vars(sys.modules[package]).pop(last, None)
+        package, _, last = module.__name__.rpartition(".")
+        self.forget_if_changed(sys.modules, module.__name__)
+        if package in sys.modules:
+            self.forget_if_changed(vars(sys.modules[package]), last)
 
 
 def scratch_option(names: Iterable[str]) -> str:
@@ -184,14 +175,3 @@ def unlisted_changes(noted: dict[str, str]) -> list[str]:
         f"these are memos or buffers, add them to the App: {scratch_option(names)}."
     )
     return [sentence] if names else []
-
-
-def _on_import(module: object) -> None:
-    watch = _native.current_watch()
-    if watch is not None and watch.is_open and isinstance(module, ModuleType):
-        watch.call_quietly("add_import", module)
-
-
-@cache
-def _follow_imports() -> None:
-    call_on_return(vars(_bootstrap)["_load_unlocked"].__code__, _on_import)

@@ -144,10 +144,10 @@ int save_content(struct module_watch *watch, struct module_write write)
 
 /* A cached function may have made the change that fails this section. If its result stayed, the next handler would pass
  * here and fail on every other replica. So a result lasts only if the section passes its check or changes nothing. */
-int save_result(struct module_watch *watch, PyObject *dict, PyObject *key)
+int save_result(struct module_watch *watch, PyObject *dict, PyObject *key, int is_fleeting)
 {
-    int may_follow_change = watch->has_unlisted || (watch->is_open && watch->compared_count);
-    struct module_write write = {.kind = SAVED_RESULT, .is_listed = 1, .subject = dict, .key = key};
+    int may_follow_change = is_fleeting || watch->has_unlisted || (watch->is_open && watch->compared_count);
+    struct module_write write = {.kind = SAVED_RESULT, .is_listed = 1, .is_fleeting = is_fleeting, .subject = dict, .key = key};
     return !may_follow_change || append_write(watch, write);
 }
 
@@ -214,7 +214,7 @@ static int undo_write(const struct module_watch *watch, struct module_write *wri
             return PyObject_SetAttr(subject, write->key, write->old) == 0;
         return write->old ? PyDict_SetItem(subject, write->key, write->old) == 0 : remove_added_key(subject, write->key);
     case SAVED_RESULT:
-        return watch->has_passed || !watch->has_unlisted || forget_result(subject, write->key);
+        return (!write->is_fleeting && (watch->has_passed || !watch->has_unlisted)) || forget_result(subject, write->key);
     case SAVED_ORDER:
         return restore_order(subject, write->old);
     case SAVED_SLOT:
@@ -225,18 +225,56 @@ static int undo_write(const struct module_watch *watch, struct module_write *wri
     }
 }
 
+static void clear_saved_flags(struct module_watch *watch, PyObject *subject)
+{
+    struct mapped *entry = watched_entry(watch, subject);
+    if (entry) /* `sys.modules` holds results too, and is not watched */
+        entry->number &= ~(size_t)(HAS_SAVED_CONTENT | HAS_SAVED_ORDER);
+}
+
+static int undo_quietly(struct module_watch *watch, struct module_write *write)
+{
+    clear_saved_flags(watch, write->subject);
+    /* A key whose `__hash__` or `__eq__` raises must not stop the replica. */
+    return undo_write(watch, write) || ignore_wrong_value();
+}
+
 int undo_writes(struct module_watch *watch)
 {
     int done = 1;
     watch->is_busy++;
     while (done && watch->count) {
         struct module_write write = watch->writes[--watch->count];
-        watched_entry(watch, write.subject)->number &= ~(size_t)(HAS_SAVED_CONTENT | HAS_SAVED_ORDER);
-        /* A key whose `__hash__` or `__eq__` raises must not stop the replica. */
-        done = undo_write(watch, &write) || ignore_wrong_value();
+        done = undo_quietly(watch, &write);
         release_write(&write);
     }
     watch->is_busy--;
-    watch->has_unlisted = 0;
+    watch->has_unlisted = watch->has_fleeting = 0;
+    return done;
+}
+
+void begin_saving_anew(struct module_watch *watch)
+{
+    for (size_t at = 0; at < watch->count; at++)
+        clear_saved_flags(watch, watch->writes[at].subject);
+}
+
+int undo_listed_writes(struct module_watch *watch, size_t kept)
+{
+    int done = 1;
+    watch->is_busy++;
+    for (size_t at = watch->count; done && at > kept; at--) {
+        struct module_write *write = &watch->writes[at - 1];
+        if (!write->is_listed || (write->kind == SAVED_RESULT && !write->is_fleeting))
+            continue;
+        done = undo_quietly(watch, write);
+        if (write->kind != SAVED_ORDER) /* a later deletion that is not listed relies on the saved order too */
+            release_write(write);
+    }
+    for (size_t at = kept; at < watch->count; at++)
+        if (watch->writes[at].subject)
+            watch->writes[kept++] = watch->writes[at];
+    watch->count = kept;
+    watch->is_busy--;
     return done;
 }

@@ -367,7 +367,7 @@ class Names:
         module, _, path = name.partition(":")
         module = MOVED_MODULES.get(module, module)
         try:
-            found: object = self.modules.get(module) or importlib.import_module(module)
+            found: object = self.modules.get(module) or _imported(module)
         except ImportError:
             return MISSING
         for step in path.split("."):
@@ -442,6 +442,13 @@ class Names:
             if key in former.modules and vars(former.modules[key]).get(path, MISSING) is value
         )
         return [*{id(heir): heir for heir in heirs if heir is not MISSING}.values()]
+
+
+def _imported(module: str) -> ModuleType:
+    """Import the module of a stored name. Other replicas have imported it in a handler, so it comes
+    under the watch over the modules in the same way."""
+    watch = None if module in sys.modules else _native.current_watch()
+    return watch.run(importlib.import_module, module) if watch else importlib.import_module(module)
 
 
 def written_name(code: Any) -> str:

@@ -1,5 +1,7 @@
 """A handler's outcome does not depend on what its process has cached or imported before."""
 
+import gc
+import sys
 from functools import partial
 
 import pytest
@@ -69,3 +71,121 @@ def test_a_nested_defaultdict_can_be_read_and_not_changed(define):
     assert shop.step(0) == "0"
     with pytest.raises(ActorFailed, match="ModuleChanged"):
         shop.step(1)
+
+
+MEMOS = {
+    "dict": "X = {}\ndef miss(): X[1] = 1",
+    "dict with entries": "X = {0: 0}\ndef miss(): X[1] = 1",
+    "list": "X = []\ndef miss(): X.append(1)",
+    "set": "X = {0}\ndef miss(): X.add(1)",
+    "OrderedDict": "X = OrderedDict()\ndef miss(): X[1] = 1",
+}
+
+
+@pytest.mark.parametrize("cache", CACHES)
+@pytest.mark.parametrize("memo", MEMOS)
+def test_a_cached_function_fills_a_listed_memo_in_each_handler(define, cache, memo):
+    top = f"{MEMOS[memo]}\n{CACHES[cache]}"
+    fold, shop = opened(define(top, "rate(1), rate(1)\nreturn [*X].count(1)", scratch=[".X"]))
+    assert [shop.look(0), shop.step(0), shop.step(0)] == ["1"] * 3
+    fold.check_replay()
+
+
+def test_a_function_that_uses_such_a_result_runs_in_each_handler_too(define):
+    top = f"{MEMOS['list']}\n{CACHES['cache']}\n@functools.cache\ndef outer(): return rate(1)"
+    _, shop = opened(define(top, "if n: rate(1)\nouter()\nreturn X", scratch=[".X"]))
+    assert [shop.step(1), shop.step(0)] == ["[1]"] * 2
+
+
+def test_a_result_stays_cached_if_only_its_caller_has_written(define):
+    top = "X = []\n@functools.cache\ndef rate(n): return [n]"
+    module = define(top, "X.append(n)\nrate(1)\nX.append(n)", scratch=[".X"])
+    _, shop = opened(module, strict=False)
+    shop.step(0), shop.step(0)
+    assert module.rate.cache_info().misses == 1
+
+
+@pytest.mark.parametrize("memo", MEMOS)
+def test_no_handler_finds_what_its_import_has_put_into_a_listed_memo(define, memo):
+    body = """
+        X.clear() if n else None
+        import late
+        shop.kept = shop.kept or late.Plan()
+        return [*X], type(shop.kept) is late.Plan
+    """
+    late = "import host\nhost.miss()\nclass Plan: pass"
+    module = define(MEMOS[memo], body, name="host", files={"late": late}, scratch=[".X"])
+    fold, shop = opened(module)
+    assert [shop.step(1), shop.step(1)] == ["([], True)"] * 2
+    assert shop.step(0) == repr(([0] if "{0" in MEMOS[memo] else [], True))
+    fold.check_replay()
+
+
+@pytest.mark.parametrize("counter", COUNTERS)
+def test_an_import_that_changes_a_module_fails_each_time(define, counter):
+    late = {"late": "import host\nhost.miss()"}
+    _, shop = opened(define(COUNTERS[counter], "import late", name="host", files=late))
+    for call in shop.look, shop.step, shop.step:
+        advice = ".*imported at the top" if counter == "barrier" else ""
+        with pytest.raises(ActorFailed, match=f"MISSES{advice}"):
+            call(0)
+
+
+def test_a_module_stays_imported_after_a_harmless_write(define):
+    body = "SCORES[n]\nimport late\nshop.kept = shop.kept or late.Plan()\nreturn type(shop.kept) is late.Plan"
+    _, shop = opened(define("SCORES = defaultdict(int)", body, files={"late": "class Plan: pass"}))
+    assert [shop.step(0), shop.step(0)] == ["True"] * 2
+
+
+def test_a_module_that_a_stored_name_imports_is_watched(define):
+    late = {"late": "SEEN = []\nclass Plan: pass"}
+    module = define("", "import late\nlate.SEEN.append(n)", files=late)
+    _, shop = opened(module)
+    module.app.shapes.names.find("late:Plan")  # A replica does this when it reads a snapshot.
+    with pytest.raises(ActorFailed, match=r"late\.SEEN"):
+        shop.step(0)
+
+
+TEMPLATE = """
+RUNS = []
+class Row: pass
+class Plan:
+    def __init__(self): self.size = 1
+    @functools.cached_property
+    def rows(self):
+        with unchecked(): RUNS.append(1)
+        return [Row() for _ in range(self.size)]
+    @functools.cached_property
+    def count(self): return len(self.rows)
+X = Plan()
+"""
+
+
+@pytest.mark.parametrize("copied", ["copy.copy(X)", "copy.deepcopy(X)"])
+def test_a_copy_of_a_constant_lacks_the_results_of_its_properties(define, copied):
+    body = f"if n: return X.count\nshop.kept = {copied}\nshop.kept.size = 2\nreturn shop.kept.count"
+    fold, shop = opened(define(TEMPLATE, body))
+    assert [shop.step(0), shop.look(1), shop.step(0)] == ["2", "1", "2"]
+    fold.check_replay()
+
+
+def test_the_property_of_a_constant_runs_once_and_its_result_is_watched(define):
+    top = TEMPLATE + "@functools.lru_cache(2)\ndef row(n): return Row()"
+    module = define(top, "for at in range(n): row(at)\nif n < 0: X.rows.clear()\nreturn X.count")
+    _, shop = opened(module)
+    assert [shop.look(0), shop.step(1_000), shop.step(0)] == ["1"] * 3
+    with pytest.raises(ActorFailed, match=r"has changed \w+\.X"):
+        shop.step(-1)
+    assert module.RUNS == [1]
+
+
+def test_a_handler_that_keeps_failing_leaks_no_result_of_a_property(define):
+    top = TEMPLATE.replace("self.size = 1", "self.size = 100") + "LOG = []"
+    module = define(top, "LOG.append(n)\nX.rows")
+    _, shop = opened(module, strict=False)
+    for _ in range(20):
+        with pytest.raises(ActorFailed):
+            shop.step(0)
+    gc.collect(1)
+    assert len(module.RUNS) == 20
+    assert sys.getrefcount(module.Row) < 500  # Each instance refers to its class.

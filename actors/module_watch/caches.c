@@ -1,0 +1,236 @@
+/* Lets the results of `functools.cache`, `lru_cache` and `cached_property` outlast a section; see module_watch.h.
+ *
+ * A handler must not be able to tell whether its process has a result already. So:
+ *
+ * - A result is watched like the rest of the modules.
+ * - The result of a function that has written to the modules is *fleeting*: it is forgotten when that write is undone.
+ *   The function runs again in the next section, as it would on a replica that has restarted.
+ * - The result of a property stays out of its object's __dict__, from where a copy of the object would take it along.
+ */
+#include "module_watch.h"
+
+#include "graph.h"
+
+static ternaryfunc original_cache_call;
+static PyObject *original_property_get;
+
+/* Results */
+
+static int watch_cached(struct module_watch *watch, PyObject *value, size_t number)
+{
+    if (kind_of(value))
+        return 1;
+    number &= ~(size_t)(IS_NAMESPACE | IS_CACHE | HAS_SAVED_CONTENT | HAS_SAVED_ORDER | IS_COMPARED);
+    PyObject *new_values = PyTuple_Pack(1, value);
+    PyObject *new_others = new_values ? watch_values(watch, new_values, number) : NULL;
+    Py_XDECREF(new_values);
+    if (!new_others)
+        return 0;
+    watch->has_chores |= watch->cached.count > watch->cached_max;
+    PyObject *new_none = Py_SIZE(new_others) ? ask_watch(watch, "enter_all", Py_BuildValue("(On)", new_others, (Py_ssize_t)number)) : Py_NewRef(Py_None);
+    Py_DECREF(new_others);
+    Py_XDECREF(new_none);
+    return new_none != NULL;
+}
+
+/* Whether a key holds no object of a handler. A result may refer to its key, and only a replica with a cold cache would
+ * then watch that object. Negative: an exception is set. */
+static int is_lasting_key(struct module_watch *watch, PyObject *key, int depth)
+{
+    if (kind_of(key) || PyType_Check(key) || find_object(&watch->lasting, key, 0, NULL))
+        return 1;
+    if (!PyTuple_Check(key)) {
+        int plan = plan_for(watch, Py_TYPE(key));
+        return plan < 0 ? -1 : plan == SKIP;
+    }
+    int result = depth < TUPLE_DEPTH_MAX;
+    for (Py_ssize_t at = 0; result > 0 && at < Py_SIZE(key); at++)
+        result = is_lasting_key(watch, PyTuple_GET_ITEM(key, at), depth + 1);
+    return result;
+}
+
+/* A cache with a `maxsize` keeps each result in such a link, which the garbage collector does not see. */
+struct cache_link {
+    PyObject_HEAD
+    struct cache_link *previous, *next;
+    Py_hash_t hash;
+    PyObject *key, *result;
+};
+
+static int is_cache_link(PyObject *entry)
+{
+    PyTypeObject *class = Py_TYPE(entry);
+    return class->tp_basicsize == sizeof(struct cache_link) && strcmp(class->tp_name, "functools._lru_list_elem") == 0;
+}
+
+int forget_result(PyObject *dict, PyObject *key)
+{
+    PyObject *new_entry;
+    int found = PyDict_Pop(dict, key, &new_entry);
+    if (found > 0 && is_cache_link(new_entry) && Py_REFCNT(new_entry) == 2) { /* the other reference is that of the cache's ring */
+        struct cache_link *link = (struct cache_link *)new_entry;
+        link->previous->next = link->next;
+        link->next->previous = link->previous;
+        Py_DECREF(new_entry);
+    }
+    Py_XDECREF(new_entry);
+    return found >= 0;
+}
+
+static int watch_cache_entry(struct module_watch *watch, PyObject *key, PyObject *entry, size_t number)
+{
+    PyObject *result = is_cache_link(entry) ? ((struct cache_link *)entry)->result : entry;
+    int is_lasting = kind_of(result) ? 0 : is_lasting_key(watch, key, 0);
+    return is_lasting > 0 ? watch_cached(watch, result, number | IS_CACHED) : is_lasting == 0;
+}
+
+int note_result(struct module_watch *watch, PyObject *dict, PyObject *key, PyObject *entry, size_t number)
+{
+    /* After one fleeting result, any other function may have used it, and would have made the same write without it. */
+    watch->has_fleeting |= watch->changes_count != watch->changes_at_call || has_changed_compared(watch, 1);
+    return save_result(watch, dict, key, watch->has_fleeting) && watch_cache_entry(watch, key, entry, number);
+}
+
+int watch_results(struct module_watch *watch, PyObject *dict)
+{
+    size_t number = watched_entry(watch, dict)->number;
+    PyObject *key, *entry;
+    for (Py_ssize_t at = 0; PyDict_Next(dict, &at, &key, &entry);)
+        if (!watch_cache_entry(watch, key, entry, number))
+            return 0;
+    return 1;
+}
+
+/* Cached functions */
+
+/* The dict of a cache reports only the end of a call, so this replaces the `tp_call` of all caches to see its beginning. */
+static PyObject *call_cache(PyObject *cache, PyObject *arguments, PyObject *names)
+{
+    struct module_watch *watch = attentive_watch();
+    if (!watch)
+        return original_cache_call(cache, arguments, names);
+    size_t changes_at_outer_call = watch->changes_at_call;
+    watch->changes_at_call = watch->changes_count;
+    Py_INCREF(watch);
+    PyObject *new_result = original_cache_call(cache, arguments, names);
+    watch->changes_at_call = changes_at_outer_call;
+    Py_DECREF(watch);
+    return new_result;
+}
+
+/* Cached properties */
+
+/* Make `results` the cache for the properties of a watched object. */
+static int keep_results(struct module_watch *watch, PyObject *object, PyObject *results)
+{
+    size_t origin = watched_entry(watch, object)->number >> ORIGIN_SHIFT;
+    struct mapped *entry = map_object(&watch->cached, results, 0, NULL);
+    if (!entry)
+        return 0;
+    entry->number = origin << ORIGIN_SHIFT | IS_CACHE | IS_CACHED;
+    add_dict_barrier(results);
+    if (!(entry = map_object(&watch->properties, object, 0, NULL)))
+        return 0;
+    Py_XSETREF(entry->value, Py_NewRef(results));
+    return 1;
+}
+
+/* Borrowed from the watch. */
+static PyObject *results_of(struct module_watch *watch, PyObject *object)
+{
+    const struct mapped *entry = find_object(&watch->properties, object, 0, NULL);
+    if (entry)
+        return entry->value;
+    PyObject *new_results = PyDict_New();
+    int done = new_results && keep_results(watch, object, new_results);
+    Py_XDECREF(new_results);
+    return done ? new_results : NULL;
+}
+
+/* An object comes after the one whose property has returned it, so one pass finds all that are still in use. */
+int renew_properties(struct module_watch *watch)
+{
+    struct object_map former = watch->properties;
+    watch->properties = (struct object_map){0};
+    int done = 1;
+    watch->is_busy++;
+    for (const struct mapped *entry = former.all; done && entry < former.all + former.count; entry++)
+        if (watched_entry(watch, entry->object))
+            done = keep_results(watch, entry->object, entry->value) && watch_results(watch, entry->value);
+    free_objects(&former);
+    watch->is_busy--;
+    return done;
+}
+
+/* Whether no handler may change an object's attributes. The properties of any other object are undone with its changes. */
+static int is_constant(const struct module_watch *watch, PyObject *object)
+{
+    if (!watched_entry(watch, object) || !Py_TYPE(object)->tp_dictoffset || PyType_Check(object))
+        return 0;
+    const struct mapped *attributes = watched_entry(watch, attributes_of(object));
+    return attributes && !(attributes->number & IS_LISTED) && !attributes->value;
+}
+
+/* Run a property, and move its result from the object's __dict__ to `results`. */
+static PyObject *compute_property(struct module_watch *watch, PyObject *property, PyObject *object, PyObject *results, PyObject *key)
+{
+    size_t changes_at_outer_call = watch->changes_at_call;
+    watch->changes_at_call = watch->changes_count;
+    PyObject *new_result = PyObject_CallFunctionObjArgs(original_property_get, property, object, NULL);
+    PyObject *new_name = new_result ? PyObject_GetAttrString(property, "attrname") : NULL;
+    watch->is_busy++;
+    int done = new_name && PyDict_Pop(attributes_of(object), new_name, NULL) >= 0;
+    watch->is_busy--;
+    if (!done || PyDict_SetItem(results, key, new_result) < 0)
+        Py_CLEAR(new_result);
+    watch->changes_at_call = changes_at_outer_call;
+    Py_XDECREF(new_name);
+    return new_result;
+}
+
+/* Replaces `cached_property.__get__`. It is in C, so that the checks of a handler's calls find the same stack. */
+static PyObject *get_property(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_ssize_t count, PyObject *names)
+{
+    struct module_watch *watch = attentive_watch();
+    if (!watch || !watch->is_open || count < 2 || !is_constant(watch, arguments[1]))
+        return PyObject_Vectorcall(original_property_get, arguments, (size_t)count, names);
+    PyObject *property = arguments[0], *object = arguments[1], *new_result = NULL;
+    PyObject *results = results_of(watch, object);
+    PyObject *new_key = results ? PyLong_FromVoidPtr(property) : NULL;
+    if (new_key && PyDict_GetItemRef(results, new_key, &new_result) == 0)
+        new_result = compute_property(watch, property, object, results, new_key);
+    Py_XDECREF(new_key);
+    return new_result;
+}
+
+/* For Python */
+
+static PyObject *intercept_caches(PyObject *Py_UNUSED(module), PyObject *arguments)
+{
+    static PyMethodDef definition = {"__get__", (PyCFunction)(void (*)(void))get_property, METH_FASTCALL | METH_KEYWORDS, NULL};
+    PyTypeObject *cache_class;
+    PyObject *property_class;
+    if (!PyArg_ParseTuple(arguments, "O!O!", &PyType_Type, &cache_class, &PyType_Type, &property_class))
+        return NULL;
+    if (!(original_property_get = PyObject_GetAttrString(property_class, "__get__")))
+        return NULL;
+    PyObject *new_function = PyCFunction_New(&definition, NULL);
+    PyObject *new_method = new_function ? PyInstanceMethod_New(new_function) : NULL;
+    int done = new_method && PyObject_SetAttrString(property_class, "__get__", new_method) == 0;
+    Py_XDECREF(new_function);
+    Py_XDECREF(new_method);
+    if (!done)
+        return NULL;
+    original_cache_call = cache_class->tp_call;
+    cache_class->tp_call = call_cache;
+    Py_RETURN_NONE;
+}
+
+int add_cache_hooks(PyObject *module)
+{
+    static PyMethodDef functions[] = {
+        {"intercept_caches", intercept_caches, METH_VARARGS, "(class of cached functions, cached_property): call it once."},
+        {NULL, NULL, 0, NULL},
+    };
+    return PyModule_AddFunctions(module, functions) == 0;
+}
