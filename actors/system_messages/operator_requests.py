@@ -1,7 +1,8 @@
 """The system requests of `leftfold call` and `leftfold set`, and of clients that name a caller.
 
-system_requests.py says how such requests travel. Only the queries here deal in text. They turn what an
-operator has typed into encoded values, so the log holds no text that a later release must read alike.
+system_requests.py says how such requests travel. A tool first sends what the operator has typed in
+a query, which returns encoded values, and then sends those values in a command. So the log holds no
+text that a later release would have to parse in exactly the same way.
 """
 
 from enum import StrEnum
@@ -44,7 +45,8 @@ class QueryAs(Command[None]):
 
 @attrs.frozen
 class Attribution:
-    """Who does what, and why. It is encoded first, since the audit log gets only a request's start."""
+    """Who does what, and why. It is a request's first field, since the audit log gets only the
+    start of each request."""
 
     action: str
     """The action, such as `set Account`, `call Account.refund` or `job Account.refund`. The machine
@@ -79,7 +81,9 @@ OUT_OF_TURN = "the source is not at the row before this one"
 
 
 class RowProgress(NamedTuple):
-    """Consumes the rows of a file up to `position`, if its source is at `previous`."""
+    """The rows of a file of corrections that a request consumes. The cluster tracks the file as a
+    *source* (machine_state/streams.py). The source advances to `position`, but only if it is at
+    `previous`, so no row is applied twice."""
 
     source: str
     previous: StreamPosition
@@ -117,8 +121,8 @@ class PassRows(Command[Done]):
 @system_message()
 class PreparedCall:
     command: EncodedCommand | None
-    """The encoded command, or None if the words name no method. `method` is then the class, if they
-    name one."""
+    """The encoded command, or None if the words name no method. In that case, `method` holds the
+    class that the words name, if any."""
     method: str
     is_query: bool = False
     is_internal: bool = False
@@ -255,8 +259,8 @@ class DescribeColumns(Command[Columns]):
 
 
 class Cell(NamedTuple):
-    """A value for one location in an actor, as the file has it. None is an empty field of a CSV
-    file."""
+    """A value for one location in an actor, as the file has it. `place` is the path to the
+    location. The value None is an empty field of a CSV file."""
 
     place: str
     value: str | None
@@ -274,7 +278,8 @@ class CellOutcome(StrEnum):
 
 
 class PreparedRow(NamedTuple):
-    """The changes for one `Correct`, and the outcome of each cell. With an `error`, it has none."""
+    """The changes for one `Correct`, and the outcome of each cell. A row with an `error` has no
+    changes."""
 
     key: bytes
     changes: list[Change]

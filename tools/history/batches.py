@@ -1,7 +1,13 @@
-"""The steps and the events of many entries in columns, so that a tool's work for each is done in C.
+"""Collects the steps and the events of many log entries in columns, for tools that read a whole
+log.
 
-A batch holds messages undecoded, and they must be decoded by the build that was active at their
-entries. So its owner empties it before each entry that is not of RUN_KINDS.
+A *step* is one call of a handler (steps.py). Making a Python object for each step would dominate
+the time of such a tool. A *batch* has one list for each attribute instead, which C fills, and which
+a tool converts with one call for the whole list.
+
+A batch holds its messages undecoded, and they must be decoded by the build of the app that was
+active at their entries. So the owner of a batch empties it before each entry that may change the
+build: any entry that is not of RUN_KINDS.
 """
 
 from __future__ import annotations
@@ -26,9 +32,11 @@ BATCH_BYTES = 1 << 19
 """A batch is full once its entries and their outputs have this size. The memory of a larger one
 would go back to the kernel after each batch, and fetching it again costs more than filling it."""
 BATCH_OTHERS = 4_096
-"""A batch is also full with this many `Other` steps, since timers have no slots."""
+"""A batch is also full with this many `Other` steps. Timers take no room in their entry, so
+BATCH_BYTES alone would not limit their number."""
 VERSION_SHIFT = 16
-"""The `kind` of a message is its id, with its version above these bits."""
+"""The columns `kind` and `reply_kind` hold a message's id in this many low bits, and its version
+above them."""
 
 
 class Commands(NamedTuple):
@@ -62,12 +70,12 @@ class Events(NamedTuple):
 
 
 def empty(columns: type[T]) -> T:
-    """`Commands` or `Events` without rows."""
+    """Return a `Commands` or an `Events` without rows."""
     return columns(*(list[Any]() for _ in columns.__annotations__))
 
 
 class Other(NamedTuple):
-    """A step that does not fit into `Commands`."""
+    """A step that does not fit into `Commands`, such as a timer or a command that has failed."""
 
     after: int
     """How many of the batch's `commands` precede this step."""
@@ -98,11 +106,12 @@ class StepBatch:
         return column
 
     def by_route(self, app: App, read: Callable[[Route], T]) -> list[T]:
-        """Return a value for each of `commands`, which depends only on the command's handler."""
+        """Return `read(route)` for each row of `commands`, where the route is that of the command's
+        handler."""
         return by_value(self.commands.kind, lambda kind: read(app.commands[id_of(kind)]))
 
     def key_texts(self, app: App) -> list[str]:
-        """The `Step.key_text` of each of `commands`."""
+        """Return the `Step.key_text` of each row of `commands`."""
         return by_group(
             self.commands.kind,
             self.commands.key,
@@ -111,12 +120,13 @@ class StepBatch:
 
 
 def id_of(kind: int) -> int:
-    """The message id within a kind."""
+    """Return the message id within a value of the column `kind`."""
     return kind & (1 << VERSION_SHIFT) - 1
 
 
 def key_texts(actor: ActorType, keys: Sequence[bytes]) -> Iterable[str]:
-    """Valid keys of this actor type as text; bytes are in hexadecimal."""
+    """Return encoded keys of this actor type as text, with bytes in hexadecimal. The keys must be
+    valid."""
     if actor.key in (str, bytes):
         return map(bytes.decode if actor.key is str else bytes.hex, keys)
     return by_value(keys, lambda key: str(decode_key(actor.key, key)))
@@ -133,10 +143,12 @@ def by_value(values: Sequence[Any], convert: Callable[[Any], T]) -> list[T]:
 def by_group(
     groups: Sequence[int], values: list[Any], convert: Callable[[int, list[Any]], Iterable[T]]
 ) -> list[T]:
-    """Convert the values with one call for each group, and keep their order."""
+    """Convert the values with one call of `convert` for each group, and keep their order.
+    `groups[i]` is the group of `values[i]`."""
     if groups and groups.count(groups[0]) == len(groups):
         return list(convert(groups[0], values))
     members = defaultdict[int, list[Any]](list)
+    # Append each value to the list of its group, without a loop in Python.
     deque(map(list[Any].append, map(members.__getitem__, groups), values), maxlen=0)
     converted = {group: iter(convert(group, some)) for group, some in members.items()}
     return list(map(next, map(converted.__getitem__, groups)))

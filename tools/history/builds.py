@@ -1,13 +1,18 @@
 """Selects the code that replays a log: for each entry, the build that was active.
 
-The log names the build that applies its entries, and keeps its sources
-(actors/protocol/build_record.py). So an old entry is replayed by the code that ran it, whatever the
-current directory holds now. The app in the current directory replays entries whose sources the log
-lacks, as in logs of older releases. An operator can also name one app that replays everything.
+A *build* is one version of the app's code. The log names the build that applies its entries, and
+keeps its sources (actors/protocol/build_record.py). So an old entry is replayed by the code that
+ran it, whatever the current directory holds now. The app in the current directory is the *local*
+app, and `BuildLoader` calls its build the *offered* one. It replays the entries whose sources the
+log lacks, as in logs of older releases of leftfold. An operator can also name one app that replays
+everything.
 
-The log also assigns the ids of plain actors and methods (actors/protocol/assigned_ids.py). An id
-never changes, so the newest snapshot's table is valid for all entries before it, and later builds
-only add to it.
+Builds have modules of the same names, so a process can only run the handlers of the build that it
+has loaded last (runtime/builds/build_loader.py).
+
+The log also assigns the ids of plain actors and methods (actors/protocol/assigned_ids.py), and an
+App must be *numbered* with them before it can decode entries. An id never changes, so the newest
+snapshot's table of ids is valid for all entries before it, and later builds only add to it.
 """
 
 import sys
@@ -44,17 +49,19 @@ from .start_point import snapshot_content
 
 NO_BUILD = BuildRecord("", 0)
 DECODERS_MAX = 2
-"""A rollback returns to the previous build. Others are imported again if they are needed."""
+"""How many numbered Apps are kept for decoding. Two suffice for a rollback, which returns to the
+previous build. Others are imported again if they are needed."""
 
 
 @message(id=1)
 class _Unused(Command[None]):
-    """An actor class must handle some message."""
+    """The one message of `_Placeholder`, since an actor class must handle some message."""
 
 
 @actor(id=1, key=int)
 class _Placeholder:
-    """The machine that follows a log's builds needs an App, but runs none of its handlers."""
+    """The actor of the machine in `named_builds`, which needs an App but runs none of its
+    handlers."""
 
     @handler
     def ignore(self, command: _Unused, context: Context) -> None:
@@ -63,17 +70,21 @@ class _Placeholder:
 
 @define(eq=False)
 class Builds:
-    """The builds that a log names; or one app for all entries, if there is no `loader`."""
+    """The code that replays a log: either the builds that the log names, or one app for all
+    entries."""
 
     only: App | None
+    """The one app that replays all entries, or None if each entry has its own build."""
     loader: BuildLoader | None = None
+    """The importer of the log's builds, or None if `only` is given."""
     missing: str = ""
     """Why the current directory does not have the app; empty if it does."""
     start: BuildRecord = NO_BUILD
-    """The build that replays the entries before the first one that the log names."""
+    """The build that replays the beginning of the log, up to the first entry that names a build."""
     activations: list[tuple[int, BuildRecord]] = field(factory=list[tuple[int, BuildRecord]])
-    """The entry at which each build becomes active. Builds that could not read the state are listed
-    too, until refused_builds.py removes them."""
+    """The index of the entry at which each build becomes active, with that build. The list also has
+    builds that the replicas refused because they could not read the state, until refused_builds.py
+    removes them."""
     stored_ids: tuple[int, dict[str, int]] = field(factory=lambda: (0, dict[str, int]()))
     """The index of the newest snapshot, and its table of ids."""
     is_guessed: bool = field(default=False, init=False)
@@ -88,7 +99,8 @@ class Builds:
 
     @property
     def load(self) -> LoadBuild | None:
-        """Gives a machine the App of each build; None if one app replays all entries."""
+        """The function that gives a machine the App of each build, or None if one app replays all
+        entries."""
         return None if self.loader is None else self.app_of
 
     @property
@@ -108,11 +120,12 @@ class Builds:
         self.stored_ids = index, (stored.ids if stored else None) or {}
 
     def at(self, index: int) -> App | None:
-        """The App that decodes entry `index`; None, with a note on stderr, if it cannot be
-        imported."""
+        """Return the App that decodes entry `index`. If it cannot be imported, say so on stderr and
+        return None."""
         return self._decoder(self.record_at(index))
 
     def _decoder(self, record: BuildRecord) -> App | None:
+        """Return a build's App, numbered with the log's ids, or None if it cannot be imported."""
         if record.names not in self._apps and record.names not in self._unavailable:
             if len(self._apps) == DECODERS_MAX:
                 del self._apps[next(iter(self._apps))]
@@ -122,6 +135,7 @@ class Builds:
                     table = self.stored_ids[1]
                     if not app.ids.keys() <= table.keys():
                         table = self.ids()
+                    # `ids` may have loaded other builds, so load this one again.
                     app = _numbered(self.app_of(record), table)
                 self._apps[record.names] = app
             except OperatorError as error:
@@ -130,9 +144,14 @@ class Builds:
         return self._apps.get(record.names)
 
     def ids(self) -> dict[str, int]:
-        """The log's table of ids at its end. It imports the builds since the newest snapshot, so
-        get an App that is to run handlers afterwards. It runs no handler, so it also counts refused
-        builds that are still in `activations`."""
+        """Return the table of ids as it is at the end of the log.
+
+        This imports each build since the newest snapshot, which unloads the build that was loaded
+        before. A caller that wants to run handlers must therefore load its App after this call.
+
+        Only a replay can tell whether the replicas refused a build, and this replays nothing. So a
+        refused build that is still in `activations` gets its ids too.
+        """
         stored, table = self.stored_ids
         previous: list[Claim] = []
         records = [record for index, record in self.activations if index > stored]
@@ -145,12 +164,12 @@ class Builds:
         return table
 
     def record_at(self, index: int) -> BuildRecord:
-        """The build that is active at entry `index`."""
+        """Return the build that is active at entry `index`."""
         at = bisect_right(self.activations, index, key=lambda known: known[0])
         return self.activations[at - 1][1] if at else self.start
 
     def apps(self) -> Iterator[App]:
-        """The Apps of all builds that the log names, the newest first."""
+        """Yield the Apps of all builds that the log names, the newest first."""
         for record in self.newest_first():
             app = self._decoder(record)
             if app is not None:
@@ -183,7 +202,7 @@ class Builds:
         print(f"leftfold: {message}", file=sys.stderr)
 
     def app_of(self, record: BuildRecord) -> App:
-        """The App of a build. Raises OperatorError if it cannot be imported."""
+        """Load the App of a build. Raises OperatorError if it cannot be imported."""
         if self.only is not None:
             return self.only
         assert self.loader is not None
@@ -199,8 +218,11 @@ def builds_of(
     *,
     local_name: str | None = None,
 ) -> Builds:
-    """The code that replays this log: the app of this name, or the builds that the log names.
-    `local_name` is the app in `sources`, if the directory names another one.
+    """Select the code that replays this log: the app called `name`, or else the builds that the log
+    names.
+
+    The local app is imported from the directory `sources`. It is looked for under the
+    `module:attribute` that the replica has recorded, unless `local_name` gives another.
 
     Raises OperatorError if neither the log nor the directory `sources` has the code.
     """
@@ -223,7 +245,7 @@ def builds_for_replay(
 ) -> Builds:
     """Select the builds as `builds_of` does, but without `find_activations`. A machine needs no
     more, since it learns of each build from the entry that activates it."""
-    before, _ = _before(history)
+    oldest, _ = _at_log_start(history)
     with_sources = (record for record in _recorded(history) if record.sources)
     first = next(chain(with_sources, _recorded(history)), None)
     app_name = local_name or history.identity.app
@@ -231,7 +253,7 @@ def builds_for_replay(
         with code_of_a_log():
             app = load_app(app_name, sources)
             loader = BuildLoader(app, NO_BUILD, sources.resolve(), app_name)
-            start = loader.first_record(before)
+            start = loader.first_record(oldest)
             return Builds(app) if start is None else Builds(None, loader, start=start)
     missing = ""
     try:
@@ -243,28 +265,36 @@ def builds_for_replay(
         if local_name is not None or not first.sources:
             raise
         missing = str(error)
-        # No build is the offered one, so its App is never asked for.
+        # The local app is missing. With NO_BUILD as the offered build, no record matches it, so the
+        # loader never needs that App.
         loader = BuildLoader(cast(App, None), NO_BUILD, sources.resolve())
-    is_other = before and not missing and not before.is_same_as(Build.read(first.names))
-    start = loader.first_record(before) if is_other else None
-    return Builds(None, loader, missing, start or (loader.offered if is_other else first))
+    start = first
+    if oldest and not missing and not oldest.is_same_as(Build.read(first.names)):
+        # The log begins under another build, whose sources it lacks. They can be reconstructed if
+        # leftfold's first release named that build. Otherwise the local app stands in for it.
+        start = loader.first_record(oldest) or loader.offered
+    return Builds(None, loader, missing, start)
 
 
 def recorded_builds(history: History) -> list[BuildRecord]:
-    """The builds that the retained log names, oldest first. None of them is imported."""
+    """List the builds that the retained log names, oldest first. None of them is imported."""
     return list(_recorded(history))
 
 
 def _recorded(history: History) -> Iterator[BuildRecord]:
-    oldest = _before(history)[1].active
+    oldest = _at_log_start(history)[1].active
     for body in chain([oldest], (body for _, body in _whole_build_entries(history))):
         if (record := BuildRecord.read(body)) is not None:
             yield record
 
 
 def _whole_build_entries(history: History) -> Iterator[tuple[EntryHeader, bytes]]:
-    """The entries that may activate a build, each with its sources. One whose first parts are no longer
-    retained is left out: every replay starts from a later snapshot, which has its build."""
+    """Yield the entries that may activate a build, each with the build's complete sources.
+
+    Large sources are split into *parts*, which are in the entries just before. If the first parts
+    are no longer retained, the entry is left out. No replay needs it, because every replay then
+    starts from a later snapshot, which has the build.
+    """
     for entry, stored in history.build_entries():
         body = bytes(stored)
         parts = _parts_before(history, entry.index) if is_in_parts(body) else b""
@@ -273,9 +303,11 @@ def _whole_build_entries(history: History) -> Iterator[tuple[EntryHeader, bytes]
 
 
 def _parts_before(history: History, index: int) -> bytes | None:
-    """The sources in the entries before this one; None if neither the log nor a snapshot has them."""
+    """Return the parts of a build's sources that precede the entry `index`, joined. Return None if
+    neither the log nor a snapshot has all of them."""
     parts = b""
-    for at in range(index - 1, history.first - 2, -1):
+    before_log = history.first - 1  # That entry is gone, but its snapshot may exist.
+    for at in reversed(range(before_log, index)):
         entry, body = next(history.entries(at, at), (None, b""))
         if entry is not None and entry.kind != EntryKind.BUILD_PART:
             return parts
@@ -302,10 +334,13 @@ def _parts_in_snapshot(history: History, index: int) -> bytes | None:
 
 
 def _numbered(app: App, table: dict[str, int]) -> App:
-    """The App with the log's ids. Raises OperatorError if it cannot have them."""
+    """Return the App with the ids of the log's table. Raises OperatorError if it cannot have
+    them."""
     with suppress(DefinitionError):
         return app.numbered(table)
-    # A later build may have turned one of its message classes into a method.
+    # The table may have ids from later builds that clash with this one. For example, a later build
+    # may have turned a message class into a method, which took over the class's id. So try again
+    # with only the names that this build has.
     names = {name for claim in app.claims for name in claim.names}
     try:
         return app.numbered({name: id for name, id in table.items() if name in names})
@@ -314,7 +349,7 @@ def _numbered(app: App, table: dict[str, int]) -> App:
 
 
 def newest_stored_build(history: History) -> BuildRecord | None:
-    """The active build of the newest intact snapshot, if there is one."""
+    """Return the active build of the newest intact snapshot, if there is one."""
     _, stored = newest_stored(history)
     return None if stored is None else BuildRecord.read(stored.active)
 
@@ -322,7 +357,8 @@ def newest_stored_build(history: History) -> BuildRecord | None:
 def newest_stored(
     history: History, up_to: float = inf
 ) -> tuple[int, snapshot_format.Builds | None]:
-    """The index of the newest intact snapshot up to an entry, and what it says about builds."""
+    """Return the index of the newest intact snapshot up to the entry `up_to`, and what it says
+    about builds. Without such a snapshot, return (0, None)."""
     for index, file in sorted(history.snapshots.items(), reverse=True):
         if index > up_to:
             continue
@@ -337,10 +373,16 @@ def newest_stored(
 def with_repeated_upgrades(
     directory: Path, skips: tuple[tuple[int, int], ...], *, is_alone: bool
 ) -> tuple[tuple[int, int], ...]:
-    """Extend the skips: if one skips a build change, also skip later entries that name that build.
-    Each start and each new term before the replica was parked wrote one.
+    """Add to an operator's `--skip` positions the entries that repeat a skipped change of the
+    build.
 
-    A member's uncommitted entries are left alone, since commands may take their places.
+    An operator skips an entry at which the replica crashes. If that entry activates a build, the
+    replica has written another such entry at each restart and in each new term, until it gave up.
+    All of them must be skipped. A skip is (index, ordinal), and a change of the build has the
+    ordinal 0.
+
+    Unless the replica `is_alone`, its uncommitted entries are not added: another leader may
+    overwrite them with commands, which would then be skipped.
     """
     try:
         history = open_history(directory)
@@ -359,11 +401,13 @@ def with_repeated_upgrades(
     return tuple(extended)
 
 
-def _before(history: History) -> tuple[Build, snapshot_format.Builds]:
-    """The build of the oldest retained entries, if it has a name, and the build records in the
-    snapshot before them."""
+def _at_log_start(history: History) -> tuple[Build, snapshot_format.Builds]:
+    """Return the build under which the retained log begins, and the build records in the snapshot
+    that precedes the log. The build is empty if the log does not name it."""
     no_builds = snapshot_format.Builds(b"", b"", "")
-    for index, file in history.snapshots.items() if history.first > 1 else ():
+    is_trimmed = history.first > 1
+    snapshots = history.snapshots if is_trimmed else {}
+    for index, file in snapshots.items():
         try:
             content = snapshot_content(file, history.identity, index)
             kind, _, payload = next(snapshot_format.split(content))
@@ -381,12 +425,17 @@ def named_builds(
     ignored: Iterable[int] = (),
     snapshot: tuple[int, snapshot_format.Builds] | None = None,
 ) -> list[tuple[int, BuildRecord]]:
-    """The entry at which each build in the log becomes active, according to a machine without
-    actors. The entries in `ignored` change nothing. With the index and the
-    builds of a `snapshot`, the list begins there."""
+    """Return the index of the entry at which each build in the log becomes active, with that build.
+
+    The entries that name builds are applied to a machine without actors, which follows the same
+    rules as a replica but imports no code. So it cannot tell that a build was refused. The entries
+    in `ignored` are passed over. If the index and the builds of a `snapshot` are given, the list
+    begins there.
+    """
     state = empty(Limits())
-    start, stored = snapshot or (0, _before(history)[1])
-    state.build, state.previous_build, state.withdrawn_build = stored[:3]
+    start, stored = snapshot or (0, _at_log_start(history)[1])
+    state.build, state.previous_build = stored.active, stored.previous
+    state.withdrawn_build = stored.withdrawn
     state.previous_code = stored.previous_code
     machine = Machine(App(actors=[_Placeholder]), state=state)
     unchanged = set(ignored)

@@ -1,8 +1,12 @@
 """A machine that replays a log, and knows whether its results match what clients received.
 
-The check is the one that a replica makes when it starts (runtime/logic/replay_digests.py), and has
-the same blind spots. An entry's digest is recorded by a later entry, and under load only some
-entries have one. So if a replay stops at an entry without one, a fork continues to the next.
+A replica keeps a *digest*, a checksum of its outputs, and notes it in the log. A replay compares
+its own digest with those notes. This is the check that a replica makes when it starts
+(runtime/logic/replay_digests.py), and it has the same blind spots.
+
+The digest of an entry is recorded by a later entry, its *witness*, and under load only some entries
+have a witness. If a replay stops at an entry without one, a forked process replays on to the next
+entry that has one. The caller's machine thus stays at the position that it was asked for.
 """
 
 from __future__ import annotations
@@ -32,7 +36,8 @@ CONSEQUENCE = (
 
 @define
 class CutEntry(EntryHeader):
-    """The header of an entry whose body is cut short, so that no digest describes its outputs."""
+    """The header of an entry whose body is cut short, in order to stop the replay at a command
+    within it. No recorded digest describes the outputs of such an entry."""
 
 
 class Replay(Machine):
@@ -40,11 +45,13 @@ class Replay(Machine):
     through `apply_entry`."""
 
     shows_logs: ClassVar[bool] = False
+    """Whether what handlers log or trace is shown again during a replay."""
     _history: History
     _digests: ReplayDigests
     _checked: int
     """The last entry that `_digests` has seen."""
     _before_cut: str | None
+    """The result of `difference` as it was found before a `CutEntry`, or None without one."""
 
     def apply_entry(self, index: int, time_ns: int, kind: int, body: Any) -> bytes:
         """Apply an entry as `Machine` does, but without repeating what handlers have logged or
@@ -92,7 +99,8 @@ class Replay(Machine):
         return self._difference_through(self.state.index)
 
     def warning(self) -> str:
-        """The difference, for someone who is about to read results; empty if there is none."""
+        """Return the difference with its consequence, for someone who is about to read results, or
+        "" if there is none."""
         difference = self.difference()
         return difference and f"{difference} {CONSEQUENCE}"
 
@@ -119,6 +127,7 @@ class Replay(Machine):
             self._digests.restart(self._checked)
 
     def _difference_through(self, index: int) -> str:
+        """Return the difference that the recorded digests reveal up to the entry `index`, or ""."""
         if self._checked != self.state.index:
             self._resume()
         if self._digests.verdict.is_wrong or self._digests.agreed >= index:
@@ -133,8 +142,12 @@ class Replay(Machine):
         return self.known_difference
 
     def _witness_of(self, index: int) -> tuple[EntryHeader, int] | None:
-        """The first entry that records the digest of `index` or a later entry, and which one that
-        is. Without one, the entry that records the newest digest."""
+        """Find the witness with which to check the replay through the entry `index`.
+
+        Return the first entry that records the digest of `index` or of a later entry, and the index
+        whose digest it records. If there is no such entry, return the one with the newest digest,
+        or None.
+        """
         history, witness = self._history, None
         for entry, _ in history.entries(self.state.index + 1, index + DISTANCE_MAX):
             distance, _ = read_outputs_note(entry.note)
@@ -147,8 +160,12 @@ class Replay(Machine):
         return witness
 
     def _difference_in_fork(self, last: int, witness: EntryHeader) -> str:
-        """What a replay up to `last` reveals, whose digest `witness` records. This machine stays
-        where it is. Later entries are not applied: one of them may be what a replica is stuck in."""
+        """Replay up to the entry `last` in a forked process, and return the difference that this
+        reveals.
+
+        `witness` records the digest of `last`. The entries after `last` are not applied, because
+        one of them may be a command in which a replica is stuck.
+        """
         reading, writing = os.pipe()
         parent, child = os.getpid(), os.fork()
         if not child:
@@ -169,7 +186,8 @@ class Replay(Machine):
             silence = os.open(os.devnull, os.O_WRONLY)
             for descriptor in (1, 2):  # Handlers may print.
                 os.dup2(silence, descriptor)
-            # A watch belongs to the caller's own replay, and may raise to stop it.
+            # This machine has no watch: the caller's watch belongs to its own replay, and may raise
+            # to stop it.
             ahead = Replay(self.app, self.limits, self.seed, state=self.state, load=self.load)
             ahead.take_check_of(self)
             ahead.failures.recent.update(self.failures.recent)

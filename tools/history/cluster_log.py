@@ -1,5 +1,5 @@
-"""Which replica's log a tool reads when it is given no directory, or the directory of
-`leftfold up`."""
+"""Chooses the replica whose log a tool reads, when the tool is given no directory or the directory
+of the local cluster of `leftfold up`."""
 
 from datetime import datetime
 from pathlib import Path
@@ -12,8 +12,11 @@ from .log_reader import History, open_history
 
 
 def replica_in(directory: Path) -> Path:
-    """The directory itself, unless it is a cluster's: then its leader's, or without a leader, the
-    one with the most up-to-date log."""
+    """Return the directory of the replica to read.
+
+    That is `directory` itself, unless it holds a whole cluster. Then it is the leader's directory
+    or, without a leader, that of the replica with the most up-to-date log.
+    """
     if not (directory / CLUSTER_NAME).exists():
         return directory
     layout = Layout.load(directory)
@@ -33,17 +36,19 @@ def choose_replica(directory: Path | None) -> Path:
 
 
 def open_for_replay(directory: Path | None, *reach: int | datetime | None) -> History:
-    """Open the chosen replica's log like `open_history`, and continue in its environment."""
+    """Open the chosen replica's log like `open_history`. If this process does not have the
+    environment that the replay needs, it is restarted with it (fold.py)."""
     target = find_cluster(directory)
     replica = replica_in(target.directory)
     history = open_history(replica, *reach)
     restart_in_environment_of(history.identity)
-    target.announce(replica)  # Only now, or a restart would repeat it.
+    target.announce(replica)  # After the restart, or this would be printed twice.
     return history
 
 
 def _end_of_log(directory: Path) -> tuple[int, int]:
-    """Raft's order: a longer log of an older term ends in entries that were never committed."""
+    """Return the term and the index of a log's last entry, by which Raft orders logs. The term
+    comes first, because a longer log of an older term ends in entries that were never committed."""
     try:
         log = open_history(directory).log_index
     except OperatorError:

@@ -1,8 +1,9 @@
-"""Where the log of a running replica ends, for a reader that must see everything acknowledged and
-nothing that may still be overwritten.
+"""Finds how far to read the log of a running replica. The reader must see every entry that was
+acknowledged to a client, and no entry that may still be overwritten.
 
-A leader has all that was acknowledged, and records that before it replies. A follower hears of it
-later, so its leader is asked how far the cluster has committed, and the reader waits for that entry.
+A leader has every acknowledged entry, and notes in its directory that it is committed before it
+replies. A follower learns this later. So to read a follower's log, the leader is asked how far the
+cluster has committed, and the reader waits until the follower has that entry.
 """
 
 import time
@@ -28,9 +29,10 @@ class Progress:
     """What is known of the cluster of a running replica."""
 
     committed: int = 0
-    """An entry that the replica may not have yet."""
+    """The last entry that the leader has committed, which this replica may not have yet. It is 0 if
+    no other replica was asked."""
     doubt: str = ""
-    """Why the cluster may have acknowledged entries beyond `committed`."""
+    """Why the cluster may have acknowledged entries beyond `committed`, or "" if it cannot have."""
 
 
 def progress_of(directory: Path) -> Progress | None:
@@ -50,8 +52,8 @@ def progress_of(directory: Path) -> Progress | None:
 
 
 def await_committed(history: History, index: int) -> int:
-    """Read on until this entry is known to be committed, for at most WAIT_S. Returns the last entry
-    that is. Raises OperatorError."""
+    """Read the growing log until the entry `index` is known to be committed, for at most WAIT_S.
+    Returns the last entry that is known to be committed. Raises OperatorError."""
     deadline_s = time.monotonic() + WAIT_S
     while history.committed < index and time.monotonic() < deadline_s:
         time.sleep(POLL_S)

@@ -39,6 +39,7 @@ from .log_reader import BUILD_KINDS, History
 from .refused_builds import leave_out_refused
 
 Line = dict[str, Any]
+"""An entry, a command or an output as plain values: one line of a tool's JSON output."""
 
 NAMES = {
     EntryKind.TERM_START: "term_start",
@@ -79,7 +80,8 @@ def decoders_of(history: History, name: str | None, first: int, last: int) -> Bu
 
 
 def lines_of(entry: EntryHeader, body: memoryview, app: App | None) -> Iterator[Line]:
-    """One line for each command of an entry; one line for an entry that holds no commands."""
+    """Yield one line for each command of an entry, or a single line for an entry that holds no
+    commands."""
     if entry.kind != EntryKind.COMMANDS:
         yield _entry_line(entry, body)
         return
@@ -131,16 +133,16 @@ def _entry_line(entry: EntryHeader, body: memoryview) -> Line:
 
 
 def actor_name(actor: ActorType) -> str:
-    """The name of an actor type; empty for the stand-in of functions, which have no actor."""
+    """Return the name of an actor type. Functions have no actor, so the name of the type that
+    stands in for theirs is ""."""
     return "" if actor.is_keyless else actor.name
 
 
 def describe(
     message_id: int, key: bytes, body: bytes, app: App | None, version: int | None = None
 ) -> Line:
-    """A command's message, as far as the app can decode it. An older version is shown after
-    upcasting.
-    """
+    """Describe a command's message, as far as the app can decode it. A message of an older version
+    is shown as converted to the current one."""
     raw: Line = {"message_id": message_id, "key": key.hex(), "body": body.hex()}
     inner = inner_command(message_id, version, body, {} if app is None else app.ids)
     if inner and inner.message_id:
@@ -175,7 +177,7 @@ def describe(
 
 
 def _arrival(wrapper: object) -> Line:
-    """What the system request around a command says about it."""
+    """Return what the system request that wraps a command says about it, such as its caller."""
     if isinstance(wrapper, AskAs):
         return {"caller": wrapper.caller}
     if isinstance(wrapper, CallAsOperator):
@@ -185,7 +187,7 @@ def _arrival(wrapper: object) -> Line:
 
 
 def who_and_why(attribution: Attribution) -> Line:
-    """The operator behind a call or a correction."""
+    """Describe the operator behind a call or a correction."""
     return {"by": attribution.by, "reason": attribution.reason}
 
 
@@ -207,7 +209,7 @@ def _correction(request: Correct, app: App | None) -> Line:
 
 
 def _result(outcome: Outcome, app: App) -> Line:
-    """The result of an effect, with the name of its class if it is a record."""
+    """Describe the result of an effect, with the name of its class if it is a record."""
     try:
         result = app.decode(outcome.message_id, outcome.body, outcome.version)
     except Exception:  # noqa: BLE001 - a worker may send anything; `fields` has the bytes.
@@ -218,8 +220,11 @@ def _result(outcome: Outcome, app: App) -> Line:
 
 
 def plain_output(app: App, id: int, body: bytes, version: int | None) -> Any:
-    """A message that a handler has written, as plain values. A replica does not check the types in
-    events and timers, so one that does not suit its class is shown as it was written."""
+    """Return a message that a handler has written, as plain values.
+
+    A replica does not check the types of the fields in events and timers. A message that does not
+    suit its class is therefore shown as it was written.
+    """
     try:
         return to_plain(app.decode(id, body, version))
     except Exception:  # noqa: BLE001 - a validator may raise anything
@@ -229,7 +234,7 @@ def plain_output(app: App, id: int, body: bytes, version: int | None) -> Any:
 
 
 def fields_of(message: Any) -> Line:
-    """A message's fields as plain values."""
+    """Return a message's fields as plain values."""
     fields, cls = to_plain(message), message.__class__
     if message_names(cls):  # A call reads best in the order of its parameters.
         return {field.name: fields[field.name] for field in attrs.fields(cls)}

@@ -1,9 +1,13 @@
 """Replays a replica's log in this process, to any position; no client is answered.
 
-The same code, seeds and environment give the same state (I7). Python is therefore restarted if the
-environment differs in a way that could affect a replay: the hash seed, the time zone, the locale.
-`load` gives the code of each build that the log names (builds.py); without it, `app` replays
-everything. A tool that shows results must also show the machine's `warning` (checked_replay.py).
+The state is a fold over the log: the same code, seeds and environment give the same state. Python
+is therefore restarted if the environment differs in a way that could affect a replay: the hash
+seed, the time zone, the locale. `load` gives the code of each build that the log names (builds.py);
+without it, `app` replays everything. A tool that shows results must also show the machine's
+`warning` (checked_replay.py).
+
+Two parameters are passed on to the machine. `watch` is called with the ordinal of each command just
+before it runs. `position` is a buffer in which the machine notes the command that it is running.
 """
 
 import os
@@ -46,8 +50,8 @@ def environment_of(identity: Identity) -> dict[str, str]:
 
 
 def restart_in_environment_of(identity: Identity, words: list[str] | None = None) -> None:
-    """Start this command again in that environment, unless it is in it already. `words` replace its
-    command line."""
+    """Start this command again in the replica's environment, unless it has that environment
+    already. `words` replace its command line."""
     if environment_of(identity) != os.environ or sys.flags.optimize:
         restart_in(identity, words)
 
@@ -89,7 +93,7 @@ def begin(
     watch: Watch | None = None,
     load: LoadBuild | None = None,
 ) -> Replay:
-    """A machine at `index`, or as close before it as possible.
+    """Return a machine at `index`, or as close before it as possible.
 
     It comes from the newest snapshot up to `index`, or is new, at the log's beginning. Raises
     OperatorError if neither is available.
@@ -117,12 +121,14 @@ def new_machine(
     watch: Watch | None = None,
     load: LoadBuild | None = None,
 ) -> Replay:
-    """A machine at the log's beginning. Raises OperatorError if the log does not begin at 1."""
+    """Return a machine at the log's beginning. Raises OperatorError if the log does not begin at
+    entry 1."""
     if history.first != 1:
         raise OperatorError(_nothing_before(history))
     limits = Limits(**history.identity.limits)
     state = empty(limits)
-    if load is None and app is not app.written:  # This app has the ids of the log's own builds.
+    # The app has been numbered with the ids that the log has assigned.
+    if load is None and app is not app.written:
         state.ids = dict(app.ids)
     machine = Replay(
         app,
@@ -144,7 +150,7 @@ def with_watch(
     load: LoadBuild | None,
     strict: bool = False,
 ) -> Replay:
-    """A machine that takes over this one's state, with another watch."""
+    """Return a machine that takes over the state of `machine`, with another watch."""
     app, limits, seed, state = machine.app, machine.limits, machine.seed, machine.state
     watched = Replay(
         app,
@@ -166,7 +172,8 @@ def with_watch(
 def entries_between(
     history: History, first: int, index: int, ordinal: int | None = None
 ) -> Iterator[Entry]:
-    """The entries from `first` up to a position; the last one is cut after the ordinal."""
+    """Yield the entries from `first` to `index`. If `ordinal` is given, the last entry is cut after
+    that command."""
     for entry, body in history.entries(first, index):
         if entry.index == index and ordinal is not None and entry.kind == EntryKind.COMMANDS:
             yield CutEntry(*astuple(entry)), cut(body, ordinal)
@@ -175,7 +182,7 @@ def entries_between(
 
 
 def cut(body: memoryview, ordinal: int) -> memoryview:
-    """The slots of a body, up to and including this ordinal."""
+    """Return the slots of an entry's body, up to and including the command with this ordinal."""
     end = 0
     for at, (_, _, slot) in enumerate(slots_of(body)):
         end += padded(len(slot))
@@ -187,7 +194,7 @@ def cut(body: memoryview, ordinal: int) -> memoryview:
 
 
 def body_count(body: memoryview) -> int:
-    """How many slots a body holds."""
+    """Count the slots in an entry's body."""
     return sum(1 for _ in slots_of(body))
 
 
@@ -206,7 +213,8 @@ def fold(
     ordinal: int | None = None,
     load: LoadBuild | None = None,
 ) -> Replay:
-    """The machine at a position of the log."""
+    """Return the machine at a position of the log: after the entry `index`, or after its command
+    `ordinal`."""
     # Snapshots hold whole entries, so a position within an entry needs the state before it.
     machine = begin(history, app, index if ordinal is None else index - 1, load=load)
     advance_to(machine, history, index, ordinal)

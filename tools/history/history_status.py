@@ -17,8 +17,8 @@ KEPT_SHOWN_MAX = 3
 
 
 def history_status(replica: Path) -> dict[str, int] | None:
-    """The first entry that can be inspected, its time, and the size of the files that are kept only
-    for that. None while the log is empty, or if it cannot be read."""
+    """Return the first entry that can be inspected, its time, and the size of the files that are
+    kept only for such inspection. Return None while the log is empty, or if it cannot be read."""
     try:
         files = list_history(replica, load_identity(replica))
     except OperatorError:
@@ -34,7 +34,7 @@ def history_status(replica: Path) -> dict[str, int] | None:
 
 
 def past_lines(history: dict[str, int] | None, kept: list[dict[str, Any]]) -> Iterator[str]:
-    """The results of `history_status` and `kept_status` in human-readable form."""
+    """Yield the results of `history_status` and `kept_status` as lines for people."""
     if history is not None:
         first, size_mib = history["first_index"], history["bytes"] / MIB
         reach = "complete, from" if first == 1 else f"back to entry {first},"

@@ -1,7 +1,9 @@
-"""Finds the state that is kept from before a release, by the name that an operator gives.
+"""Finds the state that a replica has kept from before a release of the app, by the name that an
+operator gives.
 
-That is the release's build or the start of it, the index of its entry, or `last`. The directory of a
-kept state reads like that of a replica whose log ends just before the release (log_reader.py).
+The name is that of the release's build or a prefix of it, the index of the release's entry, or
+`last`. The directory of a kept state can be read like that of a replica whose log ends just before
+the release (log_reader.py).
 """
 
 import sys
@@ -22,7 +24,7 @@ index."""
 
 
 def choose_log(directory: Path | None, before: str | None) -> Path:
-    """The directory that --dir and --before mean. It names its choice on stderr."""
+    """Return the directory that --dir and --before mean, and name the choice on stderr."""
     if before is None:
         return choose_replica(directory)
     replica, kept = find_kept(local_replicas(directory), before)[0]
@@ -68,7 +70,8 @@ def find_kept(replicas: list[Path], name: str) -> list[tuple[Path, KeptState]]:
 
 
 def _matching(builds: dict[int, str], name: str) -> list[int]:
-    """The entries of the releases that the name may mean."""
+    """Return the indexes of the releases that the name may mean. `builds` has the name of each
+    release's build, by index."""
     indexes = sorted(builds)
     if name == LAST:
         return indexes[-1:]

@@ -1,8 +1,11 @@
-"""The work that commands leave for later: the effects and timers that they start or cancel.
+"""Records the work that commands leave for later: the effects and timers that they start or cancel.
 
-It is in neither their outputs nor their actors, so a comparison of two builds would miss that one
-of them charges a card a different amount. Ids are left out, since they depend on the cluster
-version.
+This work is neither in a command's outputs nor in its actor. Without it, a comparison of two builds
+would miss that one of them charges a card a different amount. The ids of timers and effects are
+left out, since they depend on the cluster version.
+
+The machine stores an effect as a timer whose message id is EFFECT, so "timer" often means both
+here.
 """
 
 import marshal
@@ -37,11 +40,13 @@ TIMERS = (Timer, SetTimer)
 
 @define(eq=False)
 class LaterWork(Witness):
-    """Follows a machine: call `take` or `digest` after each entry that it applies."""
+    """An observer of a machine. Call `take`, `digest` or `forget` after each entry that the machine
+    applies."""
 
     machine: Machine
     renamed: App | None = None
-    """A later build, whose `was=` gives messages and actors their names."""
+    """A later build, if there is one. Messages and actors that it has renamed with `was=` are shown
+    by their new names."""
     _seen: list[tuple[int, Timer | SetTimer, bool]] = field(
         factory=list[tuple[int, Timer | SetTimer, bool]], init=False
     )
@@ -65,8 +70,9 @@ class LaterWork(Witness):
                 timer = started.get(output.id) or self._cancellable(output.id)
                 if timer and (timer.actor_type, timer.key) == (output.actor_type, output.key):
                     cancelled[timer.id] = timer
-        # Only the outcome counts. A timer that is cancelled at once leaves nothing; an effect, which
-        # is in `started` under its key, still gets a result.
+        # Only the net result of the command counts. A timer that is started and cancelled at once
+        # leaves nothing. An effect that is started and cancelled still gets a result, so it counts
+        # as both: it is in `started` under its key, and in `cancelled` under its id.
         ordinal = position[1]
         for id, timer in started.items():
             if id not in cancelled:
@@ -76,7 +82,8 @@ class LaterWork(Witness):
                 self._seen.append((ordinal, cancelled[id], True))
 
     def _cancellable(self, id: int | str) -> Timer | None:
-        """The timer with this id or the effect with this key, if cancelling would change it."""
+        """Return the timer with this id or the effect with this key, if cancelling would change
+        it."""
         timers = self.machine.state.timers
         timer = timers.by_id.get(timers.effects.by_key.get(id, 0) if isinstance(id, str) else id)
         if timer is None or timer.message_id != EFFECT:
@@ -86,7 +93,8 @@ class LaterWork(Witness):
         return timer if isinstance(id, str) and not is_over else None
 
     def raw(self) -> bytes:
-        """What the last entry started and cancelled, without any names."""
+        """Return what the last entry started and cancelled, as bytes that contain no names of
+        classes."""
         work = [
             (ordinal, _essence(timer, is_cancelled)) for ordinal, timer, is_cancelled in self._seen
         ]
@@ -103,8 +111,9 @@ class LaterWork(Witness):
         return crc
 
     def take(self, *, with_raw: bool = False) -> dict[int, list[Line]]:
-        """What the last entry started and cancelled, as plain values, by ordinal. `raw` holds what
-        the checksum covers."""
+        """Return what the last entry started and cancelled, as plain values by the ordinal of the
+        command, and forget it. With `with_raw`, each item also has the key "raw", which holds what
+        `digest` would cover."""
         lines: dict[int, list[Line]] = {}
         for ordinal, timer, is_cancelled in self._seen:
             raw = {"raw": repr(_essence(timer, is_cancelled)).encode().hex()} if with_raw else {}
@@ -141,12 +150,13 @@ class LaterWork(Witness):
 
 
 def _essence(timer: Timer | SetTimer, is_cancelled: bool) -> tuple[Any, ...]:
-    """The timer without any names, which a build may have changed."""
+    """Return what a comparison needs of a timer. It has ids in place of names, since a build may
+    rename classes."""
     what: tuple[object, ...] = timer.message_id, timer.body, timer.deadline_ns
     if timer.message_id == EFFECT:
         effect = decode_effect(timer.body)
         what = effect.message_id, effect.body, effect.give_up_ns
-        if is_named_key(effect.key):  # Under another name, a payment may be made again.
+        if is_named_key(effect.key):  # Under another key, a payment may be made a second time.
             what += (effect.key,)
     elif isinstance(timer, SetTimer) and (schedule := timer.schedule) is not None:
         what += schedule.every_ns, schedule.cron, schedule.zone, schedule.catch_up

@@ -1,4 +1,7 @@
-"""A position in the log as people write it: INDEX or INDEX.ORDINAL."""
+"""A position in the log as people write it: INDEX or INDEX.ORDINAL.
+
+INDEX is that of a log entry. An entry may hold many commands, and ORDINAL counts them from 0.
+"""
 
 import re
 
@@ -8,7 +11,7 @@ POSITION = re.compile(r"(\d{1,19})(?:\.(\d{1,9}))?")
 
 
 def parse_position(text: str) -> tuple[int, int | None]:
-    """(index, ordinal); the ordinal is None if only an index was given."""
+    """Return (index, ordinal). The ordinal is None if only an index was given."""
     matched = POSITION.fullmatch(text)
     if matched is None or int(matched[1]) == 0:
         raise OperatorError(
@@ -20,7 +23,7 @@ def parse_position(text: str) -> tuple[int, int | None]:
 
 
 def parse_command(text: str) -> tuple[int, int]:
-    """(index, ordinal) of one command; both are required."""
+    """Return (index, ordinal) of one command. The text must give both."""
     index, ordinal = parse_position(text)
     if ordinal is None:
         raise OperatorError(

@@ -1,12 +1,16 @@
-"""Read a replica's log from its directory, without writing to it or locking it.
+"""Reads a replica's log from its directory, without writing to it or locking it.
 
-The replica may be running: the log is read as it was when it was opened, and a batch that is being
-written at that moment is not part of it. The segments are kept open, so what the replica removes
+The log is stored in the *journal*, a sequence of files called *segments*. A segment holds
+*records*, each with one batch of entries that the replica wrote at once.
+
+The replica may be running. The log is read as it was when it was opened, without a batch that was
+being written at that moment. The segments are kept open, so those that the replica removes
 meanwhile can still be read. A damaged record is an error and is never skipped. Entries that a later
 leader overwrote are not shown.
 
-By default this is the journal alone. The older files of the history are added only as far as the
-caller wants to reach: reading them takes time, and replaying them needs the libraries of old builds.
+A replica may also keep older segments and snapshots outside of its journal (older_files.py). They
+are added only back to the entry or time that the caller asks for, its *reach*: reading them takes
+time, and replaying them needs the libraries of old builds.
 """
 
 import resource
@@ -49,8 +53,8 @@ TOO_OLD = (
 BUILD_KINDS = (EntryKind.TERM_START, EntryKind.UPGRADE)
 """The entries that may activate a build."""
 SCANS_MAX = 3
-"""A running replica may be writing at the end of the log, so corruption is reported only if the
-last scan still finds it."""
+"""How often a segment that seems corrupt is scanned. A running replica may be writing at the end of
+the log, so corruption is reported only if the last scan still finds it."""
 
 
 @define
@@ -66,14 +70,16 @@ class History:
     headers: dict[int, SegmentHeader] = field(factory=dict[int, SegmentHeader], init=False)
     extents: dict[int, Extent] = field(factory=dict[int, Extent], init=False)
     build_indexes: set[int] = field(factory=set[int], init=False)
-    """Where an entry of BUILD_KINDS was written; a later leader may have overwritten it."""
+    """The indexes at which an entry of BUILD_KINDS was written. A later leader may have overwritten
+    such an entry."""
     acknowledged: Acknowledged = field(factory=Acknowledged, init=False)
-    """The replica's digest of its newest applied entry, which no entry may record yet."""
+    """The digest of the outputs up to the replica's newest applied entry. The replica stores it in
+    a file of its own, since no entry of the log may have recorded it yet."""
     has_warned: bool = field(default=False, init=False)
     """Whether the user has been told that a replay of this log differs."""
     end: int | None = field(default=None, init=False)
-    """The entry before the release, if this is a kept state. Its segments hold a few later
-    entries."""
+    """The entry before the release, if this directory is a state that was kept from before a
+    release (kept_state.py). The log ends there, although its segments hold a few later entries."""
     reach: int | None = field(default=None, init=False)
     """The value with which `open_history` opens the same older files again, or None if it looked
     for none."""
@@ -94,9 +100,13 @@ class History:
 
     @property
     def committed(self) -> int:
-        """The last entry that is known to be committed. It includes all that this replica has
-        acknowledged. Either source may lag: the journal stores the commit index only along with
-        later entries, and `acknowledged` stands still during a replay."""
+        """The last entry that is known to be committed. That is at least the last one that this
+        replica has acknowledged to a client.
+
+        The larger of two values is taken, since either may lag. The journal stores the commit index
+        only along with later entries, and `acknowledged` does not advance while the replica replays
+        its log.
+        """
         return min(self.last, max(self.log_index.commit, self.acknowledged.index_up_to(self.last)))
 
     @property
@@ -119,12 +129,16 @@ class History:
 
     @property
     def skips(self) -> list[tuple[int, int]]:
-        """The commands that an operator skipped."""
+        """The (index, ordinal) of each command that an operator has skipped."""
         return [(index, ordinal) for _, index, ordinal in self.log_index.skips]
 
     def require_from(self, wanted: int | None, retained: int) -> None:
-        """Raise OperatorError if the entries before `retained` are missing from what --from asks
-        for. Without that option, it asks for all that the replica keeps."""
+        """Raise OperatorError if the caller wants entries that are missing.
+
+        `retained` is the first entry that is available, and `wanted` is the value of --from.
+        Without that option, the caller wants all that the replica has kept, so entries are missing
+        only if a file is damaged.
+        """
         if wanted is None and self.is_damaged:
             raise OperatorError(
                 f"The log before entry {retained} is damaged. For the rest, add --from {retained}."
@@ -144,19 +158,20 @@ class History:
         self.build_indexes.update(_build_indexes(body))
 
     def entries(self, first: int, last: int) -> Iterator[tuple[EntryHeader, memoryview]]:
-        """(header, body) of the entries from `first` to `last`, as far as they exist."""
+        """Yield (header, body) of the entries from `first` to `last`, as far as they exist."""
         for slot in self.slots(first, last):
             yield slots.unpack_entry(slot), slot[slots.ENTRY_HEADER_BYTES :]
 
     def build_entries(self) -> Iterator[tuple[EntryHeader, memoryview]]:
-        """(header, body) of the entries that may activate a build."""
+        """Yield (header, body) of the entries that may activate a build."""
         for index in sorted(self.build_indexes):
             for entry, body in self.entries(index, index):
                 if entry.kind in BUILD_KINDS:
                     yield entry, body
 
     def slots(self, first: int, last: int) -> Iterator[memoryview]:
-        """The ENTRY slots from `first` to `last`, as far as they exist."""
+        """Yield each entry from `first` to `last` as one ENTRY slot, its header followed by its
+        body."""
         index = max(first, self.first)
         for run in self.runs(first, last):
             for _, _, slot in slots.slots_of(memoryview(run)):
@@ -165,7 +180,7 @@ class History:
                 index += 1
 
     def runs(self, first: int, last: int) -> Iterator[bytearray]:
-        """The ENTRY slots in chunks of about a megabyte, as they are in the journal."""
+        """Yield the ENTRY slots in chunks of about a megabyte, as they are in the journal."""
         index, last = max(first, self.first), min(last, self.last)
         reader = Reader(self.log_index, self.extents.__getitem__)
         try:
@@ -181,7 +196,8 @@ class History:
             reader.close()
 
     def records(self) -> Iterator[tuple[int, int, int]]:
-        """(first index or 0, last index, body bytes) of every batch, overwritten ones included."""
+        """Yield (first index or 0, last index, bytes of the body) for every record, including those
+        that were overwritten."""
         for segment_id, file in self.segments.items():
             extent = self.extents[segment_id]
             content = memoryview(file.read(extent.end))
@@ -194,6 +210,8 @@ class History:
                 offset += RECORD_HEADER_BYTES + record.body_bytes
 
     def _with_real_path(self, error: CorruptJournal) -> CorruptJournal:
+        """Return the error with the segment's own path, in place of the path under /proc by which
+        it was read."""
         for file in self.segments.values():
             if file.stable_path == error.file:
                 return CorruptJournal(file.path, error.offset, error.why)
@@ -204,7 +222,8 @@ def open_history(directory: Path, *reach: int | datetime | None) -> History:
     """Read the log of a replica, running or not. `reach` names entries or times that are to be
     replayed, and may be older than the journal. Raises OperatorError if there is no log."""
     identity = load_identity(directory)
-    acknowledged = Acknowledged.read(directory)  # First, so that the log has its entry.
+    # Read first, so that the log has the entry that it names.
+    acknowledged = Acknowledged.read(directory)
     snapshots = open_snapshots(directory)  # Before the segments: see start_point.py.
     segments = open_segments(directory / "journal")
     older = open_older(directory, identity, [each for each in reach if each is not None])
@@ -249,7 +268,7 @@ def _read_with_older(
 
 
 def read_history(directory: Path, identity: Identity, segments: dict[int, OpenFile]) -> History:
-    """Index the records of the open segments."""
+    """Return the `History` of these open segments, with all of their records indexed."""
     history = History(directory, identity)
     headers = history.headers
     for segment_id, file in segments.items():
@@ -271,7 +290,8 @@ def read_history(directory: Path, identity: Identity, segments: dict[int, OpenFi
 
 
 def open_segments(journal: Path) -> dict[int, OpenFile]:
-    """Open every segment, by id, in order; all of them exist at the same moment."""
+    """Open every segment of the journal, and return them by id, in order. If one is removed
+    meanwhile, start again, so that the result has no gap."""
     _raise_descriptor_limit()
     for attempt in range(LISTINGS_MAX):
         listed = list_segments(journal)
@@ -296,12 +316,13 @@ def _raise_descriptor_limit() -> None:
 
 
 def _index_segment(history: History, header: SegmentHeader, sealed: int | None) -> None:
-    """Add the valid records of one segment to the index."""
+    """Add the valid records of one segment to the index. `sealed` is the offset at which they end
+    according to the next segment, or None for the last segment."""
     file = history.segments[header.segment_id]
     indexed = BLOCK_BYTES
     for attempt in range(SCANS_MAX):
-        # Read, not mapped: the replica truncates a full segment, and a mapping would then kill this
-        # process.
+        # The file is read, and not mapped into memory. The replica truncates a full segment, and an
+        # access to a mapping beyond the new end would kill this process.
         content = _read_last_segment(file) if sealed is None else memoryview(file.read())
         scan = Scan(content, header.seed, sealed)
         for record in scan:
@@ -328,7 +349,7 @@ def _read_last_segment(file: OpenFile) -> memoryview:
 
 
 def _build_indexes(run: memoryview) -> Iterator[int]:
-    """The indexes of the entries of BUILD_KINDS in a record."""
+    """Yield the indexes of the entries of BUILD_KINDS in a record."""
     at, end = 0, len(run)
     while at < end:
         length, kind, _ = slots.HEADER.unpack_from(run, at)

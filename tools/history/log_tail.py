@@ -29,10 +29,11 @@ class LogReplaced(Exception):
 
 
 def read_on(history: History) -> None:
-    """Add the new records. Raises LogReplaced."""
+    """Add the records that the replica has written since the last read. Raises LogReplaced."""
     if load_identity(history.directory) != history.identity:
         raise LogReplaced("the directory holds another replica now")
-    acknowledged = Acknowledged.read(history.directory)  # First, so that the log has its entry.
+    # Read first, so that the log has the entry that it names.
+    acknowledged = Acknowledged.read(history.directory)
     # A segment is complete once it has a successor, so list them before reading it.
     listed = dict(list_segments(history.directory / "journal"))
     newest = max(history.segments, default=0)
@@ -51,8 +52,8 @@ def read_on(history: History) -> None:
 
 
 def close_removed(history: History, index: int) -> None:
-    """Close the segments that the replica has removed, if they have no entry after `index`. An open
-    file keeps its space, and data that should be erased."""
+    """Close the segments that the replica has removed, if they have no entry after `index`. While a
+    removed file is open, it takes up space, and keeps data that should be erased."""
     for segment_id in list(history.segments)[:-1]:
         following = history.headers[segment_id + 1]
         if following.first > index + 1 or not _is_removed(history.segments[segment_id]):
@@ -85,8 +86,8 @@ def _add_segment(history: History, segment_id: int, file: OpenFile) -> None:
 
 
 def _read_records(history: History, segment_id: int) -> None:
-    """Stop at an invalid record, which is still being written, and at a mark, which the next batch
-    overwrites."""
+    """Index the new records of a segment. Stop at an invalid record, which is still being written.
+    Also stop at a record without a body, since the next batch overwrites such a mark."""
     file, extent = history.segments[segment_id], history.extents[segment_id]
     offset = extent.end
     while True:

@@ -16,7 +16,7 @@ from .log_reader import TOO_OLD, History
 
 
 def parse_moment(text: str) -> int | datetime:
-    """The index or the time. Raises OperatorError."""
+    """Return the index or the time that the text names. Raises OperatorError."""
     if not POSITION.fullmatch(text):
         try:
             if re.match(r"\d\d?:", text):
@@ -46,7 +46,9 @@ def _date_and_time(text: str) -> datetime:
     if bare.tzinfo is None:
         if match[2] == "UTC":
             return bare.replace(tzinfo=UTC).astimezone()
-        for fold in (0, 1):  # When summer time ends, only the zone tells two hours apart.
+        # When summer time ends, one hour occurs twice, and only the zone's name tells which is
+        # meant.
+        for fold in (0, 1):
             if (local := bare.replace(fold=fold).astimezone()).tzname() == match[2]:
                 return local
     raise ValueError(text)
@@ -60,14 +62,15 @@ def _last_time_of_day(text: str) -> datetime:
 
 
 def reach_of(text: str | None) -> int | datetime | None:
-    """The entry or the time that a position or a moment names, for `open_history`."""
+    """Return the entry or the time that a position or a moment names, as the `reach` of
+    `open_history`."""
     if text is None:
         return None
     return parse_position(text)[0] if POSITION.fullmatch(text) else parse_moment(text)
 
 
 def position_at(history: History, at: str | None) -> tuple[int, int | None]:
-    """The index and the ordinal that --at names; by default, the end of the log."""
+    """Return the index and the ordinal that --at names. The default is the end of the log."""
     if at is None:
         return history.last, None
     if POSITION.fullmatch(at):
@@ -76,7 +79,7 @@ def position_at(history: History, at: str | None) -> tuple[int, int | None]:
 
 
 def index_at(history: History, moment: int | datetime) -> int:
-    """The index that a moment stands for. Raises OperatorError if the log begins later."""
+    """Return the index that a moment stands for. Raises OperatorError if the log begins later."""
     if isinstance(moment, int):
         return moment
     first = max(1, history.earliest or 0)
@@ -92,7 +95,8 @@ def index_at(history: History, moment: int | datetime) -> int:
 
 
 def time_ns_of(history: History, index: int) -> int:
-    """The log time of an entry, which may survive only in a snapshot. Before the first, it is 0."""
+    """Return the log time of an entry, or 0 for the index 0. If the entry itself is gone, the time
+    is read from its snapshot."""
     if index == 0:
         return 0
     for entry, _ in history.entries(index, index):
@@ -101,5 +105,5 @@ def time_ns_of(history: History, index: int) -> int:
 
 
 def time_text(time_ns: int) -> str:
-    """A log time as this machine's clock shows it."""
+    """Format a log time as this machine's clock shows it."""
     return f"{datetime.fromtimestamp(time_ns / NS_PER_S).astimezone():%Y-%m-%d %H:%M:%S %Z}"

@@ -2,6 +2,9 @@
 
 A running replica moves files there, and deletes the oldest. So they are opened after the replica's
 own, and listed again if one has gone in the meantime.
+
+A *start* is a point from which a replay can begin: a snapshot, or the beginning of the log. The
+caller's *reach* is the entries or times that it wants to replay.
 """
 
 from collections.abc import Callable, Sequence
@@ -43,8 +46,8 @@ def list_history(directory: Path, identity: Identity) -> HistoryFiles:
 
 
 def open_older(directory: Path, identity: Identity, reach: Sequence[int | datetime]) -> OlderFiles:
-    """The files that a replay of these entries or times needs; all, if one of them is older still.
-    Raises OperatorError."""
+    """Open the files that a replay of these entries or times needs. If one of those is older than
+    the history, open all files. Raises OperatorError."""
 
     def open_files() -> OlderFiles:
         files = read_history_files(directory, identity)
@@ -65,7 +68,7 @@ def open_older(directory: Path, identity: Identity, reach: Sequence[int | dateti
 
 
 def start_before(files: HistoryFiles, reach: Sequence[int | datetime]) -> Start | None:
-    """The newest start before all of these entries or times, or else the oldest one."""
+    """Return the newest start before all of these entries or times, or else the oldest start."""
     usable = [start for start in files.starts if all(_precedes(start, at) for at in reach)]
     return usable[-1] if usable else next(iter(files.starts), None)
 
@@ -75,6 +78,7 @@ def _precedes(start: Start, at: int | datetime) -> bool:
 
 
 def _consistently(read: Callable[[], _Result]) -> _Result:
+    """Call `read` again until no file disappears while it runs. Raises OperatorError."""
     for _ in range(LISTINGS_MAX):
         try:
             return read()

@@ -1,6 +1,5 @@
-"""Files of a running replica that are kept open, so that the replica cannot remove them while they
-are read.
-"""
+"""Files of a running replica that are kept open, so that they can still be read if the replica
+removes them."""
 
 import os
 from pathlib import Path
@@ -40,7 +39,8 @@ class OpenFile:
         return os.fstat(self.descriptor).st_size
 
     def read(self, size: int | None = None, offset: int = 0) -> bytes:
-        """Up to `size` bytes from `offset`; all of them by default. Raises OperatorError."""
+        """Read up to `size` bytes from `offset`, or by default the rest of the file. Raises
+        OperatorError."""
         try:
             wanted = (self.size if size is None else size + offset) - offset
             chunks: list[bytes] = []

@@ -1,4 +1,12 @@
-"""The outputs of applied commands as plain values: replies and events, by the command's ordinal."""
+"""The outputs of applied commands as plain values: replies and events, by the command's ordinal.
+
+The machine writes its outputs as *slots*, the messages of the wire protocol
+(runtime/protocol/slot_types.py). `egress` is all the slots that one entry has produced.
+
+When two builds are compared, the outputs of the earlier one are described with `renamed`, the later
+build. Classes and fields that it has renamed with `was=` then appear under their new names, so that
+a mere renaming is no difference.
+"""
 
 from contextlib import suppress
 from typing import Any, cast
@@ -25,10 +33,11 @@ ANSWERED = (SlotType.OPEN, SlotType.COMMAND, SlotType.CLOSE)
 
 
 def by_ordinal(entry: EntryHeader, body: memoryview, egress: bytes) -> dict[int, list[memoryview]]:
-    """The output slots of one entry by ordinal: the events of a command, then its reply.
+    """Group the output slots of one entry by ordinal: the events of a command, and then its reply.
 
-    Replies are matched by counting, since every command has one: the reply to a request that was
-    sent again carries the position of the first time.
+    Every command has one reply, so replies are matched with commands by counting. The position
+    within a reply cannot be used: the reply to a request that was sent again carries the position
+    of the first time.
     """
     if entry.kind != EntryKind.COMMANDS:
         grouped: dict[int, list[memoryview]] = {}
@@ -49,7 +58,7 @@ def by_ordinal(entry: EntryHeader, body: memoryview, egress: bytes) -> dict[int,
 
 
 def describe(slot: memoryview, app: App, renamed: App | None = None) -> Line:
-    """A reply or an event. `renamed`: a later build, whose `was=` gives them their names."""
+    """Describe a reply or an event."""
     if slot[4] == SlotType.EVENT:
         return _event(slot, app, renamed)
     _, _, tag, _, _, _, _, status, version = REPLY.unpack_from(slot)
@@ -59,7 +68,7 @@ def describe(slot: memoryview, app: App, renamed: App | None = None) -> Line:
 def outputs_of(
     command: Line, slots: list[memoryview], app: App, renamed: App | None = None
 ) -> list[Line]:
-    """The events of a command, and then the reply that its caller has got."""
+    """Describe the events of a command, and then the reply that its caller has received."""
     outputs = [describe(slot, app, renamed) for slot in slots]
     if "idempotent" in command and slots:
         outputs[-1] = _idempotent_reply(slots[-1], app, renamed)
@@ -67,7 +76,8 @@ def outputs_of(
 
 
 def _idempotent_reply(slot: memoryview, app: App, renamed: App | None) -> Line:
-    """The app's reply to a command with an idempotency key, which the slot holds in an `Outcome`."""
+    """Describe the app's reply to a command with an idempotency key. The slot holds that reply
+    within an `Outcome`."""
     try:
         inner = msgspec.msgpack.decode(slot[REPLY.size :], type=Outcome)
         status = Status(inner.status)
@@ -85,7 +95,8 @@ def answer(
     version: int | None = None,
     renamed: App | None = None,
 ) -> Line:
-    """A reply: OK with its message or its plain value, or another status with the reason."""
+    """Describe a reply: OK with its message or its plain value, or another status with the reason.
+    `tag` is the id of the reply's class, or 0 if there is no reply value."""
     if status != Status.OK:
         line = {"status": status.name, "reason": reason_in(content)}
         return line | {"rejection": typed} if (typed := describe_rejection(content)) else line
@@ -122,7 +133,8 @@ def _event(slot: memoryview, app: App, renamed: App | None) -> Line:
 
 
 def _posted_call(post: Post, app: App, renamed: App | None) -> Line:
-    """The command in a post. It may be for another app, whose classes this one lacks."""
+    """Describe the command in a post, which is a command for another cluster. That cluster may run
+    another app, whose classes this one lacks."""
     command = by_id(post.command, app.ids)
     id, body = command.message_id, command.body
     name = f"message {id}"
@@ -144,8 +156,8 @@ def _posted_call(post: Post, app: App, renamed: App | None) -> Line:
 
 
 def renamed_output(app: App, id: int, body: bytes, version: int | None, renamed: App | None) -> Any:
-    """A message as plain values. If the later build `renamed` has only renamed some of its fields,
-    it is shown as that build would show it, so that a comparison finds no difference."""
+    """Return a message as plain values. If the later build `renamed` has only renamed some of its
+    fields, it is shown as that build would show it, so that a comparison finds no difference."""
     plain = plain_output(app, id, body, version)
     if renamed is None or id not in renamed.messages:
         return plain
@@ -164,7 +176,7 @@ def renamed_output(app: App, id: int, body: bytes, version: int | None, renamed:
 
 
 def output_text(output: Line | None) -> str:
-    """One output in a few words."""
+    """Summarize one output in a few words."""
     if output is None:
         return "nothing"
     if "status" in output and output["status"] != "OK":
@@ -205,12 +217,12 @@ def _later_work_text(line: Line) -> str:
 
 
 def rejection_text(rejection: Line) -> str:
-    """A subclass of `Rejected` with its fields."""
+    """Format a subclass of `Rejected` with its fields."""
     return f"{rejection['name']}({arguments(rejection['fields'])})"
 
 
 def command_text(line: Line) -> str:
-    """A command in a few words."""
+    """Summarize a command in a few words."""
     if "cause" in line:
         actor = f" on {one_line(line['key'])}" if "key" in line else ""
         return f"the {line['cause']} {line['message']}{actor}"
@@ -227,12 +239,12 @@ def command_text(line: Line) -> str:
 
 
 def value_text(value: object) -> str:
-    """A plain value, written as a call if it names its class."""
+    """Format a plain value. One that names its class is written as a call."""
     fields = dict(cast(Line, value)) if isinstance(value, dict) else {}
     name = fields.pop(TAG, None)
     return f"{one_line(name)}({arguments(fields)})" if name else repr(cast(object, value))
 
 
 def arguments(fields: Line) -> str:
-    """Fields as they are written in a call."""
+    """Format fields as the arguments of a call."""
     return ", ".join(f"{name}={value!r}" for name, value in fields.items())

@@ -1,7 +1,8 @@
-"""Replays the log to a position, and runs what is there under cProfile.
+"""Replays the log to a position, and runs the command at that position under cProfile.
 
-The other commands of its entry stay out of the profile. A lookup spends its time in C, which the
-profiler cannot explain, so the large ones are also listed, with their line and a remedy.
+The other commands of its entry stay out of the profile. A lookup, which searches the actors of a
+class, spends its time in C, where the profiler sees no details. So each lookup that examines many
+actors, a *scan*, is also listed, with its line and a remedy.
 """
 
 import cProfile
@@ -26,7 +27,8 @@ from .steps import Step, Steps
 
 FUNCTIONS_SHOWN = 15
 TIME_PER_EXAMINED_MAX_S = 0.0005
-"""Examining an actor takes microseconds. A call that takes this long for each has another cause."""
+"""Examining an actor takes microseconds. If a call takes longer than this for each actor that a
+scan has examined, the scan is not the cause."""
 LIBRARY = re.compile(rf"{re.escape(OWN_FOLDER)}(?!examples)")
 MACHINERY = re.compile(
     rf"{re.escape(OWN_FOLDER)}machine|{re.escape(str(Path(__file__).parent))}"
@@ -72,14 +74,15 @@ class CommandProfile:
     _is_on: bool = field(default=False, init=False)
 
     def run(self, history: History, builds: Builds) -> tuple[Replay, list[Step]]:
-        """The machine at the position, and the steps of its entry."""
+        """Replay through the position with the profiler. Return the machine, and the steps of the
+        position's entry."""
         machine = begin(history, builds.app, self.index - 1, watch=self._before, load=builds.load)
         advance_to(machine, history, self.index - 1)
         ((entry, body),) = entries_between(history, self.index, self.index, self.ordinal)
         witness = Steps(machine)
         self._is_in_entry = True
         if entry.kind not in (EntryKind.COMMANDS, EntryKind.TIME):
-            self._before(0)  # A release runs its upcasters before any step.
+            self._before(0)  # A release converts the state before any step runs.
         try:
             outputs = machine.replay(entry, body)
         finally:
@@ -95,6 +98,7 @@ class CommandProfile:
         return not self._profiler.getstats()
 
     def _before(self, ordinal: int) -> None:
+        """Turn the profiler on or off, just before the command with this ordinal runs."""
         if self._is_in_entry:
             self._switch(is_on=self.ordinal in (None, ordinal))
 
@@ -111,7 +115,8 @@ class CommandProfile:
         scan.examined += examined
 
     def as_json(self) -> dict[str, Any]:
-        """The time, the scans and the functions, each with the most expensive first."""
+        """Return the total time, the scans and the functions. Both lists begin with the most
+        expensive item."""
         stats: Any = pstats.Stats(self._profiler)
         functions = [
             {
@@ -155,6 +160,7 @@ class CommandProfile:
 
 
 def _line_of_the_app() -> str:
+    """Return the file and line of the innermost caller that is not a part of leftfold."""
     frame = inspect.currentframe()
     while frame is not None:
         file = frame.f_code.co_filename

@@ -1,10 +1,11 @@
 """Finds the builds that a log names but that never became active, because they could not read the
 state.
 
-The log does not record a refusal. A snapshot follows each upgrade and shows the active build; where
-there is none, another process replays the entries. It begins at the last snapshot before the entries
-that the caller wants. It replays only entries that a replica is known to have applied, so a handler
-that never returns cannot hang the caller.
+An entry that names such a build looks like one that activates it, so the outcome must be found in
+another way. A snapshot follows each upgrade, and shows which build is active. Where that snapshot
+is gone, another process replays the entries, from the last snapshot before those that the caller
+wants. It replays only entries that a replica is known to have applied, so a handler that never
+returns cannot hang the caller.
 """
 
 import subprocess
@@ -23,7 +24,8 @@ from .start_point import snapshot_content
 
 
 def leave_out_refused(builds: Builds, history: History, first: int, last: int) -> None:
-    """Correct `builds.activations` for the entries from `first` to `last`."""
+    """Remove the refused builds from `builds.activations`, for the entries from `first` to
+    `last`."""
     if not builds.activations:
         return
     start, stored = newest_stored(history, first)
@@ -40,8 +42,8 @@ def leave_out_refused(builds: Builds, history: History, first: int, last: int) -
 def _unchanged_entries(
     named: list[tuple[int, BuildRecord]], history: History, end: int
 ) -> list[int] | None:
-    """The entries up to `end` that did not activate the build that they name. If the replay fails,
-    it says so on stderr, and returns None."""
+    """Return the indexes of the entries up to `end` that did not activate the build that they name.
+    If the replay fails, say so on stderr and return None."""
     first = _first_unconfirmed(named, history)
     if first is None:
         return []
@@ -61,7 +63,9 @@ def _unchanged_entries(
 
 
 def _first_unconfirmed(changes: list[tuple[int, BuildRecord]], history: History) -> int | None:
-    """The first entry that names other code, and that no snapshot shows to have taken effect."""
+    """Return the first entry that changes the code, and that no snapshot shows to have taken
+    effect. Entries that are too old to be replayed are passed over."""
+    # A snapshot confirms a change if it was taken between that change and the next one.
     ends = [*(index for index, _ in changes[2:]), history.last + 1]
     for (_, before), (index, record), end in zip(changes, changes[1:], ends, strict=False):
         stored = (stored_build(history, at) for at in history.snapshots if index <= at < end)
@@ -72,17 +76,18 @@ def _first_unconfirmed(changes: list[tuple[int, BuildRecord]], history: History)
 
 
 def stored_build(history: History, index: int) -> BuildRecord | None:
-    """The build that is active in the snapshot of this entry, if it names one."""
+    """Return the build that is active in the snapshot of this entry, if the snapshot names one."""
     with suppress(OperatorError):  # The snapshot is damaged.
         content = snapshot_content(history.snapshots[index], history.identity, index)
         kind, _, payload = next(snapshot_format.split(content))
         if kind == snapshot_format.Kind.BUILD:
-            return BuildRecord.read(snapshot_format.decode_builds(payload)[0])
+            return BuildRecord.read(snapshot_format.decode_builds(payload).active)
     return None
 
 
 def was_applied(history: History, index: int) -> bool:
-    """Whether the replica is known to have finished this entry."""
+    """Whether the replica is known to have finished this entry: a snapshot or a recorded digest
+    covers it."""
     if max(history.snapshots, default=0) >= index:
         return True
     return history.acknowledged.reaches(index) or any(

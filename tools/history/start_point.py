@@ -1,8 +1,8 @@
-"""Where a replay starts: the nearest snapshot up to a position, or the log's beginning.
+"""Finds where a replay starts: at the nearest snapshot up to a position, or at the log's beginning.
 
-The snapshots are opened before the segments, and both are kept open: so a running replica cannot
-remove a snapshot together with the log after an older one. A damaged snapshot is named on stderr,
-and the one before it is used.
+A running replica replaces its snapshot by a newer one, and then removes the log before that. So a
+reader opens the snapshots before the log's segments, and keeps both open. A damaged snapshot is
+named on stderr, and the one before it is used.
 """
 
 import sys
@@ -20,7 +20,8 @@ from .open_files import OpenFile
 
 
 def snapshot_content(file: OpenFile, identity: Identity, index: int) -> Iterator[bytes]:
-    """The content of an open snapshot, checked. Raises OperatorError with the file's name."""
+    """Yield the content of an open snapshot, and check it. Raises OperatorError with the file's
+    name."""
     try:
         header = read_header(file.stable_path)
         header.refuse_foreign(file.path, identity)
@@ -40,7 +41,8 @@ def restore_nearest(
     watch: Watch | None = None,
     load: LoadBuild | None = None,
 ) -> Replay | None:
-    """The machine of the newest of these snapshots up to `index`; None if there is none.
+    """Restore a machine from the newest of these snapshots up to `index`. Return None if there is
+    no such snapshot.
 
     Raises OperatorError if there are some, and none of them can be used.
     """

@@ -1,8 +1,12 @@
-"""What each position of an entry ran and how that ended, for SQL and the console.
+"""Works out what ran at each position of a log entry and how that ended, for SQL and the console.
 
-A step is a command, a timer, the result of an effect, a returned post, a migration or a job's visit. Its outcome is the one
-that its handler had, also where the reply in the log only says that a message was consumed.
-Whatever can change an actor in an entry of commands or of time is a step.
+A *step* is a command, a timer, the result of an effect, a returned post, a migration, or a job's
+visit to one actor. Whatever can change an actor in an entry of commands or of time is a step.
+
+A command that comes straight from a client can be read from the entry, and its outcome from its
+reply. Other steps cannot. A timer is not in the entry at all, and an importer's command is wrapped
+in a system request whose reply only says that it was consumed. So `Steps` also observes the
+machine, which reports these steps and the outcomes of their handlers.
 """
 
 from collections.abc import Iterator, Sequence
@@ -54,7 +58,7 @@ KEY_REFUSALS = {
     NO_KEYS_LEFT: ("NO_KEYS_LEFT", "its caller has used too many idempotency keys"),
 }
 CALLERS_SLACK = 4_096
-"""The callers of expired sessions are forgotten once there are this many."""
+"""How many callers of expired sessions may be remembered, before all of them are forgotten."""
 
 
 class Via(StrEnum):
@@ -145,7 +149,8 @@ class Step:
 
 @define(eq=False)
 class Steps(Witness):
-    """Follows a machine: call `of` or `collect` after each entry that it applies."""
+    """An observer of a machine. Call `of` or `collect` after each entry that the machine
+    applies."""
 
     machine: Machine
     _seen: dict[int, Step] = field(factory=dict[int, Step], init=False)
@@ -159,14 +164,15 @@ class Steps(Witness):
         self._read_callers()
 
     def of(self, entry: EntryHeader, body: memoryview, egress: bytes | bytearray) -> list[Step]:
-        """The steps of the entry that the machine has just applied, given its outputs."""
+        """Return the steps of the entry that the machine has just applied. `egress` holds the
+        entry's outputs."""
         return list(self._steps(entry, body, egress, None))
 
     def collect(
         self, batch: StepBatch, entry: EntryHeader, body: memoryview, egress: bytes
     ) -> None:
-        """Add an entry's steps to a batch, which takes most commands without making a `Step` as
-        `of` does."""
+        """Add an entry's steps to a batch. This is faster than `of`, since most commands go into
+        the batch's columns without becoming a `Step`."""
         commands = batch.commands
         for step in self._steps(entry, body, egress, commands):
             batch.others.append(Other(len(commands.kind), entry, step))
@@ -196,8 +202,11 @@ class Steps(Witness):
         cause: object,
         answer: tuple[int, int, bytes],
     ) -> None:
-        """Note a command that did not come directly from a client. Unless it is a will, only the
-        system request that held it tells how it arrived."""
+        """Note a command that did not come directly from a client.
+
+        It is noted as a will, a command that runs when its client leaves. If a system request held
+        it instead, `_unwrapped` corrects that later.
+        """
         step = self._see(position, _command(self.machine.app, Via.ON_LEAVE, command))
         if isinstance(cause, OnBehalf):
             step.caller = cause.caller or None
@@ -205,7 +214,8 @@ class Steps(Witness):
         self._conclude(step, position, status, (id, body, self.machine.app.versions.get(id, 0)))
 
     def timer(self, position: Position, timer: Timer, is_scheduled: bool) -> None:
-        """The timer of an effect is reported only if it is skipped."""
+        """Note a timer that fires. The timer that stores an effect is reported only if it is
+        skipped."""
         app, id, body = self.machine.app, timer.message_id, timer.body
         if id == EFFECT:
             effect = decode_effect(body)
@@ -217,7 +227,7 @@ class Steps(Witness):
         self._see(position, Step(via, route, route.message.__name__, id, version, timer.key, body))
 
     def job_step(self, position: Position, job: int, route: Route, key: bytes, body: bytes) -> None:
-        """A visit, or a final method."""
+        """Note a job's visit to one actor, or the method that ends the job."""
         name, id, version = route.message.__name__, route.message_id, route.versions.current
         self._see(position, Step(Via.JOB, route, name, id, version, key, body, job=job))
 
@@ -242,7 +252,8 @@ class Steps(Witness):
         self._see(position, Step(Via.MIGRATION, last, name, last.message_id, body=body))
 
     def failed(self, position: Position, status: Status, reason: object) -> None:
-        """The first failure of a position is its cause."""
+        """Note why a step has failed. If a position reports several failures, the first one is the
+        cause."""
         limits = self.machine.limits
         if isinstance(reason, Rejected):
             is_filtered = self.machine.active_rules.replies_filtered
@@ -268,12 +279,19 @@ class Steps(Witness):
     def _commands(
         self, entry: EntryHeader, body: bytes, egress: bytes, columns: Commands | None
     ) -> Iterator[Step]:
-        """The steps that C does not put into the columns. They may still be many, so this compares
-        plain integers: looking up a member of an enum costs as much as unpacking a slot."""
+        """Yield the steps of an entry of commands, by walking its slots and their replies side by
+        side.
+
+        If `columns` is given, C puts the ordinary commands there, and only the others are yielded.
+        They may still be many, so this compares plain integers: looking up a member of an enum
+        costs as much as unpacking a slot.
+        """
         routes, callers = self.machine.app.commands, self._callers
         read_command, command_bytes = COMMAND.unpack_from, COMMAND.size
         read_reply, reply_bytes = REPLY.unpack_from, REPLY.size
         command_type, reply_type, ok = int(SlotType.COMMAND), int(SlotType.REPLY), int(Status.OK)
+        # `following` is the next ordinal, and `at` and `reply_at` are offsets into `body` and
+        # `egress`. Each slot is padded to a multiple of 8 bytes, and has its type in byte 4.
         index, client, following, at, reply_at = entry.index, Via.CLIENT, 0, 0, 0
         while at < len(body):
             if columns is not None:
@@ -303,6 +321,7 @@ class Steps(Witness):
             route = routes.get(id)
             name = "" if route is None else route.message.__name__
             step = Step(client, route, name, id, version, content[:key_bytes], content[key_bytes:])
+            # A reply carries the position at which its request first ran.
             is_first = first == ordinal and first_index == index
             if is_first and status == ok:
                 step.reply = answer
@@ -323,6 +342,7 @@ class Steps(Witness):
     def _conclude(
         self, step: Step, position: Position, status: int, reply: tuple[int, bytes, int]
     ) -> None:
+        """Fill in a step's outcome from the status and the (id, body, version) of its reply."""
         step.status = STATUSES[status]
         if status == Status.OK:
             step.reply = reply
@@ -332,7 +352,8 @@ class Steps(Witness):
             step.reason, step.rejection = reason_in(reply[1]), describe_rejection(reply[1])
 
     def _unwrapped(self, outer: Step, ordinal: int, caller: str | None) -> Step:
-        """The application's step within a system request, or else the request itself."""
+        """Return the application's step within a system request, or else the request itself as a
+        step."""
         cls, request = REQUESTS.get(outer.version), None
         if cls is Denied:  # The gateway has replaced the command, so the log does not name it.
             return Step(Via.CLIENT, status=outer.status, reason=outer.reason, caller=caller)
@@ -358,7 +379,8 @@ class Steps(Witness):
         return step
 
     def _on_behalf(self, request: AskAs | CallAsOperator, outer: Step) -> Step:
-        """The request has the outcome of its command."""
+        """Return the step of a command that was sent in someone's name. The request's outcome is
+        that of the command."""
         command = by_id(request.command, self.machine.state.ids)
         step = _command(self.machine.app, Via.CLIENT, command)
         step.status, step.reason, step.rejection = outer.status, outer.reason, outer.rejection
@@ -379,13 +401,15 @@ class Steps(Witness):
         return step
 
     def _not_run(self, request: RunOnce, outer: Step) -> Step:
-        """A command with an idempotency key that was refused, or answered with a stored reply."""
+        """Return the step of a command with an idempotency key that did not run: it was refused, or
+        answered with a stored reply."""
         step = _command(self.machine.app, Via.IDEMPOTENCY_KEY, request.command)
         if outer.reply is None:
             step.status, step.reason = outer.status, outer.reason
             return step
         outcome = msgspec.msgpack.decode(outer.reply[1], type=Outcome)
-        if outcome.status == Status.UNKNOWN_MESSAGE:  # This one is never stored.
+        # This status is never stored, so it is no repeat.
+        if outcome.status == Status.UNKNOWN_MESSAGE:
             step.status, step.reason = STATUSES[outcome.status], outcome.body.decode()
         else:
             repeat = DUPLICATE, "a repeat, answered with the reply stored for its idempotency key"
@@ -393,8 +417,11 @@ class Steps(Witness):
         return step
 
     def _not_imported(self, request: ImportMessage | RetryDeadLetter, ordinal: int) -> Step | None:
-        """A consumed message that reached no handler. None for a returned post that was not
-        refused: it is a step where it is delivered."""
+        """Return the step of an importer's message that was consumed but reached no handler.
+
+        Return None for a returned post that was not refused. It becomes a step later, when it is
+        delivered to its sender.
+        """
         app, post, refusal = self.machine.app, request.post, self._refusals.get(ordinal)
         command = request.command if post is None else post.command
         if command is None and refusal is None:  # The importer's format has skipped it.

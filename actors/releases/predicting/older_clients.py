@@ -1,7 +1,9 @@
-"""Changes that leave stored data readable, but break a client with the classes of the old schema.
+"""Finds the changes that leave stored data readable, but break a client that still has the classes
+of the old schema.
 
-schema/compatibility.py asks whether new code can read old bytes. This asks the reverse, for replies,
-events and effects, and looks at what such a client sends. All findings are warnings.
+schema/compatibility.py asks whether new code can read old bytes. This file asks whether an old
+client can read new replies, events and effects, and whether the new code still takes what that
+client sends. All findings are warnings.
 """
 
 from collections.abc import Iterator
@@ -17,7 +19,7 @@ CONTAINERS = "list", "set", "frozenset", "sequence"
 
 
 def client_warnings(old: Schema, new: Schema) -> list[Incompatibility]:
-    """Each warning once, with the first message that it concerns."""
+    """Return each warning once, with the first message that it concerns."""
     read, sent = _Walk(old, new, is_read=True), _Walk(old, new, is_read=False)
     outgoing = _outgoing(old)
     found: dict[str, str] = {}
@@ -49,8 +51,12 @@ def added_arguments(old: Schema, new: Schema) -> Iterator[str]:
 
 
 def with_rename_kept(finding: Incompatibility, old: Schema, new: Schema) -> Incompatibility:
-    """Correct the advice for a reverted rename. A `Was` in the other direction would change the name
-    under which messages carry the field. The original sentence can reach a log, so it has to stay."""
+    """Correct the advice of a finding that is about a reverted rename.
+
+    Its usual advice is to add a `Was`, but one in the other direction would change the name under
+    which messages carry the field. The correction is made here because the original sentence can
+    reach a log, and so must not change.
+    """
     owner, _, name = finding.lost_field.rpartition(" ")[2].rpartition(".")
     field = _fields_of(old, owner).get(name) if finding.kind == "message" else None
     if field and "was" in field and field["was"][-1] in _fields_of(new, owner):
@@ -78,7 +84,7 @@ def _is_from_clients(message: Schema) -> bool:
 
 
 def _outgoing(schema: Schema) -> set[int]:
-    """The replies, events and effects."""
+    """Return the ids of the messages that clients and workers read: replies, events and effects."""
     requests = filter(_is_from_clients, schema["messages"].values())
     ids = {id for request in requests for id in request["replies"]}
     for actor in schema["actors"].values():
@@ -87,8 +93,8 @@ def _outgoing(schema: Schema) -> set[int]:
 
 
 def _heirs(was: Schema, now: Schema) -> dict[str, Schema]:
-    """Map each old field of a message to its new one, as `heirs_of` does. A message has each field
-    under its oldest name, so that name matches too."""
+    """Map each old field of a message to its new one, as `heirs_of` does. Messages carry each field
+    under its oldest name, so a new field with that name matches too."""
     current = {field["name"]: field for field in now["fields"]}
     oldest = {field["name"]: names_of(field)[-1] for field in was["fields"]}
     return {name: current[at] for name, at in oldest.items() if at in current} | heirs_of(was, now)
@@ -107,7 +113,7 @@ def _lost_arguments(was: Schema, now: Schema) -> Iterator[str]:
 
 
 class _Walk:
-    """Goes through the types that clients read, or through those that they send."""
+    """A walk through the types that clients read, or through those that they send."""
 
     def __init__(self, old: Schema, new: Schema, *, is_read: bool) -> None:
         self._old = old
@@ -115,8 +121,8 @@ class _Walk:
         self._is_read = is_read
         self._seen = set[tuple[str, str]]()
         self.resets: dict[str, str] = {}
-        """The warning for each new field that the walk has met, in case its record travels both
-        ways."""
+        """A warning for each new field that the walk has met. It is issued only if clients both
+        read and send the field's record."""
 
     def fields(self, was: Schema, now: Schema, owner: str) -> Iterator[str]:
         """Yield the warnings about one class, and about those inside it."""
@@ -172,7 +178,8 @@ class _Walk:
                     yield from self._types(*parts, where)
 
     def _is_wider(self, old: Type, new: Type) -> bool:
-        """Whether the new type has more values, apart from those of the types inside it."""
+        """Return whether the new type has more values, not counting those of the types inside
+        it."""
         (kind, inner), (other, others) = split_type(old)[:2], split_type(new)[:2]
         if kind == other == "tuple":
             return len(others) > len(inner)

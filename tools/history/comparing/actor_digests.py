@@ -1,7 +1,9 @@
 """Finds the few actors that differ between two states, so that only these need to be described.
 
-Describing an actor as JSON costs ten times as much as encoding it. Actors whose encodings are equal
-are equal. The others may still be, as when a set has another order, so the descriptions decide.
+To *describe* an actor is to convert it to JSON, which costs ten times as much as encoding it. So
+each side of a comparison first makes a digest of each actor's encoding. Actors with equal encodings
+are equal. Actors with different encodings may be equal too, as when a set has another order, so
+those are described, and their descriptions decide.
 """
 
 from collections.abc import Collection, Iterator
@@ -23,29 +25,32 @@ UNKNOWN = bytes(DIGEST_BYTES)
 
 
 class Digests(NamedTuple):
-    """The actors of one type."""
+    """The digests of the actors of one type."""
 
     keys: list[bytes]
     digests: bytes
-    """The actors' digests, concatenated."""
+    """The actors' digests, concatenated in the order of `keys`."""
 
     def by_key(self) -> dict[bytes, bytes]:
-        """Each actor's digest."""
+        """Return each actor's digest by its key."""
         starts = range(0, len(self.digests), DIGEST_BYTES)
         digests = (self.digests[at : at + DIGEST_BYTES] for at in starts)
         return dict(zip(self.keys, digests, strict=True))
 
 
 def type_name(machine: Machine, id: int, by_id: bool) -> str:
-    """What identifies an actor type on both sides."""
+    """Return what identifies an actor type on both sides: its name, or with `by_id` its id."""
     return f"{id:05}" if by_id else machine.app.actor_types[id].name
 
 
 def digests_of(
     machine: Machine, *, by_id: bool = False, only: Collection[Actor] | None = None
 ) -> dict[str, Digests]:
-    """Return the digests of all actors, or `only` of some, by `type_name`. They cover the app's
-    schema, which gives the encodings their meaning."""
+    """Return the digests of all actors, or of those in `only`, by `type_name`.
+
+    Each digest also covers the app's schema, since the same encoding may mean something else under
+    another schema.
+    """
     salt = blake2b(machine.app.schema_json(), digest_size=16).digest()
     quarantined, result = machine.state.quarantined, dict[str, Digests]()
 
@@ -72,8 +77,8 @@ def digests_of(
 
 
 def digest_of_all(machine: Machine) -> bytes | None:
-    """One digest of all actors and their order, at a fraction of the cost of `digests_of`. None if
-    some actor must always be described."""
+    """Return one digest of all actors and their order, at a fraction of the cost of `digests_of`.
+    Return None if some actor must always be described: it is quarantined, or cannot be encoded."""
     if machine.state.quarantined:
         return None
     digest = blake2b(machine.app.schema_json())

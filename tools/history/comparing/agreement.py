@@ -1,8 +1,10 @@
-"""Lets the two sides of an upgrade check pass over the entries that they answer with the same bytes.
+"""Lets the two sides of an upgrade check pass over the entries that they answer with the same
+bytes.
 
-Describing a command and its outputs as JSON costs several times as much as running it. So the sides
-exchange a digest after each entry, and describe the entry only if the digests differ. They
-compare their final states in the same way.
+The *sides* are two processes that replay the same entries, one with the active build and one with
+the new code. Describing a command and its outputs as JSON costs several times as much as running
+it. So the sides exchange a digest after each entry, and describe the entry only if the digests
+differ. They compare their final states in the same way.
 """
 
 import socket
@@ -28,8 +30,11 @@ class Agreement:
         return Agreement(first, second), Agreement(second, first)
 
     def holds_for(self, outcome: bytes) -> bool:
-        """Wait for the other side's outcome of the same step, and compare. False if it has ended."""
-        self._other.close()  # This fork's copy would hide the end of the other side.
+        """Whether the other side has the same outcome for this step. This waits for the other side,
+        and returns False if it has ended."""
+        # While this fork keeps its copy of that socket open, it cannot notice that the other side
+        # has ended.
+        self._other.close()
         digest = blake2b(outcome, digest_size=DIGEST_BYTES).digest()
         try:
             self.own.sendall(digest)

@@ -19,7 +19,7 @@ SOURCE = "source"
 
 @frozen
 class Answer:
-    """A command and its outputs, both as JSON."""
+    """A command and its outputs, both as JSON, at the position (index, ordinal)."""
 
     position: tuple[int, int]
     command: bytes
@@ -28,7 +28,7 @@ class Answer:
 
 @frozen
 class Difference:
-    """A command with its old and new answers; `old` is None if it is unknown."""
+    """A command with its old and its new outputs. `old` is None if the old ones are unknown."""
 
     index: int
     ordinal: int
@@ -40,7 +40,7 @@ class Difference:
     handler."""
 
     def summary(self) -> str:
-        """A human-readable line."""
+        """Describe the difference in one line for people."""
         old, new = contrasted(self.old or [], self.new)
         was = "" if self.old is None else f"was {old}, "
         return f"  {self.index}.{self.ordinal}  {command_text(self.command)}: {was}would be {new}"
@@ -72,7 +72,7 @@ def outputs_text(outputs: list[Line]) -> str:
 
 
 def read_answers(lines: Iterable[bytes]) -> Iterator[Answer]:
-    """The answers that a worker writes."""
+    """Parse the lines that a worker writes."""
     for line in lines:
         position, command, outputs = line.rstrip(b"\n").split(b"\t")
         index, ordinal = position.split()
@@ -80,8 +80,10 @@ def read_answers(lines: Iterable[bytes]) -> Iterator[Answer]:
 
 
 def differences(old: Iterator[Answer], new: Iterator[Answer]) -> Iterator[Difference]:
-    """The commands whose answers differ, in the order of the log."""
+    """Yield the commands whose answers differ, in the order of the log. This merges the two streams
+    by position."""
     answers = old, new
+    # The next answer of each side: the old one first, and then the new one.
     heads = [next(side, None) for side in answers]
     while present := [head for head in heads if head is not None]:
         # A timer may have outputs on only one side.
@@ -93,8 +95,8 @@ def differences(old: Iterator[Answer], new: Iterator[Answer]) -> Iterator[Differ
         )
         if was != now:
             command = _command_of(at_position[0])
-            is_answered = heads[1] in at_position
-            source = _decoded(at_position[-1].command).get(SOURCE) if is_answered else None
+            has_new_answer = heads[1] in at_position
+            source = _decoded(at_position[-1].command).get(SOURCE) if has_new_answer else None
             yield Difference(*position, command, _decoded(was), _decoded(now), source)
         heads = [
             next(side, None) if head in at_position else head

@@ -25,8 +25,10 @@ EXAMPLES_MAX = 2
 LINE_MAX = 280
 """The longest example that shows all outputs in full. Beyond this, it shows only what differs."""
 PLACES_MAX = 3
+"""The most paths that a shortened example lists."""
 TEXT_MAX = 80
 ITEM = re.compile(r"\[[^]]*\]")
+"""A subscript in a path. Paths that differ only in their subscripts belong to one group."""
 
 
 @define
@@ -34,6 +36,7 @@ class AnswerGroup:
     """The commands of one method that differ in the same way."""
 
     message: str
+    """The name of the method or the message, or else the kind of the entry."""
     places: tuple[str, ...]
     """The paths at which the outputs differ. It is empty for a group that collects the differences
     beyond GROUPS_MAX."""
@@ -75,7 +78,8 @@ class AnswerGroups:
         return sorted(self._groups.values(), key=lambda group: -group.count)
 
     def lines(self) -> Iterator[str]:
-        """The examples of each group, and the number of its other commands."""
+        """Yield the report's lines: the examples of each group, and the number of its other
+        commands."""
         for group in self.by_size():
             where = f" ({group.source})" if group.source else ""
             yield from (f"  {example}{where}" for example in group.examples)
@@ -87,11 +91,12 @@ class AnswerGroups:
 
 def _comparable(output: Line) -> Line:
     """Return the part of an output that is compared. A post, which is a command that a handler
-    sends to another actor, is compared as a call, and not by its encoding."""
+    sends to another cluster, is compared as a call, and not by its encoding."""
     return {"post": output["post"]} if "post" in output else output
 
 
 def _name(output: Line) -> str:
+    """Return the name of an output's class. A reply without a class is called "reply"."""
     if "post" in output:
         return f"post {output['post']['message']}"
     kinds = (kind for kind in ("event", "effect", "timer", "reply", "status") if kind in output)
@@ -112,10 +117,10 @@ def _differing_places(old: list[Line], new: list[Line]) -> Iterator[tuple[str, A
 
 
 def _example(difference: Difference, found: list[tuple[str, Any, Any]]) -> str:
+    """Describe a difference in one line. If that is too long, show only the paths in `found`."""
     whole = difference.summary().strip()
-    if len(whole) <= LINE_MAX or [*map(_name, difference.old or [])] != [
-        *map(_name, difference.new)
-    ]:
+    has_same_classes = [*map(_name, difference.old or [])] == [*map(_name, difference.new)]
+    if len(whole) <= LINE_MAX or not has_same_classes:
         return whole
     parts = [f"{place} was {_value(a)}, would be {_value(b)}" for place, a, b in found[:PLACES_MAX]]
     if len(found) > PLACES_MAX:

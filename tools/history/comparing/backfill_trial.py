@@ -1,7 +1,10 @@
 """Runs the backfills of a release on a copy of the state, as a cluster without clients would.
 
-Only the jobs that migrations have started take steps, as do the jobs that these start in turn. No
-time passes, so no timer fires.
+A *backfill* is a job that a migration starts: after the release, it *visits* many actors with one
+command each, a few at a time. It may have a *final method*, which runs after the last visit.
+
+Only the jobs that migrations have started take steps here, as do the jobs that these start in turn.
+No time passes, so no timer fires.
 """
 
 from collections.abc import Iterator
@@ -24,7 +27,8 @@ from ...terminal.plurals import counted
 from .actor_digests import Actor
 
 GENERATIONS_MAX = 100
-"""A chain of jobs that start each other may have no end."""
+"""The longest chain of jobs that start each other which is followed, since a chain may have no
+end."""
 
 
 @define
@@ -36,26 +40,28 @@ class Backfill:
     total: int = 0
     done: int = 0
     missed: int = 0
-    """The visits that have failed, or were rejected or cancelled. Each makes a backfill a debt."""
+    """The visits that have failed, or were rejected or cancelled. On a cluster, such a visit would
+    leave the backfill as a debt, which an operator has to settle."""
     untried: int = 0
     untried_since: str = ""
     """Why the untried visits were left out."""
     failures: list[str] = Factory(list[str])
-    """The first few, each with its actor. A final method's is among them."""
+    """The first few failures, each with its actor. A failure of the final method is listed too."""
 
 
 @define
 class _Followed:
-    """A job, and what it had done before the trial."""
+    """A job that the trial follows, with its counts from before the trial."""
 
     job: StoredJob
     generation: int
+    """The number of jobs in the chain that has led from a migration to this job."""
     backfill: Backfill
     done_before: int = 0
     missed_before: int = 0
     explanations: dict[str, str] = Factory(dict[str, str])
-    """A fuller text for each reason that the job keeps, which lacks the exception's message and its
-    line."""
+    """A fuller text for each reason of a failure. The reason that the job stores lacks the
+    exception's message and its line."""
 
 
 @define
@@ -87,8 +93,11 @@ class BackfillTrial:
 
     @property
     def finished_actors(self) -> set[Actor] | None:
-        """Return the sampled actors that no job has left out, if some visits were left out or have
-        failed. Return None if every backfill is complete."""
+        """The actors that all backfills have finished, or None if that is all of them.
+
+        After a failure, no actor counts as finished. If visits were only left out, these are the
+        sampled actors that no job has left out.
+        """
         if any(each.failures for each in self.backfills):
             return set()
         if any(each.untried_since for each in self.backfills):
@@ -122,17 +131,20 @@ class BackfillTrial:
         return Waits(self.machine.state, self.machine.active_limits.timers_max)
 
     def _ready(self) -> list[_Followed]:
-        """The jobs of the youngest generation that may take a step, so that few run at a time."""
+        """Return the jobs that may take a step. Only the youngest generation is chosen, so that few
+        jobs run at a time."""
         jobs = (self._running.get(job.id) for job in self._waits().ready_jobs())
         ready = [each for each in jobs if each and each.generation < GENERATIONS_MAX]
         youngest = max((each.generation for each in ready), default=0)
         return [each for each in ready if each.generation == youngest]
 
     def _follow_new_jobs(self, generation: int) -> None:
+        """Begin to follow the backfills' jobs that have started since the last call."""
         for job in self.machine.state.jobs.running.values():
             if job.migration_id and job.id not in self._running:
                 followed = _Followed(job, generation, self._backfill_of(job))
                 followed.backfill.total += job.total
+                # A job of an earlier release has made some visits already, and those do not count.
                 if position_in(job.id)[0] < self.release_index:
                     followed.backfill.total -= job.total - job.left
                     followed.done_before = job.done + job.deleted
@@ -182,6 +194,7 @@ class BackfillTrial:
                 followed.explanations[reason] = _explained(by_reason[reason])
 
     def _count(self, followed: _Followed) -> None:
+        """Add the results of a job that has ended, or cannot go on, to its backfill."""
         job, backfill, app = followed.job, followed.backfill, self.machine.app
         backfill.done += job.done + job.deleted - followed.done_before
         backfill.missed += job.failed + job.rejected - followed.missed_before
@@ -210,7 +223,7 @@ def _explained(failure: Failure) -> str:
 
 
 def _batch_of(jobs: list[StoredJob]) -> Batch:
-    """As many steps as a leader may put into one entry."""
+    """Return a batch with as many steps of these jobs as a leader may put into one entry."""
     batch: Batch = []
     room = PACE_MAX
     for job in jobs:

@@ -1,5 +1,5 @@
-"""What `leftfold run --accept-build` accepts: log entries that another build wrote, and which of
-them this build answers differently.
+"""Reports what `leftfold run --accept-build` accepts: the log entries that another build of the app
+wrote, and which of them this build answers differently.
 
 If the log stores that build's sources, they replay its entries, and there is nothing to accept. So
 this only concerns logs of older releases, and builds whose sources cannot be stored.
@@ -34,7 +34,8 @@ SHOWN_MAX = 40
 
 @frozen
 class ForeignEntries:
-    """Entries after the newest snapshot, all written by one other build."""
+    """Entries after the newest snapshot that were all written by one build other than the local
+    one."""
 
     first: int
     last: int
@@ -68,8 +69,8 @@ def report_differences(
 
 
 def other_build(history: History, app: App, local: Build) -> ForeignEntries | None:
-    """The first entries after the newest snapshot that another build wrote and applied, and whose
-    sources the log does not have."""
+    """Find the first entries after the newest snapshot that another build wrote and applied, and
+    whose sources the log does not have."""
     builds = Builds(app, activations=named_builds(history))
     newest = max(history.snapshots, default=0)
     build = Build.read(read_header(history.snapshots[newest].stable_path).build if newest else "")
@@ -94,6 +95,7 @@ def other_build(history: History, app: App, local: Build) -> ForeignEntries | No
 
 
 def _check_build(old: Side, foreign: ForeignEntries) -> None:
+    """Raise OperatorError unless the old sources are those of the build that wrote the entries."""
     with old.trace("build") as trace:
         build = Build.read(b"".join(trace.lines()))
     if not build.is_same_as(foreign.build):

@@ -1,7 +1,9 @@
-"""What an upgrade does to the stored actors: counts by class and field, and a few examples.
+"""Counts what an upgrade does to the stored actors, by class and field, and picks a few examples.
 
-Upcasters and migrations may change millions of actors, and describing one costs far more than encoding
-it. So only the first actors and the examples are described. The others are counted by their encodings.
+Upcasters, which convert an actor to a newer version of its class, and migrations may change
+millions of actors. To *describe* an actor as JSON costs far more than to encode it. So only the
+first changed actors and the examples are described. The others are counted by comparing their
+encodings.
 """
 
 import re
@@ -43,7 +45,8 @@ Change = tuple[str, tuple[str, ...]]
 
 @define
 class Survey:
-    """The actors to describe, and the counts of all other changed ones."""
+    """The result of `survey`: the changed actors to describe, and the counts of all other changed
+    ones."""
 
     chosen: list[Actor] = field(factory=list[Actor])
     counts: list[tuple[Change, int]] = field(factory=list[tuple[Change, int]])
@@ -51,18 +54,18 @@ class Survey:
 
 @define
 class Conversion:
-    """What the activation of a build has done to the actors."""
+    """What the activation of the new build has done to the state. A worker sends this as JSON, and
+    most fields end up in `UpgradeCheck` (upgrade_check.py), which explains them."""
 
     is_tried: bool = False
-    """Whether the activation was tried. It is not if the log has no sources, since no build can
-    then be activated."""
+    """Whether the activation was tried. It cannot be if the log lacks the sources of its builds."""
     active: str = ""
-    """The name of the build before."""
+    """The name of the build that was active before."""
     rules: int = 0
-    """The cluster version before."""
+    """The cluster version before the activation."""
     refused: str = ""
     findings: list[Incompatibility] = field(factory=list[Incompatibility])
-    """What the types alone show, after a refusal."""
+    """The incompatibilities that the types alone show. They are listed only after a refusal."""
     drops: list[Drop] = field(factory=list[Drop])
     warnings: list[str] = field(factory=list[str])
     errors: list[str] = field(factory=list[str])
@@ -77,7 +80,8 @@ class Conversion:
     given_up: list[str] = field(factory=list[str])
     dropped: list[str] = field(factory=list[str])
     changes_values: bool = False
-    """Whether a replica would keep the state from before it."""
+    """Whether the release changes stored values, so that a replica would keep the state from before
+    it."""
     started_timers: int = 0
     needs_trial: bool = False
     """Whether there are backfills or invariants (release_trial.py)."""
@@ -93,15 +97,17 @@ class Conversion:
     way_back: str = ""
     """One sentence: whether the release can be rolled back, and what that would drop."""
     new_attributes: Attributes = field(factory=dict[str, set[str]])
-    """What only the new build's default factories set on their objects."""
+    """The attributes that only the new build's default factories set on their undeclared
+    objects."""
     stored_attributes: Attributes = field(factory=dict[str, set[str]])
-    """What the stored objects have after the release."""
+    """The attributes that the stored undeclared objects have after the release."""
     replay: ReplayCheck | None = None
-    """What the replay up to the activation has found; None if another one has to check that."""
+    """What the replay up to the activation has found (replay_check.py), or None if a separate
+    replay makes that check."""
 
 
 def encodings_of(state: State, types: Iterable[int]) -> Encodings:
-    """Every actor of these types."""
+    """Return the encoding of every actor of these types."""
     tables = {id: state.actors.get(id) or dict[bytes, object]() for id in types}
     result = {
         id: dict(zip(instances, map(_encoding, instances.values()), strict=True))
@@ -121,7 +127,8 @@ def _encoding(instance: object) -> bytes:
 
 
 def survey(before: Encodings, after: Encodings, app: App) -> Survey:
-    """Compare the actors of the types in `after` with what they were."""
+    """Compare the actors of the types in `after` with what they were, and choose those to
+    describe."""
     chosen, counts, seen = list[Actor](), dict[Change, int](), Counter[Place]()
     for id, now in sorted(after.items()):
         name = app.actor_types[id].name
@@ -142,7 +149,8 @@ def survey(before: Encodings, after: Encodings, app: App) -> Survey:
 def _changed_fields(
     was: dict[bytes, bytes], now: dict[bytes, bytes]
 ) -> Iterator[tuple[bytes, tuple[str, ...]]]:
-    """The key of each actor that may have changed, with the fields, if the encodings show them."""
+    """Yield the key of each actor that may have changed, with the names of its changed fields.
+    There are no names if the actor could not be encoded."""
     decode = msgspec.msgpack.Decoder(dict[str, msgspec.Raw]).decode
     for key, new in now.items():
         if (old := was.get(key)) is None:

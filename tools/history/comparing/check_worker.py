@@ -1,5 +1,9 @@
-"""The replays of an upgrade check (upgrade_check.py). Loading a state is most of their work, so
-this process loads each one once, and forks for every replay:
+"""Runs the replays of an upgrade check (upgrade_check.py).
+
+Loading a state is most of a replay's work. So this process loads each state once, and then forks
+for every replay. It checks the app APP in the directory SOURCES against the entries FIRST to LAST
+of the replica in DIRECTORY. Each fork writes its result to a channel of its own, as listed below
+the command:
 
     python -P -m leftfold.tools.history.comparing.check_worker DIRECTORY APP SOURCES FIRST LAST CHANNEL...
 
@@ -80,16 +84,18 @@ WITHDRAWN = (
 
 @define
 class _Starts:
-    """Machines that were loaded ahead. Each process can take each of them once."""
+    """The machines from which replays start, loaded before this process forks. Each fork can take
+    each of them once."""
 
     history: History
     builds: Builds
     _loaded: dict[int, Replay] = field(factory=dict[int, Replay], init=False)
 
     def load(self, index: int) -> int:
-        """Keep what `take` returns, and return the index at which it is."""
+        """Load the machine that `take(index)` will return, and return the index of its state."""
         machine = self._loaded[self.snapshot_for(index)] = self.take(index)
-        gc.freeze()  # A collection in a fork would copy all of its pages.
+        # Otherwise a garbage collection in a fork would make it copy all of these pages.
+        gc.freeze()
         return machine.state.index
 
     def take(self, index: int) -> Replay:
@@ -104,7 +110,7 @@ class _Starts:
         return never_freed(machine)
 
     def snapshot_for(self, index: int) -> int:
-        """The index of the newest snapshot up to this one; 0 if there is none."""
+        """Return the index of the newest snapshot up to this index, or 0 if there is none."""
         return max((at for at in self.history.snapshots if at <= index), default=0)
 
 
@@ -134,8 +140,11 @@ def replay_all(history: History, builds: Builds, first: int, last: int, forker: 
 
 
 def _fork_all(forker: Forker, starts: _Starts, first: int, last: int) -> None:
+    """Replay up to the entry before `first`, and start a fork for each channel."""
     history, builds = starts.history, starts.builds
     starts.load(last)
+    # Without a snapshot among the compared entries, one replay passes all of them, and can also
+    # check them against what clients received.
     if starts.load(first - 1) == starts.snapshot_for(last):
         before = starts.take(first - 1)
         comparer = replay_check.Comparer(history, builds, before, last, starts.take)
@@ -154,11 +163,12 @@ def _fork_all(forker: Forker, starts: _Starts, first: int, last: int) -> None:
     os.close(writing)
     active = before.build
     with open(reading, "rb") as file:
-        # Only a replay shows which of the builds that the log names were refused.
+        # Only a replay shows which of the builds that the log names were refused. So wait until the
+        # activation's fork has reached `last`, and reports the active build.
         if has_later_build and (ending := file.read()):
             build, ids = msgspec.msgpack.decode(ending)
             active = BuildRecord.read(build) if builds.load else active
-            before.state.ids = ids | before.state.ids  # Later entries use them.
+            before.state.ids = ids | before.state.ids  # The compared entries use these ids.
     arguments = history, builds, before, first, last
     new, old = Agreement.pair()
     with new.own, old.own:
@@ -173,15 +183,20 @@ def _activation(
     pipe: int | None,
     comparer: replay_check.Comparer | None,
 ) -> Iterator[bytes]:
-    """Activate the local app after this entry, exactly as a replica would. Before that, write the
-    active build and its ids to the pipe. A `comparer` is that of the machine."""
+    """Activate the local app after the entry `last`, exactly as a replica would, and yield the
+    result.
+
+    Before that, write the active build and the table of ids to `pipe`, if there is one. If a
+    `comparer` is given, it is the one that advances `machine`.
+    """
     replay = comparer and comparer.finish()
     machine, builds = _at(starts, machine, last), starts.builds
     if pipe is not None:
         with open(pipe, "wb") as file:
             file.write(msgspec.msgpack.encode((machine.state.build, machine.state.ids)))
     old_schema = full_schema(machine.app)
-    access_of(machine.app)  # While its own modules are loaded.
+    # This caches the old build's access rules while its modules are still loaded.
+    access_of(machine.app)
     old_app, old_build = machine.app, machine.build
     old_ids = {name for name, id in machine.state.ids.items() if not is_inverted(machine.state, id)}
     is_withdrawn = builds.local_record.is_called(machine.state.withdrawn_build)
@@ -212,12 +227,15 @@ def _activation(
 
 @define
 class _Preview:
-    """What has to be found out while the active build still has the state."""
+    """What has to be found out before the activation, while the state still belongs to the active
+    build."""
 
     values: StoredValues | None = None
-    """The state, if a rollback would run inverses."""
+    """The stored values, to compare with those after a rollback. None unless a rollback would run
+    inverses, the functions that undo a conversion."""
     new_attributes: constructors.Attributes | None = None
-    """None unless both builds hold undeclared objects, and the new build is no older."""
+    """The attributes that only the new build's default factories set. None unless both builds hold
+    undeclared objects, and the new build is no older."""
     warnings: list[str] = field(factory=list[str])
 
 
@@ -267,6 +285,7 @@ def _add_way_back(
 
 
 def _add_mistakes(result: Conversion, old: App, old_ids: set[str], machine: Machine) -> None:
+    """Add the errors and warnings about a release that the cluster has accepted."""
     new, ran = machine.app, machine.migrated
     result.warnings += widenings_between(old, new, machine.state)
     for finding in (*release_findings(old, new, ran), *rerun_migrations(old_ids, new, ran)):
@@ -286,6 +305,7 @@ def _roll_back(machine: Machine, body: bytes) -> str:
 
 
 def _activate(machine: Machine, builds: Builds) -> Conversion:
+    """Activate the local build, and record what its upcasters and its migrations have changed."""
     old_types, old = machine.app.actor_types, never_freed(machine.state)
     active = machine.build or builds.start
     result = Conversion(is_tried=True, active=active.name, rules=active.rules)
@@ -297,14 +317,14 @@ def _activate(machine: Machine, builds: Builds) -> Conversion:
         began_s = time.process_time()
 
     had_invariants = has_invariants(machine)
-    gc.disable()  # A replica disables the collector too.
+    gc.disable()  # A replica also disables the garbage collector during a release.
     machine.on_migrations = before_migrations
     result.refused = try_build(machine, builds.local_record)
     result.drops = machine.release.drops
     result.warnings = machine.release.warnings
     if result.refused:
         old_schema = machine.app.schema()
-        with suppress(ActorsError):  # Then that is the refusal.
+        with suppress(ActorsError):  # If this fails, the refusal already says why.
             new = builds.app_of(builds.local_record)
             new = new.numbered(ids_with(new, machine.app, old))
             result.findings = compare(old_schema, new.schema())
@@ -332,7 +352,8 @@ def _activate(machine: Machine, builds: Builds) -> Conversion:
 def try_build(machine: Machine, record: BuildRecord) -> str:
     """Do what the leader does before it proposes a build, and then apply that entry. Returns why
     the build is refused, or an empty string."""
-    # The entry of a build that is active already would leave the reports of its release in place.
+    # If the build is active already, its entry changes nothing, and the reports of its earlier
+    # release would remain. So they are cleared first.
     machine.release = ReleaseReport()
     machine.refused_build = ""
     machine.given_up = []
@@ -345,16 +366,17 @@ def try_build(machine: Machine, record: BuildRecord) -> str:
 
 
 def timers_since(machine: Machine, index: int) -> int:
-    """How many of the pending timers and effects were started by this entry or a later one."""
+    """Count the pending timers and effects that were started by this entry or a later one."""
     return sum(position_in(id)[0] >= index for id in machine.state.timers.by_id)
 
 
 def keyed_types(machine: Machine) -> dict[int, ActorType]:
-    """The classes that have actors, by id."""
+    """Return the actor types by id, without the keyless type that stands in for functions."""
     return {id: actor for id, actor in machine.app.actor_types.items() if not actor.is_keyless}
 
 
 def _unmigrated(starts: _Starts, machine: Machine | None, last: int) -> Iterator[bytes]:
+    """Wait for the keys of the chosen actors, and describe those before and after the upcasters."""
     if request := take_stdin().read():
         actors = msgspec.msgpack.decode(request, type=tuple[list[Actor], list[Actor]])
         machine = _at(starts, machine, last)
@@ -368,6 +390,6 @@ def _at(starts: _Starts, machine: Machine | None, last: int) -> Machine:
 
 
 def _replay(starts: _Starts, first: int, last: int) -> Iterator[bytes]:
-    take_stdin().read()  # Running after the others saves memory.
+    take_stdin().read()  # Wait until the other replays have ended, which saves memory.
     result = replay_check.compare(starts.history, starts.builds, first, last, starts.take)
     yield msgspec.json.encode(result)

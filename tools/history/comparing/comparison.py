@@ -1,6 +1,5 @@
-"""The two sides of a comparison: each is a log, an app and its sources, replayed in its own worker
-process.
-"""
+"""Starts and reads the two sides of a comparison. Each side is a log, an app and its sources, and
+is replayed in a worker process of its own (fold_worker.py)."""
 
 import json
 import os
@@ -25,9 +24,9 @@ from .fold_worker import FROM_LOG, MARK
 from .pair_lists import PAIR_PATHS, mark_pairs
 
 Mark = tuple[int, int, int]
-"""An index, the crc of its entry, the digest of all outputs up to it."""
+"""An index, the checksum of its entry, and the digest of all outputs up to that entry."""
 StartForks = Callable[[Sequence[int]], list[worker.Fork]]
-"""Starts a worker, given the files for the errors of its forks."""
+"""A function that starts a worker, given one file for the errors of each of its forks."""
 READ_BYTES = 1 << 20
 
 
@@ -44,8 +43,8 @@ class Side:
 
     @contextmanager
     def trace(self, verb: str, *numbers: int | None) -> Generator[WorkerOutput]:
-        """Start a worker for this side and yield its output. The worker is stopped when the block
-        exits."""
+        """Start a worker for this side, and yield its output. `verb` and `numbers` are an operation
+        of fold_worker.py and its arguments. The worker is stopped when the block exits."""
         arguments = [str(number) for number in numbers if number is not None]
         directory = str(self.history.directory.resolve())
         with tempfile.TemporaryFile() as errors:
@@ -62,7 +61,8 @@ class Side:
                 trace.close()
 
     def start_forks(self, module: str, *numbers: int) -> StartForks:
-        """Starts a new interpreter as this side's worker, for `trace_forks`."""
+        """Return a function for `trace_forks` that starts this side's worker in a new
+        interpreter."""
         directory, identity = str(self.history.directory.resolve()), self.history.identity
         arguments = directory, self.app, str(self.sources), *map(str, numbers)
         return partial(worker.start_forks, module, identity, self.sources, arguments)
@@ -79,14 +79,15 @@ class Side:
             yield [stack.enter_context(closing(WorkerOutput(self, *pair))) for pair in pairs]
 
     def commands(self, index: int) -> dict[int, Line]:
-        """The commands of one entry by ordinal, with their outputs and their later work."""
+        """Return the commands of one entry by ordinal, with their outputs and the effects and
+        timers that they start."""
         return self.checked_commands(index, with_later=True)[0]
 
     def checked_commands(
         self, index: int, *, with_later: bool = False
     ) -> tuple[dict[int, Line], str]:
-        """The commands of one entry, and where the replay up to there differs from what clients
-        received."""
+        """Return the commands of one entry, and a text that says where the replay up to there
+        differs from what clients received."""
         with self.trace("entry", index, int(with_later)) as trace:
             *lines, verdict = map(decode, trace.lines())
         return {line["ordinal"]: line for line in lines}, verdict["difference"]
@@ -94,7 +95,7 @@ class Side:
 
 @define
 class WorkerOutput:
-    """What a side's worker writes. Raises OperatorError when the worker fails."""
+    """The output of a side's worker. Reading it raises OperatorError if the worker fails."""
 
     side: Side
     process: subprocess.Popen[bytes] | worker.Fork
@@ -102,7 +103,7 @@ class WorkerOutput:
     _finished: bool = field(default=False, init=False)
 
     def marks(self) -> Iterator[Mark]:
-        """The marks that the operation `outputs` writes."""
+        """Yield the marks that the operation `outputs` writes."""
         assert self.process.stdout is not None
         rest = b""
         while chunk := os.read(self.process.stdout.fileno(), READ_BYTES):
@@ -113,32 +114,35 @@ class WorkerOutput:
         self._finish()
 
     def lines(self) -> Iterator[bytes]:
-        """The lines that every other operation writes."""
+        """Yield the lines that any other operation writes."""
         assert self.process.stdout is not None
-        yield from iter(self.process.stdout.readline, b"")  # Dropping this leaves the pipe open.
+        # A caller may stop early and call this again: closing this iterator leaves the pipe open.
+        yield from iter(self.process.stdout.readline, b"")
         self._finish()
 
     def changed(self) -> set[actor_digests.Actor] | None:
-        """The actors that this side has changed; None if any may differ."""
+        """Read which actors this side has changed. None means that any actor may differ."""
         line = b64decode(next(self.lines()))
         return msgspec.msgpack.decode(line, type=set[actor_digests.Actor] | None)
 
     def narrow_to(self, actors: set[actor_digests.Actor] | None) -> None:
-        """Answer `changed`: these are the actors to digest."""
+        """Tell the worker, after `changed`, of which actors it should make digests. None means
+        all."""
         assert self.process.stdin is not None
         with suppress(BrokenPipeError):  # `lines` says why it ended.
             self.process.stdin.write(b64encode(msgspec.msgpack.encode(actors)) + b"\n")
             self.process.stdin.flush()
 
     def digests(self) -> dict[str, Digests]:
-        """The digests that a worker writes before it describes any actor."""
+        """Read the digests that a worker writes before it describes any actor."""
         line = next(self.lines(), b"")
         return msgspec.msgpack.decode(b64decode(line), type=dict[str, Digests]) if line else {}
 
     def ask_for(
         self, keys: Mapping[str, Collection[bytes]] | Sequence[list[actor_digests.Actor]]
     ) -> None:
-        """Name the actors to describe: by type name in answer to digests, otherwise as lists."""
+        """Tell the worker which actors to describe, and close its stdin. After `digests`, the keys
+        are given by the name of their type. The forks of an upgrade check take lists of actors."""
         assert self.process.stdin is not None
         with suppress(BrokenPipeError), self.process.stdin as stdin:  # `lines` says why it ended.
             stdin.write(msgspec.msgpack.encode(keys))
@@ -172,7 +176,12 @@ Actor = tuple[str, str]
 
 
 def differing_actors(a: WorkerOutput, b: WorkerOutput) -> Iterator[tuple[Line | None, Line | None]]:
-    """`pairs` for two workers whose next lines name the actors that they have changed."""
+    """Return `pairs` of the actors that differ between two workers, which have reached their final
+    states.
+
+    The candidates are narrowed in three rounds. Each worker names the actors that it has changed.
+    Both then make digests of all of those. Finally both describe the actors whose digests differ.
+    """
     by_a, by_b = a.changed(), b.changed()
     for output in a, b:
         output.narrow_to(None if by_a is None or by_b is None else by_a | by_b)
@@ -183,7 +192,8 @@ def differing_actors(a: WorkerOutput, b: WorkerOutput) -> Iterator[tuple[Line | 
 
 
 def pairs(a: Iterable[bytes], b: Iterable[bytes]) -> Iterator[tuple[Line | None, Line | None]]:
-    """The actors whose bytes differ, side by side; None where a side does not have the actor."""
+    """Merge two sorted streams of described actors, and yield the pairs that differ. A side that
+    does not have the actor is None."""
     left, right = iter(a), iter(b)
     head_a, head_b = _next(left), _next(right)
     while head_a is not None or head_b is not None:

@@ -38,8 +38,10 @@ from .worker import command_for, take_stdout
 STUCK_S = 30
 """How long the handlers of one entry may run."""
 WATCH_VARIABLE = "LEFTFOLD_REPLAY_WATCH"
-"""For the worker: that limit, and the descriptor of a file in which it notes what is running."""
+"""The environment variable that gives the worker that limit, and the descriptor of a file in which
+it notes what is running."""
 POSITION = Struct("QQQ")
+"""The content of that file: the index, the ordinal and the message id of what is running."""
 
 
 class ReplayStuck(OperatorError):
@@ -60,7 +62,7 @@ class LogDigest:
     commands: int
     events: dict[str, int]
     difference: str
-    """See `Replay.difference`."""
+    """Where the replay differs from what clients received, or "" (`Replay.difference`)."""
 
 
 def digest_log(directory: Path, index: int | None = None) -> LogDigest:
@@ -121,7 +123,8 @@ def main() -> int:
 @contextmanager
 def time_limit(entry: EntryHeader, limit_s: int) -> Generator[None]:
     """End this process by SIGALRM if the block takes too long to apply the entry."""
-    # The signal's default action also ends compiled code. An upgrade may rightly take long.
+    # The signal has no handler, so it also ends a process that is stuck in compiled code. An
+    # upgrade has no limit, since it may rightly take long.
     signal.alarm(limit_s if entry.kind in (EntryKind.COMMANDS, EntryKind.TIME) else 0)
     try:
         yield
@@ -134,7 +137,7 @@ def _fold(directory: Path, wanted: list[int]) -> dict[str, Any]:
     builds = builds_of(history)
     limit_s, descriptor = map(int, os.environ.pop(WATCH_VARIABLE, "0 -1").split())
     position = memoryview(mmap.mmap(descriptor, POSITION.size)).cast("Q")
-    # The whole log, or what is left of it after the oldest snapshot.
+    # Replay the whole log, or what is left of it after the oldest snapshot.
     start = 0 if history.first == 1 else min(history.snapshots, default=0)
     machine = begin(history, builds.app, start, position, load=builds.load)
     last = wanted[0] if wanted else history.last

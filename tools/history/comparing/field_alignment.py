@@ -3,6 +3,9 @@
 A field that was renamed with `Was` is no difference, and neither is a new field that holds its
 default, at any depth. Plain values do not name their classes, so a record of the new build is
 recognized by the names of its fields. This serves reports only.
+
+So the old value is *aligned* with the new one: its fields get their new names and their new order,
+and the new fields that hold their defaults are added to it.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -24,7 +27,7 @@ from .pair_lists import Pairs, pairs_in
 ActorPair = tuple[Line | None, Line | None]
 """An actor in the old state and in the new one; None where it is absent."""
 AsPlain = Callable[[object], object]
-"""Gives a default the form of the values that will be compared."""
+"""A function that converts a default to the same plain form as the values that will be compared."""
 
 
 class RecordField(NamedTuple):
@@ -41,7 +44,7 @@ Record = dict[str, RecordField]
 
 
 def record_of(cls: type, as_plain: AsPlain) -> Record:
-    """The fields of an actor, a message or any other record class."""
+    """Describe the fields of an actor, a message or any other record class."""
     former_names = former_names_of(cls)
     record = Record()
     for name in field_names(cls):
@@ -60,7 +63,7 @@ def _text_of(default: object, as_plain: AsPlain) -> str | None:
 
 
 def records_of(app: App, as_plain: AsPlain) -> list[Record]:
-    """All record classes of an app, at any depth."""
+    """Describe all record classes of an app, at any depth."""
     roots = [*app.messages.values(), *(actor.cls for actor in app.actor_types.values())]
     description = Description()
     for info in msgspec.inspect.multi_type_info(roots):
@@ -71,7 +74,7 @@ def records_of(app: App, as_plain: AsPlain) -> list[Record]:
 
 @frozen
 class FieldAlignment:
-    """The record classes of the new build."""
+    """The record classes of the new build, with which old values are aligned."""
 
     _records: dict[frozenset[str], list[Record]]
     """The record classes, by the names of their fields."""
@@ -84,7 +87,8 @@ class FieldAlignment:
         return cls(by_names)
 
     def aligned(self, old: Any, new: Any) -> Any:
-        """The old value with the new names, and with each new field that has its default in `new`."""
+        """Return the old value with the new names of its fields, and with each new field that has
+        its default in `new`."""
         if (old_pairs := pairs_in(old)) and (new_pairs := pairs_in(new)):
             new_items = {repr(key): item for key, item in new_pairs}
             pairs = [[key, self.aligned(item, new_items.get(repr(key)))] for key, item in old_pairs]
@@ -113,6 +117,7 @@ class FieldAlignment:
 
 
 def _as_record(record: Record, old: dict[str, Any], new: dict[str, Any]) -> dict[str, Any]:
+    """Align the fields of one old record, on the assumption that `new` is of this record class."""
     rest = dict(old)
     fields: dict[str, Any] = {}
     for name, value in new.items():

@@ -86,6 +86,7 @@ MARK = struct.Struct("<QII")
 """The index, a crc of the entry (kind, log time and body), and a digest of outputs and later work."""
 ENTRY_HEADER = struct.Struct("<Hq")
 PROGRESS_ENTRIES = 256
+"""While the two sides agree, each reports its progress once in this many entries."""
 FROM_LOG = "-"
 """The name that stands for the builds that the log names, in place of an app."""
 
@@ -116,8 +117,8 @@ def _result(
 
 
 def marks(history: History, builds: Builds, first: int, last: int) -> Iterator[bytes]:
-    """A mark for the state before `first`, and one for each entry from there to `last`."""
-    machine = _before(history, builds, first)
+    """Yield a MARK for the state before `first`, and one for each entry from there to `last`."""
+    machine = _machine_before(history, builds, first)
     yield MARK.pack(first - 1, 0, machine.digest)
     outputs, later_work, later = Outputs(), LaterWork(machine), 0
     for entry, body in entries_between(history, first, last):
@@ -128,14 +129,14 @@ def marks(history: History, builds: Builds, first: int, last: int) -> Iterator[b
         yield MARK.pack(entry.index, content, machine.digest ^ later)
 
 
-def _before(history: History, builds: Builds, first: int) -> Replay:
+def _machine_before(history: History, builds: Builds, first: int) -> Replay:
     machine = begin(history, builds.app, first - 1, load=builds.load)
     advance_to(machine, history, first - 1)
     return machine
 
 
 def unchanged(history: History, builds: Builds, first: int, last: int) -> Iterator[bytes]:
-    """The entries that could have changed the build, but did not."""
+    """Yield the index of each entry that could have changed the build, but did not."""
     machine: Machine | None = None
     for entry, _ in history.build_entries():
         if not first <= entry.index <= last:
@@ -152,8 +153,9 @@ def unchanged(history: History, builds: Builds, first: int, last: int) -> Iterat
 
 
 def commands(history: History, builds: Builds, index: int, with_later: int = 0) -> Iterator[bytes]:
-    """The commands of one entry with their outputs, then the verdict on the replay."""
-    machine = _before(history, builds, index)
+    """Yield the commands of one entry with their outputs, and then where the replay differs from
+    what clients received."""
+    machine = _machine_before(history, builds, index)
     outcomes = Outcomes(machine)
     for applied in _applied(machine, history, index, index):
         later = outcomes.take(with_raw=True) if with_later else {}
@@ -168,8 +170,8 @@ def commands(history: History, builds: Builds, index: int, with_later: int = 0) 
 
 
 def answers(history: History, builds: Builds, first: int, last: int) -> Iterator[bytes]:
-    """The commands of several entries with their outputs."""
-    machine = _before(history, builds, first)
+    """Yield the commands of several entries with their outputs."""
+    machine = _machine_before(history, builds, first)
     outcomes = Outcomes(machine)
     for applied in _applied(machine, history, first, last):
         yield from _answers(outcomes, *applied, failures={})
@@ -181,8 +183,11 @@ def _compared_answers(
     """Yield lines as `answers` does, but only for the entries whose outcome differs on the other
     side.
 
-    The reader takes the lines of both sides in step, and the sides wait for each other. So each tells
-    the reader how far it is before it waits again, or the other might never get rid of its lines.
+    This must avoid a deadlock. The reader merges both sides by position, so it takes a side's line
+    only once it has seen a line of the other side that is at least as far. And the sides wait for
+    each other after each entry. So after it has reported an entry, a side writes an empty answer
+    for the next entry and flushes it, before it waits again. Otherwise the other side could be
+    stuck on a full pipe.
     """
     must_report = True
     for entry, body, egress in _applied(outcomes.machine, history, first, last):
@@ -235,8 +240,8 @@ def _applied(
 def outputs_by_command(
     app: App, entry: EntryHeader, body: memoryview, egress: bytes, timers: Iterable[int] = ()
 ) -> Iterator[tuple[Line, list[memoryview]]]:
-    """Each command of an applied entry, with its output slots. A timer is included if it has any,
-    or if its ordinal is in `timers`."""
+    """Yield each command of an applied entry, with its output slots. A timer is included if it has
+    outputs, or if its ordinal is in `timers`."""
     lines = {line.get("ordinal", 0): line for line in lines_of(entry, body, app)}
     slots = by_ordinal(entry, body, egress)
     if entry.kind != EntryKind.COMMANDS:
@@ -259,7 +264,12 @@ def actors(
     by_id: bool = False,
     with_records: bool = False,
 ) -> Iterator[bytes]:
-    """The state at a position: first a summary, then every actor, sorted by type and key."""
+    """Yield the state at a position: first a summary, and then the actors that the reader asks for,
+    sorted by type and key.
+
+    If `since` is not 0, the other side is the same log at that entry. Only the actors that have
+    changed after it can then differ.
+    """
     check_index(history, index)
     if since and _only_handlers_run(history, since, index):
         machine = fold(history, builds.app, since, load=builds.load)
@@ -288,12 +298,13 @@ def actors(
 
 
 def _as_described(value: object) -> object:
-    """A value as the reader of an actor's line gets it."""
+    """Return a value in the form in which the reader of an actor's line gets it."""
     return json.loads(msgspec.json.encode(to_plain(value, STATE)))
 
 
 def _only_handlers_run(history: History, since: int, index: int) -> bool:
-    """Whether a replay up to `index` passes `since` anyway, and can tell what changes after it."""
+    """Whether a replay up to `index` passes the entry `since` anyway, and only handlers change
+    actors after that. The machine can then tell which actors have changed."""
     return not any(since < at <= index for at in history.snapshots) and all(
         entry.kind not in (*BUILD_KINDS, EntryKind.QUARANTINE)
         for entry, _ in history.entries(since + 1, index)
@@ -303,6 +314,7 @@ def _only_handlers_run(history: History, since: int, index: int) -> bool:
 def _wanted_actors(
     machine: Machine, by_id: bool = False, only: Collection[Actor] | None = None
 ) -> Iterator[bytes]:
+    """Yield the digests of the actors, and then describe those that the reader asks for."""
     yield _packed(digests_of(machine, by_id=by_id, only=only))
     yield b""
     if wanted := take_stdin().read():
@@ -312,8 +324,8 @@ def _wanted_actors(
 def _compared_actors(
     machine: Machine, only: Collection[Actor] | None, agreement: Agreement
 ) -> Iterator[bytes]:
-    """Describe actors as `_wanted_actors` does. If any actor may differ, the sides first ask each
-    other whether one does."""
+    """Describe actors as `_wanted_actors` does. If `only` is None, so that any actor may differ,
+    the sides first compare one digest of their whole states."""
     if only is None:
         digest = digest_of_all(machine)
         if agreement.holds_for(digest or b"") and digest:
@@ -332,7 +344,8 @@ def _narrowed(changed: set[Actor] | None) -> Generator[bytes, None, set[Actor] |
 
 
 def _with_only(machine: Machine, actors: set[Actor]) -> Machine:
-    """A machine whose state has these actors, and nothing else that takes long to convert."""
+    """Return a machine whose state has only these actors, and nothing else that takes long to
+    convert."""
     state = machine.state
     tables = {id: Table[bytes, Any]() for id in state.actors}
     for id, key in actors:
@@ -356,8 +369,8 @@ def actors_of(
     *,
     names_members: bool = False,
 ) -> Iterator[bytes]:
-    """The named actors that exist, sorted by type and key. The type is its name, or with `by_id`
-    its id."""
+    """Yield a line for each of these actors that exists, sorted by type and key. A type is given by
+    its name, or with `by_id` by its id."""
     actors = machine.state.actors
     for name, id in sorted((type_name(machine, id, by_id), id) for id in actors):
         for encoded in sorted(key for key in keys.get(name, ()) if key in actors[id]):
@@ -383,7 +396,11 @@ def baseline(
     active: BuildRecord | None,
     agreement: Agreement,
 ) -> Iterator[bytes]:
-    """The answers from `first` on, and the final state, of the build that is `active` at `last`."""
+    """Yield the old side of an upgrade check: the answers from `first` on, and the final state.
+
+    The entries are replayed by the build that is `active` at `last`. Its final state is then
+    converted and migrated by the new code, so that it can be compared with that of `upgraded`.
+    """
     local = None
     with suppress(ActorsError):  # The other side reports it.
         local = builds.local_app.numbered(before.state.ids)
@@ -398,7 +415,7 @@ def baseline(
     except ActorsError as refused:
         raise OperatorError(f"{refused}.") from None
     judge = transfer_for(machine.app, local or builds.local_app, machine.state).judge
-    if judge.pending:  # They may read any actor.
+    if judge.pending:  # These are migrations that have yet to run, and they may read any actor.
         machine, transfer = _hand_over(machine, history, builds.local_app)
         machine.observe(changed=changed)
         machine = _migrate(machine, history, transfer)
@@ -419,8 +436,11 @@ def upgraded(
     active: BuildRecord | None,
     agreement: Agreement,
 ) -> Iterator[bytes]:
-    """The answers and the final state of the app in `sources`, if it takes over at entry
-    `first`. Between them is a line with what its handlers have changed in its modules."""
+    """Yield the new side of an upgrade check: the answers and the final state of the local app, if
+    it takes over at the entry `first`.
+
+    Between the two is a line with the variables that its handlers have changed in its modules.
+    """
     modules = builds.local_app.modules
     if modules is not None:
         modules.noted = {}
@@ -439,7 +459,8 @@ def upgraded(
 
 
 def _observed(machine: Machine) -> set[Actor] | None:
-    """The set to which the machine adds the actors that it changes; None under older rules."""
+    """Return a set to which the machine adds each actor that it changes from now on. Return None
+    under an older cluster version."""
     if machine.rules < NEWEST:
         return None
     machine.observe(changed=(changed := set[Actor]()))
@@ -449,8 +470,8 @@ def _observed(machine: Machine) -> set[Actor] | None:
 def unmigrated(
     history: History, builds: Builds, old: Machine, upcast: list[Actor], migrated: list[Actor]
 ) -> Iterator[bytes]:
-    """Two lines for each actor of `upcast`: as it is, and as the app in `sources` reads it. Then an
-    empty line, and the actors of `migrated` as that app's migrations find them."""
+    """Yield two lines for each actor of `upcast`: as it is, and as the local app reads it. Then
+    yield an empty line, and the actors of `migrated` as that app's migrations find them."""
     old = _with_only(old, {*upcast, *migrated})
     new = _take_over(old, history, builds.local_app)
     for type_id, encoded in sorted(upcast, key=lambda it: (old.app.actor_types[it[0]].name, it[1])):
@@ -461,7 +482,7 @@ def unmigrated(
 
 
 def listed_actors(machine: Machine, actors: Iterable[Actor]) -> Iterator[bytes]:
-    """`actors_of` for a list of actors that a release changes."""
+    """Describe a list of actors that a release changes, as `actors_of` does."""
     keys: dict[str, list[bytes]] = {}
     for id, key in actors:
         keys.setdefault(machine.app.actor_types[id].name, []).append(key)
@@ -469,8 +490,8 @@ def listed_actors(machine: Machine, actors: Iterable[Actor]) -> Iterator[bytes]:
 
 
 def _migrate(machine: Machine, history: History, transfer: Transfer) -> Machine:
-    """The machine after the pending migrations. Only the current state has to suit them, so a
-    failure is not reported."""
+    """Run the pending migrations, and return the machine. A failure is not reported: this may be a
+    past state, and only the current one has to suit them."""
     pending = transfer.judge.pending
     if not pending:
         return machine
@@ -485,8 +506,8 @@ def _migrate(machine: Machine, history: History, transfer: Transfer) -> Machine:
 def _under_newest_rules(
     machine: Machine, active: BuildRecord, history: History, first: int, last: int
 ) -> Machine:
-    """The machine as a cluster of this release would continue it. The entries that name a build
-    are skipped, since they would bring the older rules back."""
+    """Return a machine that continues this one under the newest cluster version. The entries that
+    name a build are skipped, since they would bring the older version back."""
     state = machine.state
     state.build = attrs.evolve(active, rules=NEWEST).encode()
     if not Rules(active.rules).calls_checked:
@@ -508,7 +529,9 @@ def _continue(
     agreement: Agreement,
     renamed: App | None = None,
 ) -> Iterator[bytes]:
-    """Messages and actors get the names that they have in `renamed`."""
+    """Replay the entries, and yield a line about the build, the answers, an empty line, and the
+    attributes that constructors have set. Messages and actors get the names that they have in the
+    app `renamed`."""
     build = {"build": record.name, "has_sources": bool(record.sources), "rules": record.rules}
     yield _line(build | {"schema": machine.app.schema()})
     with watching_constructors(machine.app) as built:
@@ -518,14 +541,14 @@ def _continue(
 
 
 def _take_over(machine: Machine, history: History, app: App) -> Machine:
-    """A machine of this app that continues from another one's state, whichever build the log
+    """Return a machine of this app that continues from another one's state, whichever build the log
     names."""
     return _hand_over(machine, history, app)[0]
 
 
 def _hand_over(machine: Machine, history: History, app: App) -> tuple[Machine, Transfer]:
-    """A machine of this app that continues from another one's state, and what its migrations need.
-    It drops whatever the app cannot hold."""
+    """Return a machine as `_take_over` does, and the `Transfer` that its migrations need. Whatever
+    the app cannot hold is dropped from the state."""
     limits, seed, state = machine.limits, machine.seed, machine.state
     indexes = machine.indexes if rules_of(state.build).version == machine.rules else None
     try:
@@ -555,7 +578,7 @@ def _hand_over(machine: Machine, history: History, app: App) -> tuple[Machine, T
 
 
 def _exact(value: object) -> bytes:
-    """JSON with Python's extension, which keeps NaN, the infinities and None apart."""
+    """Encode JSON with Python's extension, which keeps NaN, the infinities and None apart."""
     return json.dumps(value).encode()
 
 

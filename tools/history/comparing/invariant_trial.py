@@ -1,7 +1,8 @@
-"""Which invariants a release breaks, so that they fail after it and did not before.
+"""Finds the invariants that a release breaks: those that fail after it, and did not fail before.
 
-A method is judged actor by actor, so one actor that was wrong already does not excuse the others.
-Each side is checked with the invariants of its own build, which are matched by name.
+An invariant that is a method is judged actor by actor, so one actor that was wrong already does not
+excuse the others. The states before and after are each checked with the invariants of their own
+build, and those are matched by name.
 """
 
 import signal
@@ -36,7 +37,8 @@ class InvariantResult:
     actors: int = 0
     """How many actors have this outcome, if the invariant is a method."""
     examples: list[str] = Factory(list[str])
-    """Keys and exceptions, or why it was not checked."""
+    """A few keys of failing actors with their exceptions, or the reason why the invariant was not
+    checked."""
 
 
 @define
@@ -54,7 +56,7 @@ function, and how many invariants of other modules have had that name before."""
 
 
 def has_invariants(machine: Machine) -> bool:
-    """Whether the active build declares any, even wrongly."""
+    """Whether the active build declares any invariant, even a wrongly declared one."""
     try:
         return len(Invariants(machine.app)) > 0
     except DefinitionError, NameError:
@@ -62,8 +64,8 @@ def has_invariants(machine: Machine) -> bool:
 
 
 def check_all(machine: Machine) -> Findings:
-    """Check all invariants, giving each the CPU time that a replica allows for all. Raises
-    DefinitionError or NameError if one is declared wrongly."""
+    """Check all invariants. Each gets as much CPU time as a replica allows for all of them
+    together. Raises DefinitionError or NameError if one is declared wrongly."""
 
     def interrupt(*_: object) -> None:
         raise OutOfTime

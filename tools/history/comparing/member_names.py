@@ -1,6 +1,8 @@
-"""Shows the members of numbered enums by name, in the plain values of what a release changes.
+"""Shows the members of numbered enums by name, in the plain values that describe what a release
+changes.
 
-The same number may be another member in the next build, and another number the same member.
+Such a member is stored as its number. But the next build may give that number to another member, or
+another number to the same member, so comparing the numbers would mislead.
 """
 
 from typing import Any

@@ -20,25 +20,28 @@ from ..outputs import outputs_of
 
 @define(eq=False)
 class Outcomes(LaterWork):
-    """Follows a machine's later work, and also learns why an imported command has failed, since the
-    importer's own reply is OK."""
+    """An observer of a machine that records the effects and timers that commands start, as
+    `LaterWork` does. It also learns which timers and jobs have run, and why an imported command has
+    failed: the importer's own reply is OK even then."""
 
     _index: int = field(default=0, init=False)
     _reasons: dict[Position, str] = field(factory=dict[Position, str], init=False)
-    """The reasons in the latest entry with a failure."""
+    """Why imported commands have failed, in the entry `_index`, the latest one with a failure."""
     _runs_index: int = field(default=0, init=False)
     _runs: dict[int, tuple[str, Route, bytes]] = field(
         factory=dict[int, tuple[str, Route, bytes]], init=False
     )
-    """The cause, method and key of what the clock has started in that entry, by ordinal."""
+    """The cause, the method and the actor's key of each timer or job's step that has run in the
+    entry `_runs_index`, by ordinal."""
 
     def timer(self, position: Position, timer: Timer, is_scheduled: bool) -> None:
-        """An effect's timer runs no method of its own."""
+        """Note a timer that fires. The timer that stores an effect runs no method, and is
+        ignored."""
         if route := self.machine.app.timers.get(timer.message_id):
             self._note_run(position, "schedule" if is_scheduled else "timer", route, timer.key)
 
     def job_step(self, position: Position, job: int, route: Route, key: bytes, body: bytes) -> None:
-        """A visit, or a final method."""
+        """Note a job's visit to one actor, or the method that ends the job."""
         self._note_run(position, "job", route, key)
 
     def _note_run(self, position: Position, cause: str, route: Route, key: bytes) -> None:
@@ -47,7 +50,8 @@ class Outcomes(LaterWork):
         self._runs[position[1]] = cause, route, key
 
     def named(self, line: Line) -> Line:
-        """A line of the last entry, with the timer or the job's step that the log does not name."""
+        """Add to a line of the last entry which timer or job's step has run there, since the log
+        does not say."""
         run = self._runs.get(line["ordinal"]) if line["index"] == self._runs_index else None
         if run is None or line["kind"] == "command":
             return line
@@ -66,19 +70,21 @@ class Outcomes(LaterWork):
             self._reasons.setdefault(position, reason)
 
     def failures_in(self, index: int) -> dict[int, Failure]:
-        """The handlers that have failed in the last entry, by ordinal."""
+        """Return the failures of handlers in the last entry, by ordinal."""
         newest_first = reversed(self.machine.failures.recent.values())
         return {
             each.ordinal: each for each in takewhile(lambda it: it.index == index, newest_first)
         }
 
     def unanswered(self, index: int) -> bytes:
-        """All that the last entry has led to, apart from its output slots."""
+        """Return all that the last entry has led to apart from its replies and events, as bytes to
+        compare."""
         reasons = self._reasons if self._index == index else {}
         return self.raw() + repr((reasons, [*map(str, self.failures_in(index).values())])).encode()
 
     def source_of(self, command: Line, failure: Failure | None) -> str | None:
-        """The line of the app at which a command has failed, or else that of its handler."""
+        """Return the source line of the app at which a command has failed, or else the line of its
+        handler."""
         for file, line, _ in reversed(failure.stack) if failure else ():
             if file in self._own_files:
                 return str(Place(file, line))
@@ -102,7 +108,7 @@ class Outcomes(LaterWork):
         }
 
     def outputs(self, command: Line, slots: list[memoryview]) -> list[Line]:
-        """One line for each slot of a command in the last entry."""
+        """Describe each output slot of a command in the last entry."""
         outputs = outputs_of(command, slots, self.machine.app, self.renamed)
         reason = self._reasons.get((command["index"], command["ordinal"]))
         if "imported" in command and reason is not None:

@@ -1,4 +1,5 @@
-"""Which queries a release makes fail. No log has queries, so a replay cannot show that.
+"""Finds the queries that a release makes fail. Queries are not in the log, so a replay cannot show
+that.
 
 Each query that needs no argument runs on the oldest and the newest actors of its class, before the
 activation and after it. Its guard is skipped. That happens in a fork, so whatever a query does leaves
@@ -47,7 +48,7 @@ class QueryTrial:
     """The names of the queries that could not be compared on any actor."""
 
     def not_tried(self) -> Iterator[str]:
-        """What the trial has left out, with the reason."""
+        """Yield what the trial has left out, with the reason."""
         if self.untried:
             names = ", ".join(self.untried[:NAMES_SHOWN_MAX])
             more = len(self.untried) - NAMES_SHOWN_MAX
@@ -56,7 +57,8 @@ class QueryTrial:
 
 
 def try_active_build(machine: Machine) -> Outcomes:
-    """The outcomes before the activation. Every query has an item, even if it could not run."""
+    """Run the queries before the activation. The result has an item for every query, even for one
+    that could not run."""
     routes = machine.app.queries.items()
     return _in_forks(machine, {id: _sample_for(route, machine) for id, route in routes})
 
@@ -92,7 +94,8 @@ def _sample_for(route: Route, machine: Machine) -> list[bytes]:
 
 
 def _in_forks(machine: Machine, keys: Keys) -> Outcomes:
-    """A query that runs out of time, or crashes, ends its fork. Another one runs the rest."""
+    """Run the queries for these keys in a fork. A query that runs out of time, or crashes, ends the
+    fork, and another fork then runs the remaining queries."""
     outcomes: Outcomes = {id: {} for id in keys}
     waiting = {id: sample for id, sample in keys.items() if sample}
     while waiting:
@@ -127,10 +130,12 @@ def _write_outcomes(machine: Machine, keys: Keys, pipe: int) -> int:
 
 
 def _run(executor: Executor, route: Route, keys: list[bytes]) -> Iterator[tuple[bytes, str]]:
-    """A refusal, as for a missing argument, is neither an answer nor a failure."""
+    """Run a query for each key, and yield the key with the error, or with "" for an answer. A
+    refusal, such as for a missing argument, is neither, and yields nothing."""
     id, version, body = route.message_id, route.versions.current, encode_body({})
     for key in keys:
-        # An actor's owner is the caller that most queries expect.
+        # Most queries expect the actor's owner as their caller, so the key serves as the caller's
+        # name.
         caller = "someone" if route.actor.is_keyless else str(route.actor.decode_key(key))
         status, _, answer = executor.run_query(id, version, key, body, caller, is_admitted=True)
         if status == Status.OK:

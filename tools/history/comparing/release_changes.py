@@ -1,4 +1,5 @@
-"""What a release has done to the stored actors, by class and field (`leftfold diff --release`).
+"""Reports what a past release has done to the stored actors, by class and field
+(`leftfold diff --release`).
 
 A worker process loads the state that is kept from before the release, and applies the release's
 entry. The actors are compared by their encodings, since describing millions would take too long.
@@ -58,7 +59,8 @@ class Change(StrEnum):
 
 @define
 class FieldChange:
-    """One kind of change to one field. A field that held, or gets, only its default is not counted."""
+    """One kind of change to one field. A dropped field that held its default is not counted, and
+    neither is an added field that gets its default."""
 
     actor: str
     field: str
@@ -107,7 +109,7 @@ def _result(directory: Path) -> Iterator[bytes]:
     index = history.end = history.last + 1
     builds = builds_of(history, None)
     machine = worker.never_freed(fold(history, builds.app, index - 1, load=builds.load))
-    gc.disable()  # A replica disables the collector too.
+    gc.disable()  # A replica also disables the garbage collector during a release.
     old = machine.app
     before = encodings_of(worker.never_freed(machine.state), _keyed(old))
     jobs = {job.id for job in machine.state.jobs}
@@ -206,7 +208,7 @@ class _Tally:
             self._count(id, key, new_name, change, before, after)
 
     def _count(self, id: int, key: bytes, field: str, change: Change, was: Any, now: Any) -> None:
-        # What is gone has the names under which the kept state shows it.
+        # A deleted actor or a dropped field is shown by its old names, as in the kept state.
         app = self.old if change in (Change.DELETED, Change.DROPPED) else self.new
         if (id, field, change) not in self._changes:
             self._changes[id, field, change] = FieldChange(app.actor_types[id].name, field, change)
@@ -227,8 +229,10 @@ def _shown(app: App, id: int, name: str, value: Any) -> Any:
 
 
 def _field_pairs(old: ActorType, new: ActorType) -> list[tuple[str, str]]:
-    """The old and the new name of each field; empty in the build that lacks it."""
-    # In a rollback, it is the outgoing class that knows both names of a field.
+    """Return the old and the new name of each field. A name is empty if that build lacks the
+    field."""
+    # The former names of both classes count: in a rollback, it is the old class that knows both
+    # names of a field.
     old_names = {
         name: {name, *former_names_of(old.cls).get(name, ())} for name in field_names(old.cls)
     }

@@ -1,7 +1,10 @@
-"""What follows the activation of a release: its backfills, and whether the invariants still hold.
+"""Tries what follows the activation of a release: its backfills, and whether the invariants still
+hold.
 
-It runs once the other replays of an upgrade check have ended, so it adds to their time but not to their
-memory, and only for a release that has backfills or invariants (trial_worker.py).
+A backfill is a job that a migration starts, and that visits many actors after the release. The
+trial runs only for a release that has backfills or invariants, in a worker (trial_worker.py). It
+begins once the other replays of an upgrade check have ended, so it adds to their time but not to
+their memory.
 """
 
 from collections.abc import Iterator
@@ -27,7 +30,7 @@ from .worker import start_own_forks
 
 @define
 class ReleaseTrial:
-    """The result."""
+    """The result of the trial."""
 
     backfills: list[Backfill] = Factory(list[Backfill])
     backfilled: CountedDifferences = Factory(CountedDifferences)
@@ -40,12 +43,12 @@ class ReleaseTrial:
 
     @property
     def passes(self) -> bool:
-        """Whether no backfill would become a debt, and the release breaks no invariant."""
+        """Whether every backfill succeeds, and the release breaks no invariant."""
         breaks = any(each.outcome == "broken" for each in self.invariants)
         return not (breaks or self.failure or any(each.failures for each in self.backfills))
 
     def not_tried(self) -> Iterator[str]:
-        """What the trial has left out, each with the reason."""
+        """Yield what the trial has left out, each part with the reason."""
         for each in self.backfills:
             if each.untried_since:
                 visits = f"{each.untried:,} of {counted(each.total, 'visit')}"

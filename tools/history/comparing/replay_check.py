@@ -1,9 +1,12 @@
-"""Whether this Python and its libraries replay a log to the results that clients received.
+"""Checks whether this Python and its libraries replay a log to the results that clients received.
 
-Two replays under a new Python agree with each other, even if both differ from the past. So this one
-is compared with what the replicas recorded: the digests of their outputs (see
-runtime/logic/replay_digests.py), and the actors in the newest snapshot. A starting replica stops at
-the first digest that differs. This check continues from the recorded digest, to find the others.
+Two replays under a new Python agree with each other, even if both differ from the past. So this
+replay is compared with what the replicas recorded: the digests of their outputs (see
+runtime/logic/replay_digests.py), and the actors in the newest snapshot.
+
+A digest covers all outputs so far, so after one difference every later digest would differ too. A
+starting replica simply stops there. This check instead *corrects* the machine's digest to the
+recorded one and goes on, so that it finds the later differences as well.
 
 The replay needs the replica's hash seed, so it runs in check_worker.py.
 """
@@ -34,6 +37,7 @@ from .state_difference import StateDifferences
 SPANS_MAX = 1_000
 COMMANDS_MAX = 5
 KEPT_ENTRIES_MAX = 256
+"""How many entries of one span are kept, to find its suspects among them."""
 
 Applied = tuple[EntryHeader, memoryview, bytes, App]
 """An entry, its body, its outputs, and the App that applied it."""
@@ -47,8 +51,8 @@ class Span:
     last: int
     commands: int
     suspects: list[Difference]
-    """Some of the span's commands, with the new answers. Refusals come first, since they hold
-    text."""
+    """Some of the span's commands, with their new answers. Refusals come first: they hold text,
+    which is the likeliest thing to have changed."""
 
 
 @define
@@ -59,7 +63,7 @@ class ReplayCheck:
     """How many recorded digests the replay was compared with."""
     different: int = 0
     spans: list[Span] = field(factory=list[Span])
-    """The first of the digests that differ."""
+    """The spans of the first digests that differ."""
     snapshot: int | None = None
     """The entry at which the actors were compared with a snapshot."""
     state: StateDifferences = field(factory=StateDifferences)
@@ -72,7 +76,8 @@ class ReplayCheck:
         return not (self.different or self.state.actors)
 
     def forget_from(self, index: int) -> None:
-        """The replicas have settled the differences from this entry on."""
+        """Discard the differences from this entry on, because the replicas have already dealt with
+        them."""
         if not self.spans or self.spans[-1].last >= index:
             self.spans = [span for span in self.spans if span.last < index]
             self.different = len(self.spans)
@@ -81,15 +86,15 @@ class ReplayCheck:
 def compare(
     history: History, builds: Builds, first: int, last: int, begin: Callable[[int], Machine]
 ) -> ReplayCheck:
-    """Replay the entries from about `first` on with the builds that ran them. `begin` gives a machine
-    at an index, or as close before it as possible."""
+    """Replay the entries from about `first` on with the builds that ran them, and check the
+    results. `begin` gives a machine at an index, or as close before it as possible."""
     machine = begin(_start(history, builds, first, last))
     return Comparer(history, builds, machine, last, begin).finish()
 
 
 class Comparer:
-    """Advances a machine to the entry `last`, and compares on the way. So a replay that is needed
-    anyway can serve as the check."""
+    """Advances a machine to the entry `last`, and compares its results with the recorded ones on
+    the way. A replay that is needed anyway can thus serve as the check."""
 
     def __init__(
         self,
@@ -120,7 +125,7 @@ class Comparer:
                 self._compare_digest(entry.index)
 
     def finish(self) -> ReplayCheck:
-        """Apply the remaining entries."""
+        """Apply the remaining entries, and return the result."""
         self.advance_to(self._last)
         if self._machine.build is not None:
             self._result.changes = BuildLoader.changes(self._machine.build)
@@ -153,7 +158,9 @@ class Comparer:
     def _compare_digest(self, index: int) -> None:
         recorded, result, applied = self._recorded[index], self._result, self._applied
         result.compared += self._is_comparable
-        if recorded == self._uncorrected:  # Any difference so far was accepted by an operator.
+        # The replicas have arrived at this replay's own digest, so an operator has accepted any
+        # difference so far.
+        if recorded == self._uncorrected:
             result.forget_from(0)
         elif recorded != self._machine.digest and self._is_comparable:
             result.different += 1
@@ -165,8 +172,11 @@ class Comparer:
 
 
 def _start(history: History, builds: Builds, first: int, last: int) -> int:
-    """The entry after which the comparison begins. What an earlier build did is left out, once a
-    snapshot covers it: no replica will replay it, and the new build may be the remedy."""
+    """Return the entry after which the comparison begins.
+
+    The entries of an earlier build are left out once a snapshot covers them. No replica will replay
+    them again, and the build that followed may have been the remedy for their differences.
+    """
     upgrades = [
         index
         for (_, old), (index, new) in pairwise(builds.activations)
@@ -184,7 +194,7 @@ def _is_original(machine: Machine, builds: Builds) -> bool:
 
 
 def _recorded_digests(history: History, start: int, last: int) -> dict[int, int]:
-    """The digests that the replicas recorded for the entries after `start`, by index."""
+    """Return the digests that the replicas recorded for the entries after `start`, by index."""
     recorded: dict[int, int] = {}
     for entry, body in history.entries(start + 1, last):
         distance, digest = read_outputs_note(entry.note)
@@ -192,7 +202,8 @@ def _recorded_digests(history: History, start: int, last: int) -> dict[int, int]
             recorded[entry.index - distance] = digest
         if digest := history.acknowledged.digest_of(entry.index):
             recorded[entry.index] = digest
-        if entry.kind == EntryKind.SKIP:  # The digests since that command include its outputs.
+        # The digests since the skipped command include its outputs, which a replay omits.
+        if entry.kind == EntryKind.SKIP:
             skipped = SKIP_BODY.unpack_from(body)[0]
             recorded = {index: known for index, known in recorded.items() if index < skipped}
     return recorded

@@ -1,4 +1,5 @@
-"""How two states of an actor differ: the paths of the fields, and their values on both sides."""
+"""Finds how two states of an actor differ: the paths of the fields, and their values on both
+sides."""
 
 from collections.abc import Iterator
 from itertools import chain, islice
@@ -19,7 +20,7 @@ ABSENT = "absent"
 
 @frozen
 class Difference:
-    """One field of one actor."""
+    """One field of one actor, with its values on the sides a and b."""
 
     actor: str
     key: Any
@@ -57,7 +58,7 @@ class StateDifferences:
         of_actor = actor_differences(a, b)
         first = next(of_actor, None)
         if first is None:
-            assert a and b  # Whatever is counted is shown, if need be as a whole.
+            assert a and b  # No field differs, but the actor is counted, so it is shown as a whole.
             first = Difference(b["actor"], b["key"], "", a, b)
         of_actor = chain([first], of_actor)
         room = DIFFERENCES_MAX - len(self.differences)
@@ -125,7 +126,8 @@ class Entries(NamedTuple):
 def _have_pairs(a: Any, b: Any) -> bool:
     """Return whether either value is a dict of pairs whose keys can be matched with the other's."""
     if isinstance(a, Pairs) != isinstance(b, Pairs):
-        return {} in (a, b)  # In an object, a declared key such as 1 has become text.
+        # In a JSON object, a declared key such as 1 has become text, so it would match no pair.
+        return {} in (a, b)
     return pairs_in(a) is not None or pairs_in(b) is not None
 
 

@@ -1,5 +1,6 @@
-"""Takes a release beyond its activation, for release_trial.py. It checks the invariants, activates the
-new build, and forks for two channels (worker.py):
+"""Runs the backfills and checks the invariants of a release, for release_trial.py. It checks the
+active build's invariants, activates the new build, and then starts two forks, each with a channel
+of its own (worker.py):
 
     python -P -m leftfold.tools.history.comparing.trial_worker DIRECTORY APP SOURCES SAMPLE CHANNEL...
 
@@ -70,7 +71,7 @@ def try_release(history: History, builds: Builds, sample: int, forker: Forker) -
     except OperatorError as error:
         print(error, file=sys.stderr)
         return 1
-    gc.freeze()  # A collection in a fork would copy all of its pages.
+    gc.freeze()  # Otherwise a garbage collection in a fork would make it copy all of these pages.
     forker.fork(BEFORE, _before(machine))
     forker.fork(AFTER, _after(machine, None if sample == ALL else sample, before))
     forker.wait()

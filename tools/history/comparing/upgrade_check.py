@@ -1,18 +1,19 @@
-"""What new code of an app would change, before it is rolled out.
+"""Finds what new code of an app would change, before it is rolled out (`leftfold upgrade --check`).
 
-The verdict comes from activating the new build on the current state, as a replica would, and from
-nothing else. So it is the verdict of a cluster with the same data.
+The *verdict* says whether the cluster would accept the new build. It comes from activating that
+build on a copy of the current state, as a replica would, and from nothing else. So it is the
+verdict of a cluster with the same data.
 
-Unless it is refused, the last commands are replayed twice, by the active build and by the new code,
-both from the state before the first of them. Then the answers are compared, and the states, both as
-the new code reads them; a new field that keeps its default is no difference. Each side runs in its
-own process. Both run under this Python and its libraries, so replay_check.py checks Python and the
-libraries separately.
+Unless the build is refused, the last commands of the log are then replayed twice, each time in a
+process of its own and from the state before the first of them. One *side* runs the active build,
+and the other the new code. Their answers are compared, and so are their final states, both as the
+new code reads them. A new field that keeps its default is no difference. Both sides run under this
+Python and its libraries, so they cannot reveal a change in those: replay_check.py does.
 
-That comparison hides what upcasters do, so their effect on the current state is listed on its own.
-The same goes for new migrations, which the new code runs before those commands and the active build
-after them. Queries are tried around the activation (query_trial.py), and backfills and invariants
-last (release_trial.py).
+That comparison hides what upcasters and migrations do, because both sides go through them: the new
+side before the commands, and the old side after them. So their effect on the current state is
+listed separately. Queries are tried before and after the activation (query_trial.py), and backfills
+and invariants last (release_trial.py).
 """
 
 import json
@@ -80,8 +81,10 @@ from .worker import start_own_forks
 
 SHOWN_MAX = 1_000
 WINDOW_ENTRIES = 64
+"""How many entries are read at once while the log is searched backwards."""
 SHORTENING = 10
-"""The factor between the lengths of two attempts to replay. It is large, since each loads the state."""
+"""If a side cannot load the state before the commands, the next attempt replays this many times
+fewer. The factor is large, since each attempt loads a state."""
 ROUTINE = frozenset(
     message_version(request)
     for request in (
@@ -91,15 +94,17 @@ ROUTINE = frozenset(
         requests.AwaitResults,
     )
 )
-"""The numbers of leftfold's own requests that run none of the app's commands. They are replayed, but
-do not count, or a few idle minutes would leave nothing else to compare."""
+"""The numbers of leftfold's own requests that run none of the app's commands. They are replayed,
+but do not count towards the number of commands to compare. Otherwise they alone would fill that
+number after a few idle minutes."""
 SKIPPED_RELEASE = (
     f"The cluster is at version {{version}}, and this leftfold serves only from version {OLDEST_LIVE} "
     f"on. First upgrade it to leftfold {OLDEST_LIVE_RELEASE} by the steps in the changelog, until "
     f"`leftfold upgrade` shows version {OLDEST_LIVE}."
 )
-"""The error for a cluster below the version floor. Such a cluster may be unable to reach the floor,
-and would then serve nothing. Only the previous release can check the step that it has skipped."""
+"""The error for a cluster whose version is older than the oldest that this leftfold serves. Such a
+cluster may be unable to reach that version, and would then serve nothing. Only the release of
+leftfold that it has skipped can check the missing step."""
 
 
 @define
@@ -123,7 +128,8 @@ class UpgradeCheck:
     errors: list[str] = field(factory=list[str])
     """Mistakes that the cluster would accept, such as an upcaster that would run twice."""
     mistakes: list[Mistake] = field(factory=list[Mistake])
-    """What keeps a replica from importing the app. The rest of the check has put up with them."""
+    """The mistakes that keep a replica from importing the app. The rest of the check has run
+    despite them."""
     conversion: Conversion = field(factory=Conversion)
     not_compared: str = ""
     """Why the comparison has failed, although the build would be accepted."""
@@ -139,7 +145,8 @@ class UpgradeCheck:
     """Whether the log has the active build's sources. If not, the new code replayed in its
     place."""
     rules: int = NEWEST
-    """The active cluster version. The new code replays under this release's."""
+    """The active cluster version. The new code replays under the newest version that this leftfold
+    has."""
     findings: list[Incompatibility] = field(factory=list[Incompatibility])
     """What the new classes would refuse or misread."""
     answers: int = 0
@@ -154,14 +161,15 @@ class UpgradeCheck:
     added_classes: list[str] = field(factory=list[str])
     """The actor classes that only the new code has, which the active build cannot read."""
     upcast: CountedDifferences = field(factory=CountedDifferences)
-    """What the new code's upcasters make of the current state. That is their job, so it passes."""
+    """What the new code's upcasters make of the current state. These changes do not fail the
+    check."""
     migrations: list[str] = field(factory=list[str])
     """The migrations that the upgrade would run."""
     migrated: CountedDifferences = field(factory=CountedDifferences)
     """What the migrations make of the current state, after the upcasters. These changes do not fail
     the check."""
     migration_seconds: float = 0.0
-    """The CPU time that they took here, for which clients would wait."""
+    """The CPU time that the migrations took here. On a cluster, clients would wait that long."""
     given_up: list[str] = field(factory=list[str])
     """The dropped timers, ended jobs and the like that the new code could not use."""
     dropped: list[str] = field(factory=list[str])
@@ -195,9 +203,12 @@ class UpgradeCheck:
 
     @property
     def is_safe(self) -> bool:
-        """Whether the cluster would accept the build, and whether its
-        backfills succeed and the invariants still hold. Nor may it repeat a conversion, or come with
-        a Python or a library under which a replica could not replay its log."""
+        """Whether the release can be rolled out, even if some answers differ.
+
+        The cluster must accept the build, its backfills must succeed, and the invariants must still
+        hold. It must not have `errors`, such as a conversion that would run twice. And it must not
+        come with a Python or a library under which a replica could not replay its log.
+        """
         stops_replicas = self.replay.changes and not self.replay.passes
         is_harmful = self.mistakes or self.errors or stops_replicas
         return self.verdict == "accepted" and not is_harmful and self.trial.passes
@@ -290,7 +301,9 @@ def check_upgrade(
     warnings = [*settings_as_defaults(app, code), *map(str, unused_functions(app, code))]
     result = _check_activation(side, app, last, builds)
     result.warnings += warnings
-    if builds is None:  # `leftfold dev` takes each save in turn, and its replica prints warnings.
+    # Only `leftfold dev` passes builds, and it needs none of these checks: it releases each saved
+    # change in turn, and its replica prints the warnings.
+    if builds is None:
         result.warnings += declaration_warnings(app)
         if result.rules < OLDEST_LIVE:
             result.errors.append(SKIPPED_RELEASE.format(version=result.rules))
@@ -320,7 +333,7 @@ def _out_of_order(app: App, saved: Schema | None, conversion: Conversion) -> lis
 
 
 def _check_activation(side: Side, app: App, last: int, builds: Builds | None) -> UpgradeCheck:
-    """The verdict, and the comparison of as many of the last commands as can be replayed."""
+    """Find the verdict, and compare as many of the last commands as can be replayed."""
     history = side.history
     new = str(build_of(app, side.app.partition(":")[0]))
     records = records_of(app, lambda value: json.loads(json.dumps(to_plain(value))))
@@ -345,8 +358,9 @@ def _check_activation(side: Side, app: App, last: int, builds: Builds | None) ->
     if result.has_begun or result.verdict == "refused" or not result.commands:
         return result
 
-    # Neither side has to be able to read an earlier state. It may belong to a build that was rolled
-    # back, or hold a job that has ended since, or a value that an operator has corrected.
+    # A side could not load the state before those commands, and it does not have to. That state may
+    # belong to a build that was rolled back, or hold a job that has ended since, or a value that an
+    # operator has corrected. So try the current state, and then ever fewer commands.
     shorter = check(last, after=history.last)
     if not shorter.has_begun:
         return shorter
@@ -363,15 +377,16 @@ def _check_activation(side: Side, app: App, last: int, builds: Builds | None) ->
 
 
 def _last_change_of_build(history: History) -> int:
-    """The index of the last entry that may have changed the build; 0 if there is none."""
+    """Return the index of the last entry that may have changed the build, or 0 if there is none."""
     named = (index for index, _ in named_builds(history))
-    # `named_builds` takes a refused attempt for the change, and so misses the one that succeeds.
+    # `named_builds` mistakes a refused attempt for the change, and so misses the later attempt that
+    # succeeds.
     tried = (entry.index for entry, _ in history.build_entries() if entry.kind == EntryKind.UPGRADE)
     return max(chain(named, tried), default=0)
 
 
 def last_commands(history: History, count: int, *, after: int) -> tuple[int, int]:
-    """The index of the entry in which the last `count` commands begin, and the number of
+    """Return the index of the entry in which the last `count` commands begin, and the number of
     commands from there on. Only the entries after the index `after` count."""
     first, total, end = history.last + 1, 0, history.last
     while end > after and total < count:  # Backwards, since the log may be much longer.
@@ -386,6 +401,7 @@ def last_commands(history: History, count: int, *, after: int) -> tuple[int, int
 
 
 def _is_compared(kind: int, message_id: int, slot: memoryview) -> bool:
+    """Whether a slot is a command that counts, and not one of the ROUTINE requests."""
     is_command = kind == SlotType.COMMAND
     return is_command and not (
         message_id == requests.SYSTEM and COMMAND.unpack_from(slot)[7] in ROUTINE
@@ -488,8 +504,11 @@ def _add_lacking_attributes(
 
 
 def _unsettled(result: UpgradeCheck, old: Line, new: Line) -> Iterator[Incompatibility]:
-    """The findings of a build that was accepted. The stored values have settled what the types
-    could only suspect, so what is left concerns clients, or values that may yet be written."""
+    """Yield the findings that still matter after a build was accepted.
+
+    A finding is a suspicion that is based on the types alone. The activation has shown that the
+    stored values are fine, so what is left concerns clients, or values that may yet be written.
+    """
     for finding in result.findings:
         table, id = f"{finding.kind}s", str(finding.id)
         taken = old[table].get(id, {}).get("taken")
@@ -508,7 +527,7 @@ def _unsettled(result: UpgradeCheck, old: Line, new: Line) -> Iterator[Incompati
 
 def _checked_replay(output: WorkerOutput) -> ReplayCheck:
     output.side = attrs.evolve(output.side, label="The log")
-    output.ask_for({})  # This fork has waited for its turn.
+    output.ask_for({})  # Closing its stdin lets the fork begin.
     return msgspec.json.decode(b"".join(output.lines()), type=ReplayCheck)
 
 
@@ -547,7 +566,8 @@ def _add_conversion(
 
 
 def _begun(answers: Iterator[Answer]) -> Iterator[Answer]:
-    """Wait for the first answer, so that the time to load a state does not count in the rate."""
+    """Wait for the first answer, so that the time to load a state does not count in the rate of the
+    progress display."""
     return chain(list(islice(answers, 1)), answers)
 
 

@@ -1,8 +1,12 @@
-"""Runs part of a replay in a separate process, since two versions of one module cannot be imported
-into one process.
+"""Runs part of a replay in a separate process, a *worker*, since two versions of one module cannot
+be imported into one process.
 
-The process has the replica's hash seed, time zone and locale (I7), imports the app from the given
-sources, and writes no compiled files there.
+The worker has the replica's hash seed, time zone and locale, without which a replay could give
+other results. It imports the app from the given sources, and writes no compiled files there.
+
+A worker that runs several replays loads the state once, and then *forks* for each. The process that
+has started the worker, the *reader*, talks to each fork directly through pipes that it has opened
+in advance.
 """
 
 import os
@@ -40,7 +44,7 @@ _kept: list[object] = []
 
 
 def command_for(module: str, folder: str = "history.comparing") -> list[str]:
-    """The command that runs `main` of a module in one of the folders of tools/."""
+    """Return the command that runs `main` of a module in one of the folders of tools/."""
     return [sys.executable, "-P", "-c", PROGRAM.format(folder, module)]
 
 
@@ -93,7 +97,8 @@ class Fork:
 
 
 def fork(run: Callable[[], int]) -> ForkedProcess:
-    """A fork that exits with the code that `run` returns, or when this process does."""
+    """Start a fork that exits with the code that `run` returns. It is killed if this process ends
+    first."""
     parent = os.getpid()
     if pid := os.fork():
         return ForkedProcess(pid)
@@ -114,11 +119,13 @@ class Channels:
     streams, and its status."""
 
     theirs: list[list[int]]
+    """The forks' ends of each channel: stdin, stdout, stderr and the status."""
     ours: list[list[int]]
+    """The reader's ends of each channel: stdin, stdout and the status."""
 
     @classmethod
     def open(cls, errors: Sequence[int]) -> Self:
-        """A channel for each of these files."""
+        """Open one channel for each of these files, which will take the errors of its fork."""
         channels = cls([], [])
         for file in errors:
             stdin, stdout, status = os.pipe(), os.pipe(), os.pipe()
@@ -127,7 +134,8 @@ class Channels:
         return channels
 
     def forks_of(self, worker: subprocess.Popen[bytes] | ForkedProcess) -> list[Fork]:
-        """The forks, once this worker has inherited the channels."""
+        """Close the forks' ends, which this worker has inherited, and return the reader's view of
+        each fork."""
         for descriptor in chain(*self.theirs):
             os.close(descriptor)
         return [
@@ -139,8 +147,8 @@ class Channels:
 def start_forks(
     module: str, identity: Identity, sources: Path, arguments: Sequence[str], errors: Sequence[int]
 ) -> list[Fork]:
-    """Start a worker that has a fork for each of these files, and writes its own errors to the
-    first. Each channel adds an argument."""
+    """Start a worker that has a fork for each of the files in `errors`, and that writes its own
+    errors to the first file. The descriptors of each channel are passed as one more argument."""
     channels = Channels.open(errors)
     theirs, texts = (
         [*chain(*channels.theirs)],
@@ -176,11 +184,12 @@ class Forker:
 
     @classmethod
     def of(cls, arguments: Sequence[str]) -> Self:
-        """The forker for these channels."""
+        """Create the forker from the arguments that `start_forks` has added to the command line."""
         return cls({at: [*map(int, text.split(","))] for at, text in enumerate(arguments)})
 
     def fork(self, channel: int, chunks: Iterator[bytes]) -> None:
-        """Have a fork `serve` these chunks."""
+        """Start a fork that writes these chunks to a channel, with `serve`. The iterator must be
+        lazy, so that its work is done in the fork."""
         *streams, status = self._channels.pop(channel)
 
         def run() -> int:
@@ -197,7 +206,7 @@ class Forker:
             os.close(descriptor)
 
     def wait(self) -> None:
-        """Report the end of each fork."""
+        """Wait for all forks, and write the exit code of each to its status pipe."""
         while self._statuses:
             pid, ending = os.wait()
             if (status := self._statuses.pop(pid, None)) is not None:
@@ -251,5 +260,5 @@ def take_stdin() -> BinaryIO:
 
 
 def error_text(process: subprocess.Popen[bytes] | Fork, errors: bytes) -> str:
-    """Why the process failed."""
+    """Return why the process has failed: what it has printed, or else how it has ended."""
     return errors.decode(errors="replace").strip() or f"it {ending_of(process.returncode or 0)}"

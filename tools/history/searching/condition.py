@@ -52,7 +52,8 @@ class ActorsAndMethods(Actors):
     """An actor class in an expression: `Account["alice"]`, and also `Account.deposit`."""
 
     def __getitem__(self, key: Key) -> Any:
-        """A UUID may be given as the text that the other tools print."""
+        """Return the actor with this key. A UUID may be given as the text that the other tools
+        print."""
         is_uuid = self.actor.key is UUID
         return super().__getitem__(UUID(key) if is_uuid and isinstance(key, str) else key)
 
@@ -69,7 +70,8 @@ class Condition:
     """The names that the expression reads."""
     code: CodeType
     scans: bool = False
-    """Whether the expression walks over actors or items, and does not depend on the command."""
+    """Whether the expression iterates over actors or items, and does not depend on the command.
+    Such an expression is slow, and may be checked at intervals (narrowing.py)."""
     evaluated: int = field(default=0, init=False)
     failed: int = field(default=0, init=False)
     first_failure: str = field(default="", init=False)
@@ -111,7 +113,8 @@ class Condition:
         self.evaluated += 1
         try:
             return bool(eval(self.code, names))
-        except NoSuchKey, NameError:  # Another build of the app has the class.
+        # The actor does not exist, or only another build of the app has the class.
+        except NoSuchKey, NameError:
             return False
         except Exception as error:  # noqa: BLE001 - whatever an expression raises.
             self.failed += 1
@@ -121,7 +124,8 @@ class Condition:
             return False
 
     def hint(self, app: App) -> str:
-        """A likely reason why it never holds, with a leading space; empty if there is none."""
+        """Suggest a likely reason why the expression never holds: it compares an enum with a
+        string. Return a sentence with a leading space, or ""."""
         enums = [cls for cls in value_classes(app).values() if issubclass(cls, Enum)]
         for text in _strings_compared_with_fields(ast.parse(self.text.strip(), mode="eval")):
             for member in (member for cls in enums for member in cls):
@@ -132,6 +136,8 @@ class Condition:
 
 
 def _strings_compared_with_fields(tree: ast.AST) -> Iterator[str]:
+    """Yield the string literals that are compared with an attribute other than `name` or
+    `value`."""
     for node in ast.walk(tree):
         sides = [node.left, *node.comparators] if isinstance(node, ast.Compare) else []
         if {side.attr for side in sides if isinstance(side, ast.Attribute)} - {"name", "value"}:
@@ -141,19 +147,20 @@ def _strings_compared_with_fields(tree: ast.AST) -> Iterator[str]:
 
 
 def _walks(node: ast.AST) -> bool:
+    """Whether this part of an expression iterates over a collection."""
     is_view = isinstance(node, ast.Attribute) and node.attr in ("values", "items", "all")
     return is_view or isinstance(node, ast.comprehension)
 
 
 def names_of(app: App) -> set[str]:
-    """The names that an expression can use, besides the standard ones."""
+    """Return the names that an expression can use, besides the standard ones."""
     messages = {cls.__name__ for cls in app.messages.values() if cls.__name__.isidentifier()}
     actors = {actor.name for actor in app.actor_types.values() if not actor.is_keyless}
     return messages | actors | {"state", *COMMAND_NAMES, *value_classes(app)}
 
 
 def namespace(app: App, state: State) -> dict[str, Any]:
-    """The names that stay the same for all commands."""
+    """Return the variables of an expression. Those that depend on the command are None."""
     actors = {actor.name: ActorsAndMethods(actor, state) for actor in app.actor_types.values()}
 
     def find(actor: Actors | str, key: Key) -> Any:

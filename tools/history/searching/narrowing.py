@@ -1,9 +1,13 @@
-"""Narrows down where a condition over the whole state became true, without checking after each command.
+"""Narrows down where a condition over the whole state became true, without checking after each
+command.
 
-A check costs about as much as replaying one command per actor. So the log is replayed at full speed
-and checked at intervals that grow with the state; the first interval that ends with the condition
-true is searched again with shorter ones. A condition that becomes true and false again between two
-checks is missed, so a log is narrowed only on request, and a short one not at all.
+One check costs about as much as replaying one command for each actor in the state. So the log is
+replayed at full speed, and checked at intervals that grow with the state. The first interval that
+ends with the condition true is searched again with shorter intervals, until it is short enough to
+check every command.
+
+A condition that becomes true and false again between two checks is missed. So a log is narrowed
+only on request, and a short log not at all.
 """
 
 import sys
@@ -19,10 +23,13 @@ from ..log_reader import History
 COMMAND_BYTES = 64
 """About the size of a command in the log. Measuring in bytes saves counting the slots."""
 EXACT_COMMANDS = 2_000
+"""A log of at most this many commands is not narrowed."""
 INTERVAL_COMMANDS = 500
+"""The shortest interval between checks in the first pass."""
 EXACT_WORK = 5_000_000
-"""Commands times actors that are worth checking one by one."""
+"""An interval is short enough once its commands times the number of actors is at most this."""
 FAN_OUT = 32
+"""The number of shorter intervals into which each further pass divides an interval."""
 SLOW = (
     "Checking the state after each command can take long. --no-exact is much faster, but may find a "
     "later match than the first."
@@ -38,7 +45,8 @@ def narrow(
     load: LoadBuild | None,
     exact: bool,
 ) -> tuple[int, int] | None:
-    """The entries (first, last) in which to check every command; None if no check found it true."""
+    """Return the entries (first, last) in which to check every command, or None if no check found
+    the condition true. If `exact`, the range is not narrowed."""
     first = max(first, (history.earliest or 0) + 1)
     size = 0
     for run in history.runs(first, last):
@@ -72,7 +80,9 @@ def _first_interval(
     load: LoadBuild | None,
     interval: int | None,
 ) -> tuple[int, int, int, int] | None:
-    """The first and last entry of an interval, its commands, and the actors at its end."""
+    """Find the first interval at whose end the condition holds, with checks every `interval`
+    commands. Return its first and last entry, its number of commands, and the number of actors at
+    its end."""
     machine = fold(history, app, first - 1, load=load)
     start, size = first, 0
     with progress("narrowing", last - first + 1, "entries") as advance:

@@ -90,7 +90,7 @@ def _search(
     start_index = max(history.earliest or 0, search.first[0] - 1)
     start = fold(
         history, app, start_index, load=load
-    )  # At full speed, which a watch would prevent.
+    )  # This part runs at full speed, which a watch would prevent.
     machine = with_watch(start, search.before, history.skips, load)
     search.use(machine)
     outputs = Outputs()
@@ -117,7 +117,8 @@ def find_broken(
     load: LoadBuild | None = None,
     exact: bool = True,
 ) -> tuple[Position, BrokenInvariant]:
-    """The first command after which an invariant of the active build is broken, and how.
+    """Find the first command after which an invariant of the active build is broken, and how it is
+    broken.
 
     Unless `exact`, it is narrowed down as in `find_first`. Raises NoMatch if there is none, and
     OperatorError if one is broken where the search begins.
@@ -191,6 +192,7 @@ class Search:
     _next: int = field(default=0, init=False)
     """The ordinal that is evaluated next."""
     _timer: int | None = field(default=None, init=False)
+    """The ordinal of the timer that is running, which is evaluated once it has finished."""
     _of_command: bool = field(default=False, init=False)
     """Whether the expression uses more of a command than its position."""
     _answers: Iterator[bytes] = field(factory=lambda: iter(()), init=False)
@@ -214,8 +216,8 @@ class Search:
         self._answers = self._new_answers()
 
     def before(self, ordinal: int) -> None:
-        """The command or timer with this ordinal is about to run, so all earlier ones are
-        finished."""
+        """Evaluate the condition for all commands or timers before this ordinal. The machine calls
+        this just before that ordinal runs, so the earlier ones are finished."""
         if self.slots:
             self._evaluate_up_to(ordinal)
         else:
@@ -223,11 +225,11 @@ class Search:
             self._timer = ordinal
 
     def end_entry(self) -> None:
-        """The entry is applied, so all of it is finished."""
+        """Evaluate the condition for the rest of the entry, which has been applied."""
         self._evaluate_up_to(len(self.slots))
         self._evaluate_timer()
         if self.is_broken is not None and self.machine.state is not self._state:
-            self._evaluate(0, {})  # An upgrade.
+            self._evaluate(0, {})  # An upgrade has replaced the state.
 
     def _evaluate_up_to(self, ordinal: int) -> None:
         while self._next < ordinal:
@@ -252,7 +254,7 @@ class Search:
             raise Found
 
     def _command_names(self, ordinal: int) -> dict[str, Any]:
-        """One command's values for the names that the condition uses."""
+        """Return one command's values for the names that the condition uses."""
         kind, tag, slot = self.slots[ordinal]
         names: dict[str, Any] = {}
         if not self._of_command:
@@ -289,7 +291,8 @@ class Search:
         return {"status": Status(status).name, "reason": reason_in(content)}
 
     def _new_answers(self) -> Iterator[bytes]:
-        """The replies of the entry in order, while they are being written: one for each command."""
+        """Yield the replies of the entry in order, one for each command, while the machine is still
+        writing them."""
         at = 0
         while True:
             slot = self.machine.unfinished[at]

@@ -27,7 +27,7 @@ STANDARD_NAMES: dict[str, Any] = {
 
 @define(eq=False)
 class _Collector(Description):
-    """Notes the classes that a schema passes."""
+    """A walk over the app's types that notes each class that it passes."""
 
     found: list[Any] = Factory(list[Any])
 
@@ -39,8 +39,8 @@ class _Collector(Description):
 
 @lru_cache(maxsize=8)
 def value_classes(app: App) -> dict[str, type]:
-    """The enums and other classes in the app's state and messages. If two share a name, the one
-    that the App's module knows by that name wins."""
+    """Return the enums and other classes in the app's state and messages, by name. If two share a
+    name, the one that the App's module knows by that name wins."""
     collector = _Collector()
     roots = [*(actor.cls for actor in app.actor_types.values()), *app.messages.values()]
     for info in msgspec.inspect.multi_type_info(roots):
