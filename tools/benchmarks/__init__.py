@@ -28,6 +28,7 @@ replica.py       its highest rate, and a restart
 accounts.py      a thousand to a million accounts in one actor
 millions.py      ten million actors
 models.py        a model of plain classes: against plain Python, pickle, and declared records
+objects.py       the console, the mirror, SQL and the other tools on one large model
 waiting.py       its pauses while a million effects wait
 clients.py       1 to 500 Redis clients, against Redis
 idle.py          what it costs while no client uses it

@@ -20,6 +20,7 @@ tpcc_load.py     the rows and the transactions of TPC-C
 file_loads.py    rows of files, through `import`, `set --from` and `ask_many`
 statement_app.py  its app    statement_script.py  its caller of `ask_many`
 notes_app.py     the app of the benchmark of distant replicas
+objects_worker.py  the steps of the benchmark of tools on a model    venue_app.py  that model
 holder_app.py    an actor with any number of records
 ping_app.py      the app of the benchmark of effects
 tenants_app.py   the app whose tenants share workers    provider.py  what its effects call

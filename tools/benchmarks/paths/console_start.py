@@ -27,7 +27,7 @@ def console_cost(project: Path) -> Cost:
             assert console.stdout is not None
             if not (ready := console.stdout.readline()):
                 raise OperatorError(f"The console exited with code {console.wait()}.")
-            while not _has_indexed(json.loads(ready)["url"]):
+            while not has_indexed(json.loads(ready)["url"]):
                 time.sleep(POLL_S)
             memory_bytes = sum(map(pss_bytes, process_tree(console.pid)))
             return Cost(tree_cpu_ns(console.pid) / 1e9, memory_bytes / 2**20)
@@ -35,7 +35,8 @@ def console_cost(project: Path) -> Cost:
             console.terminate()
 
 
-def _has_indexed(url: str) -> bool:
+def has_indexed(url: str) -> bool:
+    """Return whether the console at this address has indexed the whole log."""
     with build_opener(ProxyHandler({})).open(f"{url}api/overview", b"{}") as response:
         overview: dict[str, Any] = json.load(response)
     if overview.get("error"):
