@@ -1,7 +1,21 @@
-/* Adds a value to the state: exactly what a snapshot would give back, and tracked; see shape.h.
+/* *Adopts* a value that has passed the check: makes it a part of the state. shape.h gives the overview.
  *
- * It runs when no log is active. Values are passed as borrowed references, so a count of 1 means that only their place
- * refers to them. A shallow copy gives everything inside a second reference, so one rule copies at all depths.
+ *     self.prices = DEFAULT_PRICES  # The field is a dict[str, float], and the constant has ints.
+ *
+ * After the commit, the field must hold exactly what a restart would give back, or replicas would differ. So the
+ * adoption converts each value to its declared class, here the ints to floats. It copies whatever is mutable and has
+ * another reference, so that nothing outside of the state can change it. And it makes each container tracked, so
+ * that later writes go into the undo log.
+ *
+ * Reference counts tell what is shared. Values are passed as borrowed references, so a count of 1 means that only
+ * the value's location refers to it, and that it can be adopted in place. Copies are shallow: making one gives each
+ * part a second reference, so the same rule then copies the parts.
+ *
+ * Most functions have a parameter `new_value`. It receives a new reference to the value's replacement, or NULL if
+ * the value itself stays.
+ *
+ * Adoption runs while no undo log is active, and cannot be undone. The objects of a graph are handed to
+ * adopt_graph.c.
  */
 #include "graph.h"
 
@@ -27,7 +41,7 @@ int adopt_key(const struct shape *declared, PyObject *key, size_t depth, PyObjec
     return done;
 }
 
-/* `keys` is a list. */
+/* Adopt each key in a list, and put any replacements into the list. */
 static int adopt_listed_keys(const struct shape *declared, PyObject *keys, size_t depth)
 {
     for (Py_ssize_t at = 0; at < Py_SIZE(keys); at++) {
@@ -65,7 +79,8 @@ int adopt_entry(const struct shape *declared, PyObject *mapping, PyObject *key, 
     PyObject *value = is_dict ? Py_XNewRef(PyDict_GetItemWithError(mapping, key)) : table_value(mapping, key), *new_value;
     if (!value)
         return !PyErr_Occurred();
-    /* A Table keeps small integers without an object, so this may be their only reference. */
+    /* Adoption needs a borrowed reference, so this one is dropped first. A scalar is the exception: a Table keeps a
+     * small integer without an object, so this may be its only reference. */
     int is_plain = kind_of(value) != 0;
     if (!is_plain)
         Py_DECREF(value);
@@ -78,7 +93,7 @@ int adopt_entry(const struct shape *declared, PyObject *mapping, PyObject *key, 
     return done;
 }
 
-/* The keys of a dict, Table or set. Keys that have to be converted are rare, so the container is then refilled. */
+/* A key is rarely replaced. If one is, all keys are inserted again, which keeps their order. */
 int adopt_keys(const struct shape *shape, PyObject *container, size_t depth)
 {
     PyObject *new_keys = PySequence_List(container), *new_adopted = new_keys ? PySequence_List(new_keys) : NULL;
@@ -99,6 +114,7 @@ int adopt_keys(const struct shape *shape, PyObject *container, size_t depth)
     return done;
 }
 
+/* Return a new object with the same fields. No constructor runs. */
 static PyObject *copy_object(const struct shape *shape, PyObject *object)
 {
     PyObject *new_copy = shape->traits & HAS_ENTRIES ? new_empty(shape->type) : PyType_GenericAlloc(shape->type, 0);
@@ -130,7 +146,8 @@ PyObject *copy_of(const struct shape *shape, PyObject *value)
     }
 }
 
-/* A frozenset is always built again, to get the layout that decoding gives it. */
+/* Adopt a frozenset. It is always built again from its members in order, as decoding would build it, since the order
+ * of a loop over it depends on that. */
 static int adopt_frozenset(const struct shape *shape, PyObject *value, size_t depth, PyObject **new_value)
 {
     PyObject *new_members = shape->traits & IS_UNDECLARED ? ordered_members(value) : sorted_members(value);
@@ -144,14 +161,15 @@ static int adopt_frozenset(const struct shape *shape, PyObject *value, size_t de
     return done;
 }
 
-/* A tuple may have cached its hash, so it is never changed: it is replaced if an item was replaced, or may have been
- * converted in place. */
+/* Adopt a tuple. It may have cached its hash, so it is never changed in place. It is replaced if an item was
+ * replaced, or may have been converted in place. */
 static int adopt_tuple(const struct shape *shape, PyObject *tuple, size_t depth, PyObject **new_value)
 {
     if (shape->kind == TUPLE && Py_SIZE(tuple) != shape->count)
         return 1;
     int is_shared = Py_REFCNT(tuple) > 1, done = 1;
-    /* A restart gives each place its own, which `is` would tell. Declared plain tuples stay shared. */
+    /* After a restart, each location has its own tuple, and `is` could tell the difference. So a shared tuple is
+     * copied if it is undeclared or a NamedTuple. Declared plain tuples stay shared. */
     int is_named = shape->type != &PyTuple_Type && Py_SIZE(tuple);
     int needs_own = shape->traits & IS_UNDECLARED || (is_named && (copies_constants || (is_shared && is_of_current_build(tuple))));
     if (is_shared && needs_own) {
@@ -161,12 +179,14 @@ static int adopt_tuple(const struct shape *shape, PyObject *tuple, size_t depth,
     }
     for (Py_ssize_t at = 0, filled = 0; done && at < Py_SIZE(tuple); at++) {
         PyObject *new_item, *item = PyTuple_GetItem(tuple, at);
+        /* The items of a shared tuple are shared too. The extra reference makes the adoption treat them so. */
         PyObject *new_second_reference = is_shared ? Py_NewRef(item) : NULL;
         int may_change = Py_REFCNT(item) == 1 && !kind_of(item);
         done = adopt_value(shape->parts[shape->kind == TUPLE ? at : 0].shape, item, depth, &new_item);
         Py_XDECREF(new_second_reference);
         if (done && !*new_value && (new_item || may_change))
             done = (*new_value = PyTuple_New(Py_SIZE(tuple))) != NULL;
+        /* The replacement may have been made just now, so fill it up to this item. */
         for (; done && *new_value && filled <= at; filled++)
             PyTuple_SetItem(*new_value, filled, Py_NewRef(filled == at && new_item ? new_item : PyTuple_GetItem(tuple, filled)));
         Py_XDECREF(new_item);
@@ -181,7 +201,8 @@ static int adopt_tuple(const struct shape *shape, PyObject *tuple, size_t depth,
     return done;
 }
 
-/* `Counter[str]()` leaves its type in the __dict__, which a snapshot does not hold. */
+/* Empty a Counter's __dict__, and keep it empty. `Counter[str]()` leaves its type there, which a snapshot does not
+ * hold. */
 static void strip_counter(PyObject *counter)
 {
     PyDict_Clear(attributes_of(counter));
@@ -208,7 +229,8 @@ void set_tracked(const struct shape *shape, PyObject *container, int tracks)
         Py_FatalError("no memory for the factory of a defaultdict");
 }
 
-/* Only its place refers to the value. */
+/* Adopt the parts of an object or a container that only its location refers to, and make a container tracked. A
+ * container that is tracked with this shape already has nothing left to adopt. */
 static int adopt_inside(const struct shape *shape, PyObject *value, size_t depth)
 {
     int done = 1;
@@ -230,11 +252,12 @@ static int adopt_inside(const struct shape *shape, PyObject *value, size_t depth
     return done;
 }
 
-/* Whether an immutable object is what a snapshot would give back, so that it may be shared. -1: an error. */
+/* Return whether an immutable object is already what a snapshot would give back, so that it may stay shared. Returns
+ * -1 with an exception. */
 static int is_adopted(const struct shape *shape, PyObject *object, size_t depth)
 {
     for (Py_ssize_t at = 0; at < shape->count; at++) {
-        /* With a second reference, nothing is converted in place. */
+        /* The extra reference keeps the adoption from changing the field's value in place. */
         PyObject *new_field = Py_XNewRef(get_field(object, &shape->parts[at])), *new_value = NULL;
         int done = !new_field || adopt_value(shape->parts[at].shape, new_field, depth, &new_value);
         Py_XDECREF(new_field);
@@ -245,10 +268,11 @@ static int is_adopted(const struct shape *shape, PyObject *object, size_t depth)
     return 1;
 }
 
+/* Adopt a value whose class its location does not take, by converting it or by making its stand-in. */
 static int adopt_converted(const struct shape *declared, PyObject *value, size_t depth, PyObject **new_value)
 {
     PyObject *new_converted = declared->undeclared_shapes ? new_stand_in(value) : convert_value(declared, value);
-    if (!new_converted) /* it was written to an object that has left the state since */
+    if (!new_converted) /* only garbage, which no check has seen, can fail to convert */
         return ignore_wrong_value();
     if (new_converted == value) {
         Py_DECREF(new_converted);
@@ -267,7 +291,9 @@ static int adopt_converted(const struct shape *declared, PyObject *value, size_t
     return done;
 }
 
-/* A shared one is copied. If a module's own were watched, the writes to it would fail only until a restart. */
+/* Adopt a value that is stored without its __dict__, such as a subclass of str. A shared one is copied. Its __dict__
+ * is about to be watched, and watching a module's own object would make writes to that fail until the next restart,
+ * and succeed afterwards. */
 static int adopt_bare_leaf(const struct shape *shape, PyObject *leaf, PyObject **new_value)
 {
     int is_complete = is_kept_bare(leaf) || !PyDict_GET_SIZE(attributes_of(leaf));
@@ -301,7 +327,7 @@ int adopt_value(const struct shape *declared, PyObject *value, size_t depth, PyO
     }
     if (shape->traits & STAYS_BARE && !has_identity(shape))
         return adopt_bare(shape, value, depth, new_value);
-    /* It is in no cycle, and the collector's visits would each miss the cache. */
+    /* Such a value cannot be in a cycle, and each visit of the garbage collector would cost a cache miss. */
     if (shape->traits & HAS_NO_PARTS && Py_TYPE(value) == shape->type)
         PyObject_GC_UnTrack(value);
     if (shape->kind == LEAF || (shape->traits & IS_UNDECLARED && !adoption.owner))
@@ -314,13 +340,17 @@ int adopt_value(const struct shape *declared, PyObject *value, size_t depth, PyO
         return adopt_tuple(shape, value, depth + 1, new_value);
     if (shape->kind == FROZENSET)
         return adopt_frozenset(shape, value, depth + 1, new_value);
-    /* A copy would lack what a hook has put into an open __dict__. */
+    /* What is left is a record or a container. A shared one is copied if it can change, or under `copies_constants`.
+     * That rule spares a record whose __dict__ is encoded, since a copy would lack what a hook has put there. */
     int needs_copy = shape->flags & (IS_MUTABLE | IS_RECURSIVE) || (copies_constants && !(shape->flags & HAS_ENCODED_DICT));
-    /* A declared place holds a value, also as a key or a default. A restart would not give it the module's own object. */
+    /* A module's constant is always copied, even as a key or a default, since a restart would not give a declared
+     * location the module's own object. */
     int is_constant = Py_REFCNT(value) > 1 && shape->kind == OBJECT && is_of_current_build(value);
-    int may_be_shared = Py_REFCNT(value) > 1 && !needs_copy && !is_constant;
-    if (may_be_shared && (may_be_shared = is_adopted(shape, value, depth + 1)))
-        return may_be_shared > 0;
+    if (Py_REFCNT(value) > 1 && !needs_copy && !is_constant) {
+        int may_stay_shared = is_adopted(shape, value, depth + 1);
+        if (may_stay_shared)
+            return may_stay_shared > 0;
+    }
     if (Py_REFCNT(value) > 1 && !(*new_value = copy_of(shape, value)))
         return 0;
     int has_all = !is_constant || !(shape->flags & HAS_ENCODED_DICT) || PyDict_Merge(attributes_of(*new_value), attributes_of(value), 0) == 0;
@@ -330,7 +360,7 @@ int adopt_value(const struct shape *declared, PyObject *value, size_t depth, PyO
     return 0;
 }
 
-/* Tracking alone */
+/* Tracking without adopting, for values that have their declared types already, as after decoding */
 
 static int track_value(const struct shape *declared, PyObject *value, int tracks, size_t depth)
 {

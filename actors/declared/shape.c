@@ -1,8 +1,14 @@
-/* The class of shapes, and the classes of tracked containers; see shape.h.
+/* Implements the class `_native.Shape`, and makes the tracked classes of containers. shape.h explains shapes.
  *
- * A list, dict or set becomes tracked in place: its class is replaced by a subclass with the same layout. So nothing is
- * copied, it takes no more memory, and local variables keep referring to it. Each shape has its own subclass, which
- * is how a container knows its declared type. To programs the subclass looks like its base, except under `type()`.
+ *     items = self.items = []
+ *     items.append(1)  # In a later command, this must be logged.
+ *
+ * A list, a dict or a set becomes *tracked* in place: its class is replaced by a subclass with the same memory
+ * layout, whose methods log each write. So nothing is copied, the container takes no more memory, and other
+ * references to it stay valid. To programs, the subclass looks like its base, except under `type()`.
+ *
+ * Each shape of a container has its own subclass. That is how a container knows its declared type without any room
+ * for a pointer: `shape_of` gets from the class to the shape.
  */
 #include "graph.h"
 
@@ -11,6 +17,7 @@
 
 /* Tracked classes */
 
+/* The getter of `__class__`, which hides the tracked class. */
 static PyObject *plain_class(PyObject *self, void *unused)
 {
     (void)unused;
@@ -19,13 +26,15 @@ static PyObject *plain_class(PyObject *self, void *unused)
 
 PyGetSetDef tracked_attributes[] = {{"__class__", plain_class, NULL, NULL, NULL}, {NULL, NULL, NULL, NULL, NULL}};
 
-/* `type(items)()` makes a plain container: only a commit makes tracked ones. */
+/* The constructor of a tracked class. `type(items)()` returns a plain container, since only a commit makes tracked
+ * ones. */
 static PyObject *new_plain(PyTypeObject *type, PyObject *arguments, PyObject *names)
 {
     return PyObject_Call(PyType_GetSlot(type, Py_tp_base), arguments, names);
 }
 
-/* A bound method reads its definition when it is freed, so the definition cannot be a part of the shape. */
+/* Add methods to a tracked class one by one. They cannot be listed in the shape's own method table, since a bound
+ * method reads its definition when it is freed, which may be after the shape. */
 static int add_methods(PyObject *class, const PyMethodDef *methods)
 {
     for (const PyMethodDef *method = methods; method->ml_name; method++) {
@@ -59,7 +68,8 @@ PyObject *new_tracked_class(struct shape *shape, PyType_Slot *slots, size_t coun
     return new_class;
 }
 
-/* A Counter has room for attributes inside of it, whose size only its first class knows. So they move to a dict. */
+/* Move a container's attributes into a separate dict, before it changes its class. A Counter has room for attributes
+ * inside the object, and only its original class knows how large that room is. */
 static void move_attributes_out(PyObject *container)
 {
     PyObject *new_inside = PyObject_GenericGetDict(container, NULL), *new_dict = PyDict_New();
@@ -93,9 +103,9 @@ struct shape *find_class_shape(struct undo_log *log, PyTypeObject *type)
 {
     struct shape *shape = (struct shape *)PyDict_GetItem(log->classes, (PyObject *)type);
     if (!shape && log->undeclared_dict) {
-        PyObject *open = PyDict_GetItem(log->undeclared_dict->parts[0].shape->undeclared_shapes, (PyObject *)type);
-        if (open && open != Py_None && ((struct shape *)open)->kind == OBJECT)
-            shape = (struct shape *)open;
+        PyObject *undeclared = PyDict_GetItem(log->undeclared_dict->parts[0].shape->undeclared_shapes, (PyObject *)type);
+        if (undeclared && undeclared != Py_None && ((struct shape *)undeclared)->kind == OBJECT)
+            shape = (struct shape *)undeclared;
     }
     if (shape) {
         size_t at = (uintptr_t)type % CLASS_CACHE_SIZE;
@@ -139,8 +149,9 @@ int set_dict_field(PyObject *object, PyObject *name, PyObject *new_value)
     return done;
 }
 
-/* The class */
+/* x */
 
+/* Fill a part from a `Part` of definitions.py. */
 static int read_part(struct part *part, PyObject *description)
 {
     PyObject *owner;
@@ -152,7 +163,7 @@ static int read_part(struct part *part, PyObject *description)
     return name && (part->offset = slot_offset((PyTypeObject *)owner, name)) != 0;
 }
 
-/* Shapes are defined after they are created, since a class may be recursive. */
+/* Define a shape. This is separate from creating it, since the shape of a recursive class has to refer to itself. */
 static PyObject *shape_define(PyObject *object, PyObject *arguments)
 {
     struct shape *self = (struct shape *)object;
@@ -197,10 +208,11 @@ static PyObject *shape_constrain(PyObject *object, PyObject *constraint)
     Py_RETURN_NONE;
 }
 
+/* Make a location undeclared. `shapes` maps any class to its shape. */
 static int undeclared_location(struct shape *self, PyObject *shapes)
 {
     if (self->undeclared_shapes) {
-        PyErr_SetString(PyExc_ValueError, "the place is open already");
+        PyErr_SetString(PyExc_ValueError, "the place is undeclared already");
         return 0;
     }
     self->undeclared_cache = calloc(UNDECLARED_CACHE_SIZE, sizeof *self->undeclared_cache);
@@ -303,6 +315,8 @@ PyObject *shape_adopt(PyObject *object, PyObject *instance)
     return done ? Py_NewRef(Py_None) : NULL;
 }
 
+/* Make an actor a graph after it was read from a serialized graph, or converted by a release. `is_unshared` says
+ * that nothing else refers to its objects, so that none has to be copied. */
 static PyObject *adopt_read(struct shape *self, PyObject *instance, int is_unshared)
 {
     if (!is_instance(self, instance))
@@ -352,6 +366,8 @@ static PyObject *shape_needs_graph_format(PyObject *object, PyObject *instance)
     return result < 0 ? NULL : PyBool_FromLong(result);
 }
 
+/* Check and adopt each actor in a Table. Return a list of the keys of those that fail the check, which stay as they
+ * are. */
 static PyObject *shape_adopt_all(PyObject *object, PyObject *instances)
 {
     if (!PyObject_TypeCheck(instances, table_type))
@@ -376,7 +392,9 @@ static PyObject *shape_adopt_all(PyObject *object, PyObject *instances)
     return new_wrong;
 }
 
-/* A heap is tracked when it is read, and never lends its containers to another build. One without a number was not read. */
+/* Start or stop tracking an actor's containers. A release stops it for a tree whose containers pass to the next
+ * build. A graph is left as it is, since it was tracked when it was read, and passes to another build only as a
+ * copy. A graph without an owner number was not read, and is adopted now. */
 static int track_actor(const struct shape *shape, PyObject *instance, int tracks)
 {
     int is_graph = owner_number(instance) || shape->flags & HAS_UNDECLARED ? needs_graph_format(shape, instance) : 0;
@@ -415,8 +433,8 @@ static int shape_traverse(PyObject *object, visitproc visit, void *arg)
     return 0;
 }
 
-/* There is no tp_clear: clearing the classes breaks the cycles. That can free a shape before the containers that are
- * collected with it, so freeing a container must not read its shape. */
+/* Free a shape. Shapes have no `tp_clear`, since clearing the classes breaks their cycles. The garbage collector may
+ * thus free a shape before its containers, so freeing a container must never read its shape. */
 static void shape_end(PyObject *object)
 {
     struct shape *self = (struct shape *)object;
@@ -443,13 +461,13 @@ static PyMethodDef methods[] = {
     {"check_graph", shape_check_graph, METH_VARARGS, "(actor, list for the path): check its values, and run no validator."},
     {"check_conflicts", shape_check_conflicts, METH_O, "(actor): raise for a conflict in it."},
     {"needs_graph_format", shape_needs_graph_format, METH_O, "(actor): whether it is more than a tree of declared types."},
-    {"adopt_loaded", shape_adopt_loaded, METH_O, "(actor): make what was read from a heap a graph."},
+    {"adopt_loaded", shape_adopt_loaded, METH_O, "(actor): adopt one that was read from a serialized graph."},
     {"adopt_anew", shape_adopt_anew, METH_O, "(actor): the same, with copies of what anything else may refer to."},
     {"check", shape_check, METH_VARARGS, "(value[, list for the path]): its height; raises if no snapshot can hold it."},
     {"fits", shape_fits, METH_O, "Whether this object can surely be decoded; False if only decoding it can tell."},
-    {"deviations", shape_deviations, METH_O, "How a message, or the value of a place, may deviate from its declared types, as a bit set."},
+    {"deviations", shape_deviations, METH_O, "How a message, or the value of a location, may deviate from its declared types, as a bit set."},
     {"deviations_of_checked", shape_deviations_of_checked, METH_O,
-     "The same for one that can be decoded, so only the places of its records and datetimes count."},
+     "The same for one that can be decoded, so only the locations of its records and datetimes count."},
     {"adopt", shape_adopt, METH_O, "Adopt the fields of an actor."},
     {"adopt_all", shape_adopt_all, METH_O, "(actors by key): check and adopt each; the keys of the wrong ones."},
     {"track", shape_track, METH_VARARGS, "(actors by key, whether): track their containers as they are, or stop."},

@@ -12,7 +12,7 @@
 #include "tracked.h"
 #include "type_object.h"
 
-/* 1: forward; -1: backward; 0: not a dict iterator. */
+/* Return 1 for the class of a forward dict iterator, -1 for a backward one, and 0 for any other class. */
 static int direction_of(PyTypeObject *type)
 {
     if (type == &PyDictIterKey_Type || type == &PyDictIterValue_Type || type == &PyDictIterItem_Type)
@@ -20,9 +20,10 @@ static int direction_of(PyTypeObject *type)
     return type == &PyDictRevIterKey_Type || type == &PyDictRevIterValue_Type || type == &PyDictRevIterItem_Type ? -1 : 0;
 }
 
+/* Move an iterator to the key at which it stood. It knows how many keys remain, which tells how many lie before it. */
 static void resume(struct dict_iterator *iterator, int direction)
 {
-    if (iterator->size != PyDict_Size(iterator->dict)) /* it is going to raise, on every replica */
+    if (iterator->size != PyDict_Size(iterator->dict)) /* its next step raises, on every replica */
         return;
     Py_ssize_t position = 0, before = direction > 0 ? iterator->size - iterator->remaining : iterator->remaining;
     while (before-- > 0)
@@ -30,6 +31,7 @@ static void resume(struct dict_iterator *iterator, int direction)
     iterator->position = direction > 0 ? position : position - 1;
 }
 
+/* Find all iterators over a dict with `gc.get_referrers`, and resume each. */
 static int resume_iterators_of(PyObject *dict)
 {
     static PyObject *get_referrers;
@@ -53,7 +55,7 @@ int resume_dict_iterators(PyObject *dicts)
 {
     PyObject *address, *dict;
     for (Py_ssize_t at = 0; PyDict_Next(dicts, &at, &address, &dict);)
-        /* Its place in the state has one reference, and `dicts` has another. */
+        /* The state has one reference to the dict, and `dicts` has another. An iterator would add a third. */
         if (Py_REFCNT(dict) > 2 && !resume_iterators_of(dict))
             return 0;
     return 1;

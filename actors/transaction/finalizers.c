@@ -1,6 +1,12 @@
-/* Clears the finished frames that an exception refers to; finalizers.py says why. Files and lines remain. */
+/* Clears the local variables of the finished frames that an exception refers to.
+ *
+ * A failed handler's traceback keeps its local variables alive. Freeing one may run a `__del__`, or a generator's
+ * `finally`, which may write to the state. That has to happen before the rollback, so that the write is undone too;
+ * finalizers.py has the details. The frames keep their files and lines, so the traceback can still be shown.
+ */
 #include "tracked.h"
 
+/* How far the chain of an exception's causes is followed. It may be a cycle. */
 enum { CAUSES_MAX = 32 };
 
 struct search {
@@ -8,6 +14,7 @@ struct search {
     PyObject *found;
 };
 
+/* A `visitproc` that stops at the first object of the wanted class. */
 static int note_match(PyObject *referent, void *argument)
 {
     struct search *search = argument;
@@ -16,7 +23,8 @@ static int note_match(PyObject *referent, void *argument)
     return search->found != NULL;
 }
 
-/* What an object refers to of this class, or NULL. Reading `tb_frame` instead would call the audit hooks. */
+/* Return a new reference to the object of this class that `object` refers to, or NULL if there is none. This stands
+ * in for reading an attribute such as `tb_frame`, which would call the audit hooks. */
 static PyObject *find_referent(PyObject *object, PyTypeObject *type)
 {
     struct search search = {type, NULL};
@@ -27,6 +35,7 @@ static PyObject *find_referent(PyObject *object, PyTypeObject *type)
 static PyTypeObject *frame_type;
 static PyObject *name_clear;
 
+/* Clear a frame, unless it is still running, or `may_finalize` says that none of its variables can have a finalizer. */
 static int clear_frame(PyObject *frame, PyObject *may_finalize)
 {
     PyObject *new_verdict = may_finalize ? PyObject_Vectorcall(may_finalize, &frame, 1, NULL) : Py_NewRef(Py_True);
@@ -45,12 +54,13 @@ static int clear_frame(PyObject *frame, PyObject *may_finalize)
     if (!new_dict)
         return 1;
     Py_DECREF(new_dict);
-    PyObject *new_locals = PyObject_GetAttrString(frame, "f_locals"); /* this updates the dict that `locals()` has made */
+    /* This also empties any dict that `locals()` has made. */
+    PyObject *new_locals = PyObject_GetAttrString(frame, "f_locals");
     Py_XDECREF(new_locals);
     return new_locals != NULL;
 }
 
-/* Steals the reference to the traceback, which may be NULL. */
+/* Clear the frames of a traceback. This steals the reference to the traceback, which may be NULL. */
 static int clear_frames(PyObject *new_entry, PyObject *may_finalize)
 {
     int done = 1;
@@ -78,7 +88,8 @@ int clear_locals(PyObject *error, PyObject *may_finalize)
         PyObject *new_entry = new_cause && PyExceptionInstance_Check(new_cause) ? PyException_GetTraceback(new_cause) : NULL;
         if (!new_entry)
             break;
-        /* The frame that caught it is either in the traceback above, or has yet to finish. */
+        /* Skip the first frame, which has caught the cause. It either is in a traceback that was cleared above, or
+         * is still running. */
         done = clear_frames(find_referent(new_entry, &PyTraceBack_Type), may_finalize);
         Py_DECREF(new_entry);
     }

@@ -1,7 +1,14 @@
-/* The __dict__ of a record without slots, through which a handler can write past the descriptors of its fields.
+/* Logs the writes to the __dict__ of a declared record that has no slots.
  *
- * Whoever gets hold of that dict, with `vars` for example, may change it in any way. So a copy of it is logged first,
- * and the commit checks the whole object. The same happens before an assignment to an attribute that is not a field.
+ *     vars(order)["price"] = 0
+ *
+ * The record's fields have descriptors that log each assignment (tracked_fields.c), but this write bypasses them.
+ * And whoever holds the dict can change it in any way. So the class gets its own `__dict__` descriptor, which logs a
+ * copy of the whole dict before it hands the dict out. That is an *exposure*. A rollback restores the copy, and a
+ * commit checks and adopts all fields of the object.
+ *
+ * An assignment to an attribute that is not a field is logged in the same way. The commit then fails, since no
+ * snapshot would keep that attribute (attributes.py).
  */
 #include "graph.h"
 
@@ -31,6 +38,8 @@ static int adopt_exposed(struct undo_log *log, struct change *change)
 
 const struct change_kind dict_exposed = {.undo = undo_exposure, .check = check_exposed, .adopt = adopt_exposed};
 
+/* Log a copy of an object's __dict__, if the object is a declared record and a transaction is running. An undeclared
+ * object needs none, since its __dict__ is watched (plain_objects.c). */
 static int log_exposure(PyObject *object)
 {
     struct undo_log *log = active_log;
@@ -39,7 +48,7 @@ static int log_exposure(PyObject *object)
         return 1;
     PyObject *new_dict = PyObject_GenericGetDict(object, NULL);
     int done = new_dict != NULL;
-    /* An empty one belongs to an object under construction, such as a copy. */
+    /* An empty dict belongs to an object that is under construction, such as a copy, and is not in the state. */
     if (done && PyDict_Size(new_dict)) {
         PyObject *new_copy = !shape->function || touch_object(log, object) ? PyDict_Copy(new_dict) : NULL;
         struct change *change = new_copy ? log_change(log, &dict_exposed, object) : NULL;
@@ -89,6 +98,8 @@ int check_exposed_dicts(struct undo_log *log)
     return 1;
 }
 
+/* Return whether this name is an attribute of a declared record that is not one of its fields. Returns -1 with an
+ * exception. */
 static int is_undeclared(struct undo_log *log, PyObject *object, PyObject *name)
 {
     const struct shape *shape = class_shape(log, Py_TYPE(object));
@@ -102,6 +113,7 @@ static int is_undeclared(struct undo_log *log, PyObject *object, PyObject *name)
     return new_verdict ? new_verdict == Py_True : -1;
 }
 
+/* The `__setattr__` of a declared record's class. */
 static PyObject *set_attribute(PyObject *object, PyObject *const *arguments, Py_ssize_t count)
 {
     if (count != 2)
@@ -125,7 +137,7 @@ static PyObject *track_instance_dicts(PyObject *module, PyObject *arguments)
     check_attributes = Py_NewRef(check);
     Py_XDECREF(report_undeclared);
     report_undeclared = Py_NewRef(report);
-    /* `setattr` cannot give a class this one attribute, since it names the class's own namespace too. */
+    /* The descriptor goes straight into the class's namespace, since `setattr` refuses the name `__dict__`. */
     PyObject *new_namespace = PyObject_GenericGetDict((PyObject *)class, NULL), *new_getter = PyDescr_NewGetSet(class, &dict);
     int done = new_namespace && new_getter && PyDict_SetItemString(new_namespace, "__dict__", new_getter) == 0;
     PyType_Modified(class);

@@ -1,7 +1,16 @@
-/* heapq's functions for a list in the state. CPython's own write to the list's memory, past any subclass.
+/* Implements the functions of heapq for a list in the state. In this file, a *heap* is such a priority queue.
  *
- * The items end up where CPython's functions put them. Each function moves one item along a path of the heap's tree, and all
- * other items on that path by one level. That is a *rotation*, which one change records, however long the path is.
+ *     heapq.heappush(self.queue, (deadline, id))
+ *
+ * CPython's heapq writes straight to the list's memory, so the tracked list's methods would not log it. A handler's
+ * calls to heapq are therefore redirected to `call_heapq`.
+ *
+ * A push or a pop moves one item along a path of the heap's tree, and shifts all other items on that path by one
+ * level. That is a *rotation*. These functions first find the path by comparing, without moving anything, and then
+ * rotate. So one change in the log records the whole operation, however long the path is, and the opposite rotation
+ * undoes it.
+ *
+ * Invariant: the items end up exactly where CPython's functions would put them, even if a comparison raises.
  */
 #include "graph.h"
 #include "module_watch.h"
@@ -9,8 +18,9 @@
 
 static Py_ssize_t parent_of(Py_ssize_t at) { return (at - 1) / 2; }
 
-/* Rotations. `top` is an ancestor of `bottom`, or the same position. */
+/* Rotations. The position `top` is an ancestor of `bottom`, or is the same position. */
 
+/* Move the item at `bottom` up to `top`, and the others on the path down by one level. */
 static void raise_item(PyObject *heap, Py_ssize_t top, Py_ssize_t bottom)
 {
     PyObject **items = PySequence_Fast_ITEMS(heap), *raised = items[bottom];
@@ -19,6 +29,7 @@ static void raise_item(PyObject *heap, Py_ssize_t top, Py_ssize_t bottom)
     items[top] = raised;
 }
 
+/* Move the item at `top` down to `bottom`, and the others on the path up by one level. */
 static void lower_item(PyObject *heap, Py_ssize_t top, Py_ssize_t bottom)
 {
     PyObject **items = PySequence_Fast_ITEMS(heap), *carried = items[top];
@@ -31,7 +42,8 @@ static void lower_item(PyObject *heap, Py_ssize_t top, Py_ssize_t bottom)
     }
 }
 
-/* The change has the top in `at`, and the bottom in `removed`. A write past the log may have shortened the list. */
+/* The change of a rotation keeps `top` in `at`, and `bottom` in `removed`. Its undo first checks the length, since a
+ * write that bypassed the log may have shortened the list. */
 static int undo_raising(struct change *change)
 {
     if (change->removed < Py_SIZE(change->owner))
@@ -48,8 +60,10 @@ static int undo_lowering(struct change *change)
 
 static const struct change_kind raised = {.undo = undo_raising}, lowered = {.undo = undo_lowering};
 
-/* What the commit has to see */
+/* The commit finds a new item by its position. So each move of an item that it still has to check is logged too. */
 
+/* Return whether an item is an undeclared object that the list's actor holds already, and that may be in this list
+ * too without any further check. */
 static int is_own_part(PyObject *heap, PyObject *item)
 {
     const struct shape *list = shape_of(heap);
@@ -60,8 +74,9 @@ static int is_own_part(PyObject *heap, PyObject *item)
     return is_same_type && !((shape->traits | list->undeclared_dict->traits) & IS_GUARDED);
 }
 
-/* Whether the commit has nothing to do for this item, wherever it ends up. `references` is how many it has if it is in no
- * other place, since the commit gives each place its own copy of a tuple. */
+/* Return whether the commit has nothing to do for this item, wherever it ends up. A tuple is ready only if nothing
+ * else holds it, since the commit gives each location its own copy. `references` is the reference count that it has
+ * in that case. */
 static int is_ready(PyObject *heap, PyObject *item, Py_ssize_t references)
 {
     const struct shape *location = shape_of(heap)->parts[0].shape;
@@ -69,15 +84,16 @@ static int is_ready(PyObject *heap, PyObject *item, Py_ssize_t references)
         return 1;
     if (!PyTuple_CheckExact(item) || Py_REFCNT(item) > references)
         return 0;
-    int is_open = shape_of(heap)->traits & IS_UNDECLARED;
+    int is_undeclared = shape_of(heap)->traits & IS_UNDECLARED;
     for (Py_ssize_t at = 0; at < Py_SIZE(item); at++) {
         PyObject *part = PyTuple_GET_ITEM(item, at);
-        if (is_open ? !is_settled(location, part) && !is_own_part(heap, part) : !kind_of(part))
+        if (is_undeclared ? !is_settled(location, part) && !is_own_part(heap, part) : !kind_of(part))
             return 0;
     }
-    return is_open || fits_exactly(location, item);
+    return is_undeclared || fits_exactly(location, item);
 }
 
+/* Log one rotation, and make it. */
 static int rotate(PyObject *heap, const struct change_kind *kind, Py_ssize_t top, Py_ssize_t bottom)
 {
     if (top == bottom)
@@ -97,15 +113,16 @@ static int rotate(PyObject *heap, const struct change_kind *kind, Py_ssize_t top
     }
 }
 
-/* Comparisons. One that raises leaves the item where it has got to. */
+/* Sifting: finding where an item belongs */
 
+/* The state of one search for an item's position. */
 struct sifting {
     PyObject *heap;
-    Py_ssize_t length;
-    int is_max;
+    Py_ssize_t length; /* that the list had at the start; a comparison may change it */
+    int is_max; /* whether the greatest item is at the root */
 };
 
-/* Whether the item at `one` belongs above that at `other`. Negative: an exception is set. */
+/* Return whether the item at `one` belongs above the item at `other`. Returns -1 with an exception. */
 static int precedes(const struct sifting *self, Py_ssize_t one, Py_ssize_t other)
 {
     PyObject *new_left = Py_NewRef(PyList_GET_ITEM(self->heap, self->is_max ? other : one));
@@ -119,6 +136,8 @@ static int precedes(const struct sifting *self, Py_ssize_t one, Py_ssize_t other
     return -1;
 }
 
+/* Make the rotation that the comparisons have found. If one has raised, the item still moves as far as it had got,
+ * as in CPython, and this returns 0. */
 static int end_sifting(const struct sifting *self, const struct change_kind *kind, Py_ssize_t top, Py_ssize_t bottom)
 {
     PyObject *new_error = PyErr_GetRaisedException();
@@ -128,6 +147,7 @@ static int end_sifting(const struct sifting *self, const struct change_kind *kin
     return done && !new_error;
 }
 
+/* Move the last item up to where it belongs. */
 static int raise_last(PyObject *heap, int is_max)
 {
     struct sifting self = {heap, Py_SIZE(heap), is_max};
@@ -137,7 +157,8 @@ static int raise_last(PyObject *heap, int is_max)
     return end_sifting(&self, &raised, at, last);
 }
 
-/* The root goes down to a leaf along the children that precede, and then up to where it belongs. */
+/* Move the root down to where it belongs. Like CPython, this first follows the preceding child down to a leaf, and
+ * then goes back up. */
 static int lower_root(PyObject *heap, int is_max)
 {
     struct sifting self = {heap, Py_SIZE(heap), is_max};
@@ -155,7 +176,7 @@ static int lower_root(PyObject *heap, int is_max)
 
 /* The functions */
 
-/* An argument has the references of the caller and of the interception. */
+/* The reference count of an argument that nothing else holds: one from the caller, and one from the redirection. */
 enum { ARGUMENT_REFERENCES = 2 };
 
 static PyObject *push(PyObject *heap, PyObject *item, int is_max)
@@ -165,6 +186,8 @@ static PyObject *push(PyObject *heap, PyObject *item, int is_max)
     return done && raise_last(heap, is_max) ? Py_NewRef(Py_None) : NULL;
 }
 
+/* Replace the root by an item, restore the heap, and return the former root. `written` is the item if the commit has
+ * to check it, or else NULL. */
 static PyObject *replace_root(PyObject *heap, PyObject *item, PyObject *written, int is_max)
 {
     if (!log_splice(heap, 0, 1, 1, written, 1))
@@ -204,7 +227,8 @@ static PyObject *push_and_pop(PyObject *heap, PyObject *item, int is_max)
     return replaces < 0 ? NULL : replaces ? replace(heap, item, is_max) : Py_NewRef(item);
 }
 
-/* For `heapify`, and for wrong arguments. */
+/* Call CPython's function on a copy of the list, and write the result back as one logged change. This serves
+ * `heapify`, and calls with wrong arguments. */
 static PyObject *call_with_copy(PyObject *function, PyObject *heap, PyObject *item)
 {
     PyObject *new_copy = PyList_GetSlice(heap, 0, PY_SSIZE_T_MAX);
@@ -221,7 +245,7 @@ static PyObject *call_with_copy(PyObject *function, PyObject *heap, PyObject *it
     return new_result;
 }
 
-/* `name` is what follows "heap" in the function's. */
+/* Return whether a function's name is `verb`, or `verb` followed by "_max". `is_max` receives which. */
 static int is_named(const char *name, const char *verb, int *is_max)
 {
     size_t length = strlen(verb);
@@ -231,7 +255,7 @@ static int is_named(const char *name, const char *verb, int *is_max)
     return *is_max || !name[length];
 }
 
-/* (original function, its arguments): the replacement for a handler's call to heapq. */
+/* Run a handler's call of heapq. The arguments are the original function, followed by its own arguments. */
 static PyObject *call_heapq(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_ssize_t count)
 {
     if (count < 1 || !PyCFunction_Check(arguments[0]))

@@ -1,18 +1,28 @@
-/* A set in the state. `add` and `discard` are logged here, and tracked.py builds the other methods from them.
+/* Logs the writes to a set in the state. Only `add` and `discard` are here; tracked.py builds the other methods from
+ * them.
  *
- * Its note (owners.h) gives the order of its members. That of a declared set is a sorted list, which only saves sorting it
- * again, and is dropped with the next change. That of a set in an open place is state: a dict with the members in the order in
- * which they were added. The dict logs its own writes, so a rollback restores that order.
+ * The order of a plain set depends on hashes and on its history, and would differ between replicas. So a loop over a
+ * tracked set follows an order of our own, which the set keeps as its note (owners.h):
+ *
+ * - A declared set is looped over in sorted order. Its note is the sorted list, which is only a cache, and is
+ *   dropped at the next change.
+ * - An undeclared set is looped over in the order in which its members were added. Its note is a dict with the
+ *   members as keys, and is state. That dict logs its own writes, so a rollback restores the order.
+ *
+ * Invariant: a rollback puts back the very member that was removed. `discard(1.0)` may remove the int 1, so the log
+ * needs the set's own member and not the argument (`stored_member`).
  */
 #include "graph.h"
 
-/* A smaller set is sorted for each loop. */
+/* A smaller set keeps no sorted list, and is sorted for each loop. */
 enum { SORTED_KEPT_MIN = 8 };
 
-/* By the address of a set: (the members that have entered it since its last `pop`, its order in set_pop.py). */
+/* The orders that set_pop.py keeps for `pop`. Maps the address of a set to a pair: a list of the members that it has
+ * gained since its last `pop`, and the order. */
 static PyObject *pop_orders;
 
-/* A failure only costs the order. `member` is NULL if the order is no longer valid. */
+/* Tell set_pop.py that a set has gained a member, or with NULL, that its order is no longer valid. On any failure
+ * the order is dropped, which only costs sorting the set again. */
 static void update_pop_order(PyObject *set, PyObject *member)
 {
     if (!pop_orders || !PyDict_Size(pop_orders))
@@ -35,7 +45,7 @@ void forget_set_orders(PyObject *set)
     set_note(set, NULL);
 }
 
-/* The order of insertion, or NULL. */
+/* Return the dict with the order of an undeclared set, or NULL for a declared set. The result is borrowed. */
 static PyObject *insertions_of(PyObject *set)
 {
     PyObject *note = note_of(set);
@@ -56,7 +66,7 @@ int add_member(PyObject *set, PyObject *member)
     return PySet_Add(set, member) == 0 && report_addition(set, member);
 }
 
-/* As PySet_Discard. */
+/* Remove a member without logging it. Returns what PySet_Discard returns. */
 static int discard_member(PyObject *set, PyObject *member)
 {
     forget_sorted(set);
@@ -92,7 +102,9 @@ static PyObject *known_order(PyObject *Py_UNUSED(module), PyObject *set)
     return Py_NewRef(note && !is_stale ? note : Py_None);
 }
 
-/* A snapshot reads each set once, and a provisional set may be written to past the log. */
+/* Cache a set's sorted members, if that is safe and worth it. It is not worth it outside of a transaction, since a
+ * snapshot reads each set once. It is not safe for mutable members, or for a set that is new in this transaction,
+ * whose writes may bypass the log. */
 static PyObject *keep_sorted(PyObject *Py_UNUSED(module), PyObject *arguments)
 {
     PyObject *set, *members;
@@ -103,8 +115,8 @@ static PyObject *keep_sorted(PyObject *Py_UNUSED(module), PyObject *arguments)
     return !is_kept || set_note(set, Py_NewRef(members)) ? Py_NewRef(Py_None) : NULL;
 }
 
-/* A set has no method that returns its own member for an equal value. A probe has that value's hash, so a lookup compares
- * it with that member, and it keeps what it was compared with. */
+/* A set has no method that returns its own member for an equal value. So a *probe* with that value's hash is looked
+ * up. Python compares the probe with the member, and the probe keeps it. */
 struct probe {
     PyObject_HEAD
     PyObject *value, *found; /* references; `found` may be NULL */
@@ -157,7 +169,7 @@ static int adopt_member(struct undo_log *log, struct change *change)
 {
     (void)log;
     PyObject *set = change->owner, *new_member = NULL;
-    if (insertions_of(set)) /* its members are adopted last */
+    if (insertions_of(set)) /* adopt_graph.c adopts the members of an undeclared set */
         return 1;
     int done = !change->added || !is_tracked(set) || adopt_key(shape_of(set)->parts[0].shape, change->key, 0, &new_member);
     int was_present = new_member ? discard_member(set, change->key) : 0;
@@ -191,7 +203,8 @@ static PyObject *set_add(PyObject *self, PyObject *member)
     return add_member(self, member) ? Py_NewRef(Py_None) : NULL;
 }
 
-/* Whether every value of this place that equals this one is the same in all respects. 1.0 equals 1, for example. */
+/* Return whether any value of this location that equals this value is the same in all respects. That is not so for 1
+ * in a location that also takes floats, since 1.0 equals it. */
 static int is_canonical(const struct shape *declared, PyObject *value)
 {
     if (kind_of(value) & declared->holds & (HOLDS_NONE | HOLDS_STR | HOLDS_BYTES))
@@ -208,8 +221,8 @@ static int is_canonical(const struct shape *declared, PyObject *value)
     return shape && shape->kind == LEAF && shape->holds;
 }
 
-/* The member that equals this value, as a new reference. NULL, without an exception: its `__eq__` does not defer to
- * strangers. */
+/* Return a new reference to the member that equals this value. Returns NULL without an exception if the probe fails,
+ * as when the member's `__eq__` returns False for other classes instead of NotImplemented. */
 static PyObject *probed_member(PyObject *set, PyObject *value)
 {
     struct probe *new_probe = new_instance(probe_type);
@@ -224,7 +237,8 @@ static PyObject *probed_member(PyObject *set, PyObject *value)
     return new_member;
 }
 
-/* The same for any member. */
+/* Return a new reference to the member that equals this value, which is in the set. It tries the cheapest way first,
+ * and scans the set as a last resort. */
 static PyObject *stored_member(PyObject *set, PyObject *value)
 {
     const struct shape *location = shape_of(set)->parts[0].shape;
@@ -245,6 +259,7 @@ static PyObject *stored_member(PyObject *set, PyObject *value)
 
 static PyObject *set_discard(PyObject *self, PyObject *value)
 {
+    /* Like a plain set, take an argument that is a set for the equal frozenset. */
     if (PySet_Check(value) && Py_TYPE(value)->tp_hash == PyObject_HashNotImplemented && (!active_log || active_log->follows_builtins)) {
         PyObject *new_frozen = PyFrozenSet_New(value);
         PyObject *new_none = new_frozen ? set_discard(self, new_frozen) : NULL;
@@ -269,7 +284,8 @@ static PyObject *set_discard(PyObject *self, PyObject *value)
     return is_present >= 0 && (!is_present || discard_member(self, value) >= 0) ? Py_NewRef(Py_None) : NULL;
 }
 
-/* Otherwise the note would keep a cycle through a member alive. */
+/* Show the garbage collector the set's note too. The note refers to the members, and would otherwise keep a cycle
+ * through a member alive. */
 static int set_traverse(PyObject *self, visitproc visit, void *arg)
 {
     PyObject *note = note_of(self);

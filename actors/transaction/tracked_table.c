@@ -1,7 +1,15 @@
-/* A Table in the state: table/table.c notifies this file before each change.
+/* Logs the writes to a Table in the state. table/table.c calls this file before each change.
  *
- * A removed record leaves a hole, and the table keeps all records at their positions until the transaction ends. So even
- * the rollback of a removal costs O(1).
+ * A Table keeps its order, so undoing a removal has to put the record back at its old position. To make that O(1), a
+ * removed record leaves a hole, and the Table keeps all records at their positions until the transaction ends.
+ *
+ * The members of a `struct change` have these meanings here:
+ *
+ *     old      the former value, or NULL if there was none or it was a small integer
+ *     added    such a small integer, in the form in which a record holds it (shifted left, with the lowest bit set); or 0
+ *     at       of a removal: the record's position
+ *     removed  of a write: whether the key has the wrong type
+ *              of a removal: whether it was the Table's first, which has frozen the positions
  */
 #include "shape.h"
 
@@ -12,7 +20,7 @@ void set_table_shape(PyObject *table, struct shape *shape)
     Py_XDECREF(before);
 }
 
-/* The old value of a change is `old`; or, if it is a small integer, `added`, as a record holds it. */
+/* Return a new reference to the value that a change has replaced or removed. */
 static PyObject *old_value(const struct change *change)
 {
     return change->old ? Py_NewRef(change->old) : PyLong_FromLongLong((int64_t)change->added >> 1);
@@ -28,6 +36,7 @@ static int undo_write(struct change *change)
     return done;
 }
 
+/* Check the Table as a whole after a removal. A removal leaves nothing to adopt, so the change stops being pending. */
 static int check_constraint(struct check *check, struct change *change)
 {
     change->is_pending = 0;
@@ -54,6 +63,7 @@ static int adopt_written(struct undo_log *log, struct change *change)
     return !shape || adopt_entry(shape->parts[1].shape, change->owner, change->key, 0);
 }
 
+/* After a commit, let the Table close its holes again. */
 static int release_positions(struct change *change)
 {
     hash_table_release_positions(items_of(change->owner), 1);
@@ -81,10 +91,14 @@ static const struct change_kind written = {.undo = undo_write, .check = check_en
 static const struct change_kind removed = {.undo = undo_removal, .check = check_constraint, .finish = release_positions};
 static const struct change_kind cleared = {.undo = undo_clear, .check = check_constraint};
 
+/* Log a change to one key, with the value of its record. `record` is NULL if the key is new. */
 static struct change *log_record(const struct change_kind *kind, PyObject *table, PyObject *key, struct record *record)
 {
-    PyObject *new_old = record && !(record->value & 1) ? record_value(table, record) : NULL;
-    struct change *change = record && !(record->value & 1) && !new_old ? NULL : log_change(active_log, kind, table);
+    int needs_object = record && !(record->value & 1); /* a small integer needs none */
+    PyObject *new_old = needs_object ? record_value(table, record) : NULL;
+    if (needs_object && !new_old)
+        return NULL;
+    struct change *change = log_change(active_log, kind, table);
     if (!change) {
         Py_XDECREF(new_old);
         return NULL;
@@ -133,6 +147,7 @@ int log_table_clear(PyObject *table)
         return 0;
     }
     change->is_pending = ((struct table *)table)->shape->constraint != NULL;
-    table_swap(table, change->old = new_before);
+    change->old = new_before;
+    table_swap(table, new_before); /* the log gets all records, and the Table is empty */
     return 1;
 }

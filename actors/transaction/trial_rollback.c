@@ -1,24 +1,35 @@
-/* A savepoint and a rollback without a machine, for the self-test in machine/self_test.py. */
+/* Runs a function under a temporary undo log, and rolls back its writes. The self-test (machine/self_test.py) uses
+ * this to confirm that rollbacks work on this interpreter, without having to build a machine.
+ */
 #include "tracked.h"
 #include "transaction.h"
 
-/* The value enters the state as if it were written to a field. Then the function runs like a nested call that fails. */
+/* Treat the value as if a handler had just written it to a field, and set a savepoint. Then call the function like a
+ * nested call that fails, and roll back to the savepoint. */
 static int call_and_undo(struct transaction *self, PyObject *value, PyObject *function)
 {
     struct undo_log *log = &self->log;
-    if (!note_decimal_context(self) || !log_callback(log, (PyObject *)&PyBool_Type, Py_None, 0))
+    if (!note_decimal_context(self))
+        return 0;
+    /* A savepoint tracks the values of pending changes, so the log needs one. Undoing this one calls `bool(None)`, which
+     * does nothing. */
+    if (!log_callback(log, (PyObject *)&PyBool_Type, Py_None, 0))
         return 0;
     set_pending(&log->changes[0], value);
     if (!track_new_containers(log))
         return 0;
-    size_t savepoint = log->floor = log->count;
+    size_t savepoint = log->count;
+    log->floor = savepoint; /* later changes are not merged with those before the savepoint */
     PyObject *new_result = call_in_mode(TRACKED_WRITES, function, NULL, 0, NULL);
     if (!new_result)
         return 0;
     Py_DECREF(new_result);
+    /* A rollback also gives the decimal context back the settings that `note_decimal_context` has saved. */
     copy_decimal_settings(self, decimal_settings(self), self->decimal_settings);
     PyObject *new_dicts = dicts_rearranged_since(log, savepoint);
-    int done = !PyErr_Occurred() && roll_back_to(log, savepoint) && (!new_dicts || resume_dict_iterators(new_dicts));
+    int done = !PyErr_Occurred() && roll_back_to(log, savepoint);
+    if (done && new_dicts)
+        done = resume_dict_iterators(new_dicts);
     Py_XDECREF(new_dicts);
     return done;
 }
@@ -27,9 +38,11 @@ static PyObject *trial_rollback(PyObject *module, PyObject *arguments)
 {
     (void)module;
     struct transaction self = {0};
-    PyObject *value, *function, *new_type, *new_error, *new_traceback;
+    PyObject *value, *function;
     if (!PyArg_ParseTuple(arguments, "OOO|O!", &value, &function, &self.get_decimal_context, shape_type, &self.log.undeclared_dict))
         return NULL;
+    /* The optional argument is the shape of an undeclared dict. With it, the writes to undeclared objects are logged
+     * too. */
     self.log.keeps_graphs = self.log.undeclared_dict != NULL;
     self.log.classes = PyDict_New();
     if (!self.log.classes)
@@ -38,10 +51,10 @@ static PyObject *trial_rollback(PyObject *module, PyObject *arguments)
     active_log = &self.log;
     int done = call_and_undo(&self, value, function);
     active_log = outer;
-    PyErr_Fetch(&new_type, &new_error, &new_traceback);
+    PyObject *raised = PyErr_GetRaisedException(); /* no exception may be set during a rollback */
     done &= roll_back_to(&self.log, 0);
-    if (new_type)
-        PyErr_Restore(new_type, new_error, new_traceback);
+    if (raised)
+        PyErr_SetRaisedException(raised);
     free(self.log.changes);
     Py_DECREF(self.log.classes);
     Py_XDECREF(self.decimal_context);
@@ -51,7 +64,7 @@ static PyObject *trial_rollback(PyObject *module, PyObject *arguments)
 int add_trial_rollback(PyObject *module)
 {
     static PyMethodDef functions[] = {
-        {"trial_rollback", trial_rollback, METH_VARARGS, "(value, function, decimal.getcontext[, shape of an open dict]): call it, and undo its writes."},
+        {"trial_rollback", trial_rollback, METH_VARARGS, "(value, function, decimal.getcontext[, shape of an undeclared dict]): call it, and undo its writes."},
         {NULL, NULL, 0, NULL},
     };
     return PyModule_AddFunctions(module, functions) == 0;
