@@ -149,7 +149,7 @@ int set_dict_field(PyObject *object, PyObject *name, PyObject *new_value)
     return done;
 }
 
-/* x */
+/* The methods of Shape */
 
 /* Fill a part from a `Part` of definitions.py. */
 static int read_part(struct part *part, PyObject *description)

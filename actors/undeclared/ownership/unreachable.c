@@ -24,7 +24,8 @@ enum { MARKS_PER_STEP = 8, WAITING_FIRST = 1024 };
 
 int is_marking;
 
-/* The addresses of the reached objects whose parts are yet to be visited. They may have been freed since. */
+/* A stack with the addresses of the reached objects whose parts are yet to be visited. An object may have been freed
+ * since it was pushed, so its mark is read again before it is used. */
 static struct {
     uintptr_t *all;
     size_t count, capacity;

@@ -10,7 +10,7 @@
 #include "graph.h"
 #include "handler_calls.h"
 
-static PyObject *python; /* the module buffers.py; NULL until an app may store buffers */
+static PyObject *python; /* the module buffers.py; NULL until it has registered itself */
 static PyObject *records; /* maps each owner that has buffers to Python's records of them */
 static PyObject *touched; /* a dict whose keys are the owners in `records` that the transaction has touched */
 
