@@ -15,12 +15,15 @@ from surface import missing, surface
 
 from leftfold.tools.cli import COMMANDS
 
-QUICK = set(zip(RELEASES, cycle(("piece", "ledger", "exchange", "tickets")), cycle(ENDS)))
-"""What `make test` opens: each release, each way of ending, and four apps."""
+QUICK = set(zip(RELEASES, cycle(("piece", "ledger", "exchange", "tickets"))))
+"""What `make test` opens: one app of each release, as a kill left it."""
+KEPT_WORKING = ("library", "cards", "harbor")
+"""The tests in test_released_plain.py and test_released_fix.py compare the same state of these apps
+before they use them. That leaves only their backups to this file."""
 
 
 def marks_of(release: str, app: str, end: str) -> list[pytest.MarkDecorator]:
-    if (release, app, end) in QUICK:
+    if end == "killed" and (release, app) in QUICK:
         return []
     return [pytest.mark.long if is_long(release, end) else pytest.mark.campaign]
 
@@ -31,6 +34,7 @@ STORES = [
     if STORED[app].read
     for release in releases_with(app)
     for end in ENDS
+    if app not in KEPT_WORKING or end == "backup"
 ]
 
 

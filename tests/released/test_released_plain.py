@@ -1,4 +1,4 @@
-"""Plain actors that a release stored carry on in this one. test_released.py compares their state."""
+"""Plain actors that a release stored carry on in this one."""
 
 import json
 from itertools import islice
