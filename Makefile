@@ -93,7 +93,7 @@ campaign: build
 .PHONY: long
 long: export LEFTFOLD_CAMPAIGN ?= short
 long: bytecode
-	@$(PIP) --no-compile --group frameworks
+	@$(PIP) --no-compile --group frameworks --group persistence
 	$(BIN)/pytest -p run_report -p long_run -m long -n $(WORKERS) --dist loadgroup --no-loadscope-reorder \
 		-v --tb=short -rsfE --durations=50 $(TESTS)
 	$(if $(TESTS),,$(MAKE) sanitize SANITIZE=--mutations)

@@ -6,6 +6,7 @@
 Apps, through leftfold's own clients:
 bank.py          an actor for each account
 alternatives.py  the same bank, against PostgreSQL
+aggregates.py    a plain domain model, against ZODB and against SQLAlchemy with PostgreSQL
 orders.py        a warehouse's whole order, against PostgreSQL
 crowd.py         more buyers than it can serve, against PostgreSQL
 tpcc.py          a workload derived from TPC-C, against PostgreSQL

@@ -30,6 +30,8 @@ fix_app.py       the app of the FIX benchmark
 failover_worker.py  the faults of the benchmark of failovers    failover_page.js  its page
 grown_worker.py  the app and the steps of the benchmark of pauses
 everyday_idioms.py  the model whose lines idioms.py times
+stock_model.py   the domain model of the benchmark of aggregates
+stock_app.py     that model on leftfold    stock_client.py  a client of any system that runs it
 books_app.py     order books of plain classes, and of declared records
 books_worker.py  measures them
 """

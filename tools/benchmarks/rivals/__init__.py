@@ -4,6 +4,8 @@ postgresql_bank.py                the bank; bank_interface.py is its API
 postgresql_standbys.py            the same with TLS and two synchronous standbys
 postgresql_warehouse.py           runs postgresql_warehouse.sql; warehouse_interface.py is its API
 postgresql_tpcc.py                TPC-C's transactions, on the tables of postgresql_tpcc.sql
+zodb_stock.py                     a plain domain model in ZODB, behind a ZEO server
+sqlalchemy_stock.py               the same model in PostgreSQL, through SQLAlchemy
 etcd.py  pysyncobj.py             three nodes each
 redis_server.py                   a Redis that syncs before each answer
 task_queues.py                    Celery and Dramatiq on that Redis
