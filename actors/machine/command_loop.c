@@ -1,8 +1,16 @@
-/* Iterates over the commands of an entry: finds the session, admits the request, and runs or refuses it.
+/* Loops over the commands of one log entry, and makes sure that each request is applied exactly once.
  *
- * The rules are in machine.py and actors/machine_state/sessions.py; execution.c runs one command. A CommandLoop takes
- * what it needs from the `Executor` when it is made. It applies one entry at a time, and raises AssertionError if a
- * handler tries to apply another. After an exception out of `apply` the state is unusable, as machine.py says.
+ * A client that has lost its connection sends its unanswered requests again, so the log may hold a request twice.
+ * Each request therefore has a session and a number. For each command, the loop finds the session, and asks it for a
+ * verdict (machine_state/sessions.h):
+ *
+ * - The next request of its session is applied (execution.c), and its reply is kept.
+ * - A repeated request gets the kept reply again, and no handler runs.
+ * - Any other request is refused, and changes nothing.
+ *
+ * The rest of this file builds a CommandLoop, which copies what it needs from the `Executor` once. A loop applies
+ * one entry at a time, and raises AssertionError if a handler tries to apply another. If an exception leaves
+ * `apply`, the state is unusable, as machine.py says.
  */
 #include "command_loop.h"
 
@@ -10,7 +18,8 @@
 
 /* The loop */
 
-/* Whether an operator had this command skipped; -1: an exception is set. */
+/* Return whether an operator has had this command skipped, as after it crashed the process. Returns -1 with an
+ * exception. */
 static int is_skipped(const struct execution *execution, PyObject *skips)
 {
     if (skips == Py_None)
@@ -36,7 +45,7 @@ int is_withdrawn(const struct command_loop *self, uint16_t message_id, uint32_t 
     return verdict;
 }
 
-/* Apply one command, starting with its session. */
+/* Check one command against its session, and then run it, refuse it, or repeat its reply. */
 static int take(struct command_loop *self, struct execution *execution, PyObject *skips)
 {
     static const enum status statuses[] = {
@@ -61,7 +70,9 @@ static int take(struct command_loop *self, struct execution *execution, PyObject
     }
     if (verdict != VERDICT_APPLY)
         return refuse(self, execution, statuses[verdict]);
-    int is_system_request = !command->tag && command->version; /* execution.py decides which part is skipped */
+    /* A system request has the message id 0, and its number in `version`. execution.py decides which part of one is
+     * skipped. */
+    int is_system_request = !command->tag && command->version;
     int skipped = is_system_request ? 0 : is_skipped(execution, skips);
     if (skipped)
         return skipped < 0 ? 0 : answer_fixed(self, execution, STATUS_SKIPPED);
@@ -86,6 +97,7 @@ static int apply_command(struct command_loop *self, struct execution *execution,
     return take(self, execution, skips);
 }
 
+/* Pass a slot that is not a command, such as one that opens or closes a session, to session_slots.py. */
 static int apply_control(struct command_loop *self, const struct execution *execution, const struct command *command,
                          const uint8_t *slot)
 {
@@ -171,7 +183,8 @@ static PyObject *loop_apply(PyObject *object, PyObject *arguments)
 
 /* Construction */
 
-/* `steps`: a FieldPath of message_codec.py */
+/* Record the path from an actor to one of its Tables, for prefetch.c. `steps` is a FieldPath of message_codec.py. A
+ * path for which there is no room is left out. */
 static int add_table(struct target *target, PyObject *steps)
 {
     Py_ssize_t depth = PyTuple_Size(steps);
@@ -199,6 +212,7 @@ static void find_key_fields(struct target *target)
         target->may_name_actors |= (target->codec->fields[at].holds & holds) != 0;
 }
 
+/* Add the target for one message id. `fields` has the values that targets.py has collected. */
 static int add_target(struct command_loop *self, PyObject *id, PyObject *fields)
 {
     struct target target = {0};
@@ -267,6 +281,7 @@ static int add_targets(struct command_loop *self, PyObject *targets)
     return 1;
 }
 
+/* Copy the version of each message class into an array by message id. */
 static int add_versions(struct command_loop *self, PyObject *versions)
 {
     if (!PyDict_Size(versions))
@@ -290,6 +305,7 @@ static int add_versions(struct command_loop *self, PyObject *versions)
     return 1;
 }
 
+/* Keep the fixed text of each status. A status without one gets an empty text. */
 static int add_refusals(struct command_loop *self, PyObject *refusals)
 {
     PyObject *status, *text;
@@ -357,7 +373,7 @@ static int read_limit(PyObject *owner, const char *name, uint64_t *limit)
     return !PyErr_Occurred();
 }
 
-/* The `Cursor` of cursor.py. */
+/* Read what the loop needs of a `Cursor` (cursor.py). */
 static int add_cursor(struct command_loop *self, PyObject *cursor)
 {
     PyObject *new_position = PyObject_GetAttrString(cursor, "position");
@@ -377,7 +393,7 @@ static int add_stamps(struct command_loop *self, PyObject *sessions)
     return read_limit(sessions, "checks_stamps", &self->checks_stamps);
 }
 
-/* The `SessionSlots` of session_slots.py. */
+/* Read what the loop needs of `SessionSlots` (session_slots.py). */
 static int add_sessions(struct command_loop *self, PyObject *sessions)
 {
     if (!add_stamps(self, sessions))
@@ -390,7 +406,7 @@ static int add_sessions(struct command_loop *self, PyObject *sessions)
            add_dict(self, sessions, "refusals", add_refusals);
 }
 
-/* What the executor lets C run. */
+/* Read which messages the executor lets C run. */
 static int add_fast_path(struct command_loop *self, PyObject *executor)
 {
     PyObject *new_is_slow = read_typed(executor, "is_slow", &PyBool_Type);
@@ -401,7 +417,7 @@ static int add_fast_path(struct command_loop *self, PyObject *executor)
     return add_dict(self, executor, "targets_in_c", add_targets);
 }
 
-/* The `Answers` of answers.py. */
+/* Read what the loop needs of `Answers` (answers.py). */
 static int add_answers(struct command_loop *self, PyObject *answers)
 {
     if (!read_limit(answers, "reply_bytes_max", &self->reply_bytes_max))
@@ -416,7 +432,7 @@ static int add_answers(struct command_loop *self, PyObject *answers)
            (self->wrong_reply = PyObject_GetAttrString(answers, "wrong_reply"));
 }
 
-/* The executor's `Committer`, of committer.py. */
+/* Read what the loop needs of the executor's `Committer` (committer.py). */
 static int add_committer(struct command_loop *self, PyObject *executor)
 {
     PyObject *new_committer = PyObject_GetAttrString(executor, "committer");

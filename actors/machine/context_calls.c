@@ -1,7 +1,18 @@
-/* What a handler asks of the running transaction: `send`, `emit` and `ask` of its context.
+/* Implements `send`, `ask` and `emit` of a handler's context, for the common case.
  *
- * The common case is done here. Whatever is unusual or wrong goes to the method of the same name with a leading
- * underscore (transaction_context.py), so no rule and no error message is defined twice.
+ * - `send` queues a message, which is delivered when the first handler has returned.
+ * - `ask` runs another handler at once, behind a savepoint.
+ * - `emit` adds an event to the outputs, which take effect at the commit.
+ *
+ * Each takes a copy of its message at once, or encodes it, so that a later change by the handler has no effect on
+ * it.
+ *
+ * A public event is encoded straight into the transaction's buffer, without any Python object. Any other output goes
+ * into the list `outputs`. Invariant: the buffered outputs precede all those in the list, so nothing is buffered
+ * once the list has an item.
+ *
+ * Whatever is unusual or wrong goes to the context's method of the same name with a leading underscore
+ * (transaction_context.py). So no rule and no error text is defined twice.
  */
 #include "guards.h"
 
@@ -26,6 +37,7 @@ PyObject *encode_in_python(struct transaction *self, PyObject *message, PyObject
     return new_body;
 }
 
+/* Return whether a key is a tuple whose items have exactly the classes that these actors declare. */
 static int is_plain_tuple_key(const struct actors *actors, PyObject *key)
 {
     if (!PyTuple_CheckExact(key) || !Py_SIZE(key) || Py_SIZE(key) != Py_SIZE(actors->key_parts))
@@ -66,7 +78,7 @@ PyObject *encode_key(const struct transaction *self, const struct actors *actors
     return new_bytes;
 }
 
-/* The sends, events and timers that count against the limit, but are not in `outputs`. */
+/* Return the number of sends, events and timers that count against the limit of outputs, but are not in `outputs`. */
 static Py_ssize_t count_buffered(const struct transaction *self) { return (Py_ssize_t)(self->sends.count + self->buffered.count); }
 
 int has_room(const struct transaction *self) { return Py_SIZE(self->outputs) + count_buffered(self) < self->outputs_max; }
@@ -109,7 +121,7 @@ int find_output_fields(struct output_class *class, const char *const *fields)
     return 1;
 }
 
-/* `copy_message` for one with lists, records or other values that are not plain. */
+/* Copy a message that holds lists, records or other values that are not scalars, by encoding and decoding it. */
 static PyObject *copy_by_encoding(const struct transaction *self, const struct message_codec *codec, PyObject *message)
 {
     uint8_t body[CODEC_TEXT_BYTES];
@@ -120,7 +132,8 @@ static PyObject *copy_by_encoding(const struct transaction *self, const struct m
     return new_copy;
 }
 
-/* The message as its receiver would decode it; NULL, without an exception: it is left to Python. */
+/* Return a new copy of a message, as its receiver would decode it. Returns NULL without an exception to leave that
+ * to Python. If all fields are scalars of their declared types, the copy shares them. */
 static PyObject *copy_message(const struct transaction *self, const struct route *route, PyObject *message)
 {
     const struct message_codec *codec = route->codec;
@@ -139,7 +152,8 @@ static PyObject *copy_message(const struct transaction *self, const struct route
             PyErr_Clear();
             return NULL;
         }
-        bytes += (Py_ssize_t)field->name_bytes + 9 + length; /* at least what it takes */
+        /* an upper bound: no msgpack header or number has more than 9 bytes */
+        bytes += (Py_ssize_t)field->name_bytes + 9 + length;
     }
     PyObject *new_copy = codec && bytes <= self->message_bytes_max ? empty_message(codec->class, codec->type) : NULL;
     for (size_t at = 0; new_copy && at < codec->count; at++)
@@ -149,7 +163,8 @@ static PyObject *copy_message(const struct transaction *self, const struct route
     return new_copy;
 }
 
-/* The route of a call (key, message) of a command that needs no Python, with its key and a copy of its message. */
+/* Prepare a `send` or an `ask` whose arguments are (key, message). Returns the route, and sets the encoded key and a
+ * copy of the message. Returns NULL without an exception to leave the call to Python. */
 static const struct route *prepare_call(struct transaction *self, PyObject *const *arguments, Py_ssize_t count,
                                         PyObject *names, PyObject **new_key, PyObject **new_message)
 {
@@ -217,7 +232,7 @@ static PyObject *ask(PyObject *context, PyObject *const *arguments, Py_ssize_t c
 
 /* Events */
 
-/* An `Emit` of context.py. */
+/* Turn a buffered event into an `Emit` of context.py. */
 static PyObject *event_tuple(const struct buffered_output *event)
 {
     const char *key = (const char *)(event + 1);
@@ -249,7 +264,8 @@ static const struct buffered_output *encode_event(struct transaction *self, PyOb
 {
     PyObject *key = *context_slot(self, self->key_at);
     size_t key_length = (size_t)Py_SIZE(key), head_bytes = sizeof(struct buffered_output) + key_length;
-    /* An allocation may run a finalizer that emits, and so moves the buffer. */
+    /* Encoding a message with more than scalars may allocate, which may run a finalizer that emits and so moves the
+     * buffer. Such a message is encoded on the stack first. */
     uint8_t body[CODEC_TEXT_BYTES];
     size_t length = codec->has_forms ? codec_encode(codec, message, body, self->output_integers) : 0;
     uint8_t *room = fifo_room(&self->buffered, slot_padded(head_bytes + CODEC_TEXT_BYTES));
@@ -271,9 +287,11 @@ static const struct buffered_output *encode_event(struct transaction *self, PyOb
     return event;
 }
 
+/* An encoded audience is the names of its callers in sorted order, with a SEPARATOR before and after each.
+ * FROM_CLASS precedes an audience that the actor's class has named. C encodes at most CALLERS_MAX names. */
 enum { CALLERS_MAX = 16, SEPARATOR = 0xff, FROM_CLASS = 'c' };
 
-/* An `EmitTo` of context.py. */
+/* The class `EmitTo` of context.py, which is the output for a private event, and the offsets of its slots. */
 static struct {
     PyTypeObject *type;
     size_t event_at, audience_at;
@@ -303,7 +321,8 @@ static int compare_callers(const void *one, const void *other)
     return order ? order : (first->length > second->length) - (first->length < second->length);
 }
 
-/* `encode_audience` of private_events.py, for a short list. Returns its length, or 0 to leave it to Python. */
+/* Encode a short list of callers, as `encode_audience` in private_events.py does. Returns the length, or 0 to leave
+ * it to Python. */
 static size_t encode_audience(PyObject *to, uint8_t text[CODEC_TEXT_BYTES])
 {
     int is_list = PyList_CheckExact(to) || (is_tracked(to) && PyList_Check(to));
@@ -352,7 +371,8 @@ static size_t encode_owner(struct transaction *self, uint8_t text[CODEC_TEXT_BYT
     return owner.length + 3;
 }
 
-/* The output for an event, for its actor's audience if `to` is None. NULL: it is left to Python, or an exception is set. */
+/* Return a new output for an event that cannot be buffered. `to` is its audience, or None for its actor's usual one.
+ * Returns NULL to leave it to Python, or with an exception. */
 static PyObject *event_output(struct transaction *self, PyObject *id, const struct message_codec *codec, PyObject *message,
                               PyObject *to)
 {
@@ -381,7 +401,7 @@ static PyObject *event_output(struct transaction *self, PyObject *id, const stru
     return new_output;
 }
 
-/* An event whose audience a function of the app names. Only that part is left to Python. */
+/* Emit an event whose audience is named by a function of the app. C encodes the event, and Python does the rest. */
 static PyObject *emit_to_listed(struct transaction *self, PyObject *id, const struct message_codec *codec, PyObject *message)
 {
     uint8_t body[CODEC_TEXT_BYTES];
@@ -407,14 +427,15 @@ static PyObject *emit_without_codec(struct transaction *self, PyObject *id, PyOb
     return new_none;
 }
 
-/* Whether the one keyword is `to`, and may list callers. Python warns about None, and knows the class `UsualAudience`. */
+/* Return whether the only keyword is `to`, with a value that may be a list of callers. None and the class
+ * `UsualAudience` are left to Python. */
 static int is_addressed(PyObject *names, PyObject *value)
 {
     return Py_SIZE(names) == 1 && !PyUnicode_CompareWithASCIIString(PyTuple_GetItem(names, 0), "to") && value != Py_None &&
            !PyType_Check(value);
 }
 
-/* A public event is buffered, unless it follows an output that is not. */
+/* Implement `Context.emit`. */
 static PyObject *emit(PyObject *context, PyObject *const *arguments, Py_ssize_t count, PyObject *names)
 {
     (void)context;
@@ -445,7 +466,9 @@ static PyObject *emit(PyObject *context, PyObject *const *arguments, Py_ssize_t 
             return call_context_method(self->context, "_emit", arguments, count, names);
         fifo_grow(&self->buffered, slot_padded(event->length));
     }
-    if (!codec->has_forms) /* it would be a second reference to a record, which the commit would then copy */
+    /* A message with records is not kept for reuse, since the commit would copy a record that has a second
+     * reference. */
+    if (!codec->has_forms)
         reuse_later(self, arguments[0]);
     Py_RETURN_NONE;
 }

@@ -1,8 +1,11 @@
-/* Applies consecutive entries of commands for as long as a source has them (entry_source.h).
+/* Applies consecutive log entries of commands, for as long as a source has them (entry_source.h).
  *
- * It does the same as Machine.apply_entry, and a test compares the two. A process that has just woken has cold caches,
- * so the cost of a lone command is dominated by the Python functions that it passes through. Here that is only its
- * handler.
+ * A process that has just woken has cold caches, so a lone command's cost is dominated by the Python functions that
+ * it passes through. This loop takes the entry, applies it, and hands on its outputs without returning to Python, so
+ * that the handler is the only such function.
+ *
+ * It does the same as `Machine.apply_entry`, and a test compares the two. It returns to Python after any entry that
+ * leaves more to do, such as one with a failure, a new quarantine or a running job.
  */
 #include "command_loop.h"
 #include "entry_source.h"
@@ -11,14 +14,16 @@
 enum { INDEX, TIME_NS, DIGEST, CONTEXT_INDEX, NEXT_DEADLINE_NS, DROP_HOLDS, NAMES };
 static PyObject *names[NAMES];
 
+/* The arguments and the state of one call of `apply_entries`. The objects are borrowed. */
 struct entry_loop {
     struct command_loop *commands;
     struct entry_source *source;
+    /* `kept` is a list that receives (index, outputs), and `is_done` a function; both may be None */
     PyObject *machine, *state, *holds, *jobs, *skips, *kept, *is_done;
-    unsigned long long index;
-    long long time_ns, jumps_ns;
-    int knows_deadline; /* whether the source has one that follows from sessions alone, */
-    int64_t expiry_ns;  /* and from which expiry */
+    unsigned long long index; /* of the last applied entry */
+    long long time_ns, jumps_ns; /* that entry's log time; log time minus the clock by which sessions expire */
+    int knows_deadline; /* whether the source's deadline follows from the sessions alone */
+    int64_t expiry_ns;  /* if so, the expiry of a session that it was computed from */
 };
 
 static int make_names(void)
@@ -30,6 +35,7 @@ static int make_names(void)
     return 1;
 }
 
+/* Check that the source's entry is the next one, and give the state and the context its index and its time. */
 static int begin_entry(struct entry_loop *loop)
 {
     const struct entry_source *source = loop->source;
@@ -51,6 +57,8 @@ static int begin_entry(struct entry_loop *loop)
     return done;
 }
 
+/* Add an entry's outputs to the digest by which replicas compare themselves, and keep them if the caller has asked
+ * for that. */
 static int note_outputs(struct entry_loop *loop, const uint8_t *outputs, size_t bytes)
 {
     struct entry_source *source = loop->source;
@@ -65,8 +73,9 @@ static int note_outputs(struct entry_loop *loop, const uint8_t *outputs, size_t 
     return done;
 }
 
-/* Find the next deadline. Without timers it is the first expiry of a session, rounded up, so it
- * stays until that expiry passes it. */
+/* Tell the source when the machine next needs a TIME entry. Asking Python is slow, so the last answer is reused if
+ * possible. Without timers, the deadline is the first expiry of a session, rounded up, and stays valid until that
+ * expiry moves past it. */
 static int find_deadline(struct entry_loop *loop)
 {
     struct sessions_object *sessions = loop->commands->sessions;
@@ -86,7 +95,8 @@ static int find_deadline(struct entry_loop *loop)
     return !PyErr_Occurred();
 }
 
-/* 0 ends the loop; an exception may be set. */
+/* Apply the source's entry, and give it the outputs. Returns 0 to end the loop, which may or may not be because of
+ * an exception. */
 static int apply_entry(struct entry_loop *loop)
 {
     struct entry_source *source = loop->source;
@@ -107,13 +117,18 @@ static int apply_entry(struct entry_loop *loop)
     size_t bytes = fifo_bytes(&commands->slots->run);
     const uint8_t *outputs = bytes ? fifo_first(&commands->slots->run) : NULL;
     source->has_failures = (uint32_t)commands->has_failures;
-    return (!bytes || note_outputs(loop, outputs, bytes)) && find_deadline(loop) &&
-           find_timer_outlook((struct timer_table *)commands->timers, &source->timers) &&
-           source->give(source, outputs, bytes) && !has_dropped && !commands->has_failures &&
-           quarantined == PyDict_Size(commands->quarantined) && !PyDict_Size(loop->jobs);
+    if (bytes && !note_outputs(loop, outputs, bytes))
+        return 0;
+    if (!find_deadline(loop) || !find_timer_outlook((struct timer_table *)commands->timers, &source->timers))
+        return 0;
+    if (!source->give(source, outputs, bytes))
+        return 0;
+    /* Each of these leaves work that only Python does. */
+    int has_other_quarantines = quarantined != PyDict_Size(commands->quarantined);
+    return !has_dropped && !commands->has_failures && !has_other_quarantines && !PyDict_Size(loop->jobs);
 }
 
-/* Whether the caller wants the loop to end here; or an exception is set. */
+/* Return whether the caller wants the loop to end here. It also returns 1 with an exception. */
 static int is_done(const struct entry_loop *loop)
 {
     if (loop->is_done == Py_None)

@@ -1,10 +1,17 @@
-/* Runs a command in the common case, from its bytes to its reply.
+/* Runs one command or query in the common case, from its bytes to its reply.
  *
- * It does the same as Executor.run_command in execution.py, byte for byte, and a test runs both. Python is called for
- * the rare cases, so that each rule has one definition: an actor that may not be created, a quarantined one, a message of
- * another version, a cluster version without transactions, strict mode, and any exception but a plain `Rejected`.
+ * A command takes these steps, beginning at `run`: find the actor, run the guard, decode the message, run the
+ * handler in a transaction, encode the reply, commit, emit the outputs, and answer. The reply is encoded before the
+ * commit, so that a reply which cannot be encoded still rolls the command back.
  *
- * A handler may change any object that it can reach. So this file holds a reference to whatever it uses afterwards.
+ * Invariant: the outputs are the same, byte for byte, as those of `Executor.run_command` in execution.py, and a test
+ * compares the two. So that each rule has one definition, C declines every rare case before it has changed anything,
+ * and `run_slowly` passes the command to Python. Those cases are an actor that may not be created or is quarantined,
+ * a message of another version, a cluster version without transactions, and strict mode. Python also words every
+ * failure other than a plain `Rejected`.
+ *
+ * A handler may change any object that it can reach, so this file holds a reference to whatever it uses after a
+ * handler.
  */
 #include "guards.h"
 #include "reply_slots.h"
@@ -61,10 +68,11 @@ static int answer_with(struct command_loop *self, const struct execution *execut
 
 /* The path in Python */
 
+/* Have Python run the command from its start. If it came inside a system request, Python gets that whole request. */
 static int run_slowly(struct command_loop *self, const struct execution *execution)
 {
     if (execution->is_enclosed)
-        return 1; /* without an answer, Python goes on by itself */
+        return 1; /* Python has called us, and runs the command itself if it gets no answer */
     if (execution->wrapper)
         execution = execution->wrapper;
     const struct command *command = execution->command;
@@ -86,7 +94,8 @@ PyObject *take_raised(void)
     return new_error;
 }
 
-/* The body does not decode. MemoryError and anything that is not an Exception concern the process, not the command. */
+/* Refuse a command whose body does not decode. A MemoryError, or anything that is not an Exception, concerns the
+ * process and not the command, so it stays set. */
 static int end_undecoded(struct command_loop *self, const struct execution *execution)
 {
     if (!PyErr_ExceptionMatches(PyExc_Exception) || PyErr_ExceptionMatches(PyExc_MemoryError))
@@ -97,7 +106,8 @@ static int end_undecoded(struct command_loop *self, const struct execution *exec
     return done;
 }
 
-/* The reason of a `Rejected` that needs neither details, escapes nor truncation; else NULL, without an exception. */
+/* Return a new reference to the reason of a plain `Rejected`, if it needs no details, no escapes and no truncation.
+ * Otherwise return NULL without an exception. */
 static PyObject *plain_reason(const struct command_loop *self, PyObject *error)
 {
     if ((PyObject *)Py_TYPE(error) != self->rejected)
@@ -134,6 +144,7 @@ static int end_raised(struct command_loop *self, const struct execution *executi
 
 /* The path in C */
 
+/* Return whether this command has the same key as the previous one, whose key object and hash can then be reused. */
 static int is_context_key(const struct command_loop *self, const struct execution *execution)
 {
     size_t length;
@@ -141,7 +152,8 @@ static int is_context_key(const struct command_loop *self, const struct executio
     return self->context_key && length == execution->command->key_length && are_equal(bytes, execution->key, length);
 }
 
-/* The key as an object. An actor's own saves an allocation, but among very many actors it would be a cache miss. */
+/* Return the command's key as a new reference to a bytes object. Using the actor's own saves an allocation, but
+ * among very many actors, reading it would cost a cache miss. */
 static PyObject *key_for(const struct target *target, const struct execution *execution, PyObject *instance)
 {
     int may_share = instance && target->route->actors->keeps_key && !is_large(items_of(target->instances));
@@ -149,7 +161,8 @@ static PyObject *key_for(const struct target *target, const struct execution *ex
     return own && PyBytes_CheckExact(own) ? Py_NewRef(own) : bytes_from(execution->key, execution->command->key_length);
 }
 
-/* Find this command's actor, which is NULL if it does not exist, and keep its key for the transaction. */
+/* Find this command's actor, and keep its key in `context_key` for the transaction. `*instance` is NULL if the actor
+ * does not exist. */
 static inline int set_context(struct command_loop *self, const struct target *target, const struct execution *execution,
                               PyObject **instance)
 {
@@ -162,13 +175,14 @@ static inline int set_context(struct command_loop *self, const struct target *ta
         Py_XDECREF(self->context_key);
         if (!(self->context_key = key_for(target, execution, *instance)))
             return 0;
-        if (is_long(&self->table_key.stored)) /* it outlives the entry */
+        /* the key is kept beyond this entry, so it must not point into the entry's bytes */
+        if (is_long(&self->table_key.stored))
             self->table_key.stored.outside.bytes = (uint8_t *)PyBytes_AsString(self->context_key);
     }
     return 1;
 }
 
-/* Whether the actor of the context is quarantined; -1: an exception is set. */
+/* Return whether the actor with `context_key` is quarantined. Returns -1 with an exception. */
 static int is_quarantined(const struct command_loop *self, const struct target *target)
 {
     if (!PyDict_Size(self->quarantined))
@@ -221,6 +235,7 @@ static int emit(struct command_loop *self, const struct execution *execution, ui
     return done;
 }
 
+/* Show the outputs to whoever observes them, such as the console. */
 static int report_outputs(struct command_loop *self)
 {
     static PyObject *name;
@@ -255,7 +270,7 @@ static int commit(struct command_loop *self, const struct execution *execution)
     return PyList_SetSlice(self->outputs, 0, count, NULL) == 0;
 }
 
-/* Apply the outputs of a transaction, which may have buffered them. */
+/* Apply the outputs of a committed transaction. If all of them are in its buffer, no Python object is made for any. */
 static inline int commit_outputs(struct command_loop *self, const struct execution *execution, struct transaction *transaction)
 {
     if (Py_SIZE(self->outputs))
@@ -282,16 +297,17 @@ int apply_outputs(struct command_loop *self, const struct execution *execution)
     return commit_outputs(self, execution, (struct transaction *)self->transaction);
 }
 
-/* An encoded reply. */
+/* A reply that has been encoded. A short one needs no allocation. */
 struct encoded {
-    uint16_t id;
+    uint16_t id; /* the message id of its class; 0 for None */
     const uint8_t *text; /* points into `new_text` or `buffer` */
     size_t length;
-    PyObject *new_text;
+    PyObject *new_text; /* a reference to the bytes from Python's encoder, or NULL */
     uint8_t buffer[CODEC_REPLY_BYTES];
 };
 
-/* Look up the id and codec of this reply's class. Returns 0 with an exception if the class was not declared. */
+/* Look up the id and the codec of this reply's class, and cache them in the target. Fails if the handler has not
+ * declared that class. */
 static int find_reply(struct command_loop *self, struct target *target, PyObject *result)
 {
     PyTypeObject *type = Py_TYPE(result);
@@ -315,7 +331,7 @@ static int find_reply(struct command_loop *self, struct target *target, PyObject
     return 1;
 }
 
-/* Returns 0 with an exception if the reply's class was not declared or it cannot be encoded. */
+/* Encode a handler's reply. Fails if its class was not declared, or if it cannot be encoded. */
 static int encode(struct command_loop *self, struct target *target, PyObject *result, struct encoded *encoded)
 {
     if (!find_reply(self, target, result))
@@ -335,6 +351,8 @@ static int encode(struct command_loop *self, struct target *target, PyObject *re
     return 1;
 }
 
+/* Answer with an encoded reply. Python looks at one that has more than half of the allowed bytes, to warn of it or
+ * to refuse it. */
 static int answer_encoded(struct command_loop *self, const struct execution *execution, const struct encoded *encoded)
 {
     if (encoded->length <= self->reply_bytes_max / 2)
@@ -344,7 +362,8 @@ static int answer_encoded(struct command_loop *self, const struct execution *exe
                                            encoded->text, (Py_ssize_t)encoded->length));
 }
 
-/* The message in the body; NULL: an exception is set. */
+/* Return a new reference to the command's message, or NULL with an exception. msgspec decodes whatever our own codec
+ * declines. */
 static PyObject *decode(const struct execution *execution, const struct target *target)
 {
     if (target->codec) {
@@ -358,8 +377,8 @@ static PyObject *decode(const struct execution *execution, const struct target *
     return new_message;
 }
 
-/* Tell the executor, for a warning, if the message has more than half of the bytes that it may
- * have. */
+/* Let Python warn if the message has more than half of the allowed bytes. The transaction's `message_bytes_max` is
+ * that half. */
 static inline int measure_request(struct command_loop *self, const struct execution *execution)
 {
     if ((Py_ssize_t)execution->body_bytes <= ((struct transaction *)self->transaction)->message_bytes_max)
@@ -393,7 +412,7 @@ static int run_transaction(struct command_loop *self, const struct execution *ex
     encoded.length = 0;
     encoded.new_text = NULL;
     int done = new_result && encode(self, target, new_result, &encoded);
-    /* Before the commit, which copies whatever they share with the state. */
+    /* Release the reply and the message before the commit, which would copy whatever they share with the state. */
     if (new_result)
         release_message_of(target->reply_codec, new_result);
     release_message_of(target->codec, new_message);
@@ -406,8 +425,8 @@ static int run_transaction(struct command_loop *self, const struct execution *ex
     return done;
 }
 
-/* `run_transaction` after the guard's function, if there is one. This is the last step, so Python never runs the function
- * again. */
+/* Run the guard's function, if there is one, and then the command. No step after this may pass the command to
+ * Python, which would run the guard a second time. */
 static inline int run_guarded(struct command_loop *self, const struct execution *execution, struct target *target, PyObject *instance)
 {
     if (target->allow != Py_None) {
@@ -419,7 +438,7 @@ static inline int run_guarded(struct command_loop *self, const struct execution 
     return run_transaction(self, execution, target, instance);
 }
 
-/* Run a command whose actor does not exist. Python has the refusals. */
+/* Run a command whose actor does not exist yet. Any case that may end in a refusal goes to Python. */
 static int run_creation(struct command_loop *self, const struct execution *execution, struct target *target)
 {
     /* Version 6 ran it in Python, where the commit copies the arguments and so drops their undeclared attributes. */
@@ -448,7 +467,7 @@ int run(struct command_loop *self, const struct execution *execution)
         execution->body_bytes > ARGUMENTS_BYTES_MAX || (target->guard && !may_admit(target, execution)))
         return run_slowly(self, execution);
     uint64_t *position = self->position.buf;
-    position[1] = execution->ordinal;
+    position[1] = execution->ordinal; /* the words are the index, the ordinal and the message id */
     position[2] = command->tag;
     begin_timing(self, target, execution, 0);
     PyObject *instance;

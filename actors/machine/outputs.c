@@ -1,6 +1,10 @@
-/* The outputs of the entry that is being applied: padded REPLY and EVENT slots, in order, in one buffer.
+/* Implements `_native.Slots`, the buffer for the outputs of the entry that is being applied.
  *
- * The buffer is reused for the next entry, unless one entry made it so large that it is better freed.
+ * A *slot* is one record of the protocol, padded to a multiple of 8 bytes (protocol/slot_layout.h), and a *run* is
+ * slots that follow each other. The buffer holds the entry's REPLY and EVENT slots as one run, in order, so that
+ * they can be hashed and passed on without another copy.
+ *
+ * It is reused for the next entry, unless one entry has made it larger than KEPT_BYTES.
  */
 #include "objects.h"
 

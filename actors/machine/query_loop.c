@@ -1,18 +1,22 @@
 /* Answers the queries at the start of a run of slots, with one call from Python for all of them.
  *
- * It does the same as QueryGuard.answer_one (runtime/logic/query_guard.py) for each, and a test compares the two. Before a
- * query runs, it is copied to where the supervisor can see it, so that it can be interrupted, or named after a crash.
+ * For each query, it does the same as `QueryGuard.answer_one` (runtime/logic/query_guard.py), and a test compares
+ * the two. It stops at the first query that needs Python, or when it has used up its time or its room for answers.
+ *
+ * A query may hang or crash the process. So before one runs, it is copied to shared memory, and a word there says
+ * that it is running. The supervisor can then interrupt it, or name it after a crash.
  */
 #include "command_loop.h"
 
 #include <time.h>
 
+/* The arguments and the state of one call of `answer_queries`. */
 struct query_loop {
-    Py_buffer run, running, copy;
-    unsigned long long index, querying;
+    Py_buffer run, running, copy; /* the slots; the supervisor's word; the supervisor's copy of the running query */
+    unsigned long long index, querying; /* the log index that the answers name; the value of that word while a query runs */
     Py_ssize_t answers_bytes_max;
-    long long due_ns;
-    size_t at;
+    long long due_ns; /* the monotonic time at which to stop */
+    size_t at; /* the offset of the next slot in `run` */
     struct fifo answers;
 };
 
@@ -23,7 +27,7 @@ static int is_due(const struct query_loop *loop)
     return now.tv_sec * INT64_C(1000000000) + now.tv_nsec >= loop->due_ns;
 }
 
-/* The length of the next slot; 0 if it is not a whole query. */
+/* Return the length of the next slot, or 0 if that is not a whole query. */
 static size_t next_length(const struct query_loop *loop)
 {
     struct command query;
@@ -35,7 +39,8 @@ static size_t next_length(const struct query_loop *loop)
     return query.type == TYPE_QUERY && fits ? query.length : 0;
 }
 
-/* After an exception, `at` and the supervisor's words still name the query that raised it. */
+/* Answer queries until one of the limits is reached. After an exception, `at` and the supervisor's word still name
+ * the query that has raised it. */
 static void answer_all(struct command_loop *self, struct query_loop *loop)
 {
     struct prefetch ahead = {0};

@@ -1,5 +1,15 @@
-/* Nested calls of handlers. Each begins at a savepoint, and is rolled back to it if it fails. So is a query,
- * except where lost_writes.c keeps its changes. */
+/* Runs a handler's nested calls of other handlers.
+ *
+ *     try: Account.at(payer).withdraw(100)
+ *     except Rejected: self.unpaid += 1
+ *
+ * The caller may catch the failure and go on, so the inner call has to be undone alone. Each call therefore begins
+ * with a *savepoint*, which records the lengths of the undo log, the sends and the outputs, and who is running. If
+ * the call fails, all three are cut back to those lengths. A nested query is rolled back even if it succeeds, unless
+ * lost_writes.c finds that its caller needs its changes.
+ *
+ * Invariant: after a failed call, the transaction is as it was before that call.
+ */
 #include "transaction_steps.h"
 
 #include "tracked.h"
@@ -9,7 +19,8 @@ int is_running_actor(const struct transaction *self, const struct actors *actors
     return actors == self->current && PyObject_RichCompareBool(key, *context_slot(self, self->key_at), Py_EQ) == 1;
 }
 
-/* Refuse a call at the limit, and warn of the first one beyond half of it. A full stack only costs the warning. */
+/* Handle a call beyond half of the depth limit: refuse it at the limit, and warn of the first one past the half. If
+ * the warning itself overflows the stack, it is skipped. */
 static int admit_deep_call(struct transaction *self)
 {
     if (self->call_depth >= CALL_DEPTH_MAX) {
@@ -51,8 +62,9 @@ int begin_call(struct transaction *self, struct savepoint *savepoint, struct act
     return 1;
 }
 
-/* Writes to fields are logged by class, so also those to an object that a query has made for its answer. The answer
- * must not be rolled back with them. */
+/* Return what a nested query's caller gets as the answer, and steal the reference to the original. Writes to fields
+ * are logged by class, even in an object that the query has made for its answer. The rollback would undo those too,
+ * so the answer is copied if any field was written. */
 static PyObject *keep_answer(struct transaction *self, const struct savepoint *savepoint, PyObject *new_answer)
 {
     size_t at = savepoint->changes;

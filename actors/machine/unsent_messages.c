@@ -1,7 +1,13 @@
-/* The messages that a handler has built and has not yet handed to its context.
+/* Fails a handler that builds a message and never sends it.
  *
- * `is_admin(name)` and `Account.deposit(5)` look like calls, but only build messages. So a handler or a guard fails if
- * one is left when it returns. A nested call that fails takes its messages with it. The context has the error.
+ *     Account.deposit(5)  # This looks like a call, but only builds a message.
+ *
+ * Such a line would silently do nothing. So each message that is built during a transaction is listed, and is taken
+ * off the list when it is passed to the context. A handler or a guard fails if any is left when it returns. The
+ * context words the error.
+ *
+ * A nested call's messages become its caller's if it succeeds, since it may have returned them. If it fails, they
+ * are forgotten.
  */
 #include "transaction_steps.h"
 

@@ -1,12 +1,17 @@
-/* Runs the app's command within a RunOnce, and its query within a TrackQuery that live_queries.c has left.
+/* Runs the app's command or query that a web server's request *encloses*.
  *
- * Python opens these requests of web servers, and keeps their receipts and their reads (requests/web_requests.py and
- * requests/tracked_queries.py). It calls this file for the guard and the handler, which take the same path as those of any
- * other message. Each function returns None if the message is unusual. Nothing has changed then, and Python runs it.
+ * A web server wraps a command in a RunOnce, and a live query in a TrackQuery. Python opens these requests, and
+ * keeps their receipts and their reads (requests/web_requests.py and requests/tracked_queries.py). For the guard and
+ * the handler, it calls back into this file, so that they take the same fast path as those of any other message. A
+ * TrackQuery gets here only if live_queries.c has declined it.
+ *
+ * Each exported function returns None if the message is unusual. Nothing has changed then, and Python runs the
+ * message itself.
  */
 #include "guards.h"
 
-/* Fill in the message of an execution. 0: its key is too long for any slot. */
+/* Make an execution describe an enclosed message. Returns 0 without an exception if the key is too long for any
+ * slot. */
 static int enclose(struct execution *execution, struct command *message, Py_ssize_t key_bytes, Py_ssize_t body_bytes)
 {
     message->key_length = (uint16_t)key_bytes;
@@ -16,7 +21,8 @@ static int enclose(struct execution *execution, struct command *message, Py_ssiz
     return key_bytes <= UINT16_MAX;
 }
 
-/* Python's own calls since the start of the entry must not count against the handler's. */
+/* Give the handler its full call depth again. The Python frames that lie between the loop and this call must not
+ * count against it. */
 static struct stack_limits renew_stack_allowance(const struct command_loop *self)
 {
     return allow_stack(((struct handler_times *)self->handlers)->calls_max);
@@ -49,6 +55,7 @@ PyObject *run_enclosed(PyObject *object, PyObject *arguments)
 
 typedef PyObject *query_step(struct command_loop *self, struct target *target, const struct execution *execution, PyObject *instance);
 
+/* Find the actor of an enclosed query, and run one step for it: its guard, or its handler. */
 static PyObject *take_step(struct command_loop *self, PyObject *arguments, query_step *step)
 {
     struct execution execution = {0};
@@ -70,6 +77,7 @@ static PyObject *take_step(struct command_loop *self, PyObject *arguments, query
     return new_result;
 }
 
+/* Run a query's guard. Returns True if it admits the caller, or else the refusal. */
 static PyObject *admit(struct command_loop *self, struct target *target, const struct execution *execution, PyObject *instance)
 {
     if (target->allow != Py_None) {
