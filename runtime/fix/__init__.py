@@ -20,10 +20,10 @@ message_times.py counts and times a member's messages, for the metrics
 connection.py    one socket: its flow control, and its commands to the cluster
 process.py       the listener, the client, events and wills
 
-The sessions themselves are actors (actors/fix/), which hold both sequence numbers and the messages
-that may be resent. Each incoming message is one command, which acts only if its number is the next.
-If that command fails, the acceptor sends a second one, which rejects the message. Outgoing messages
-are private events.
+A *member* is a counterparty that logs on. Each has a *session*, an actor in the cluster
+(actors/fix/), which holds both sequence numbers and the messages that may be resent. Each incoming
+message is one command, which acts only if its number is the next. If that command fails, the
+acceptor sends a second one, which rejects the message. Outgoing messages are private events.
 
 For each connection, the acceptor registers a *will*: a command that ends the connection if the
 acceptor stops reporting. A second Logon ends it sooner, if its acceptor no longer answers.

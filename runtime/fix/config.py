@@ -1,4 +1,5 @@
-"""The options and limits of one acceptor. None of them can change a command's reply."""
+"""The options and limits of one acceptor, the process that members connect to with FIX. None of
+them can change a command's reply."""
 
 import re
 from pathlib import Path
@@ -20,7 +21,7 @@ class FixLimits:
 
     connections_max: int = 10_000
     strangers_max: int = 256
-    """The most connections that have not logged on. A new one displaces the oldest."""
+    """The most connections that have not logged on. Beyond this, a new one displaces the oldest."""
     logon_s: float = 10.0
     messages_per_s_max: int = 5_000
     """Above this rate a member is served more slowly. It may send a second's worth at once."""

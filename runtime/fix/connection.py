@@ -1,15 +1,21 @@
-"""One member's socket: it feeds a conversation, and carries its commands to the cluster.
+"""One member's socket: it feeds the bytes to a `Conversation`, and carries the resulting commands
+to the cluster.
+
+A *member* is a counterparty that logs on to this acceptor, and its *session* is the actor in the
+cluster that keeps its sequence numbers. Each message from the member becomes a command for that
+actor. Each message to the member is an event of that actor, which process.py passes to `write`.
 
 One batch of commands is in flight at a time, while the next is being read. A member that sends too
 fast is served more slowly, and one that does not read is disconnected, so neither delays the
-others. While the cluster is slow, batches shrink, since other members wait behind them. Heartbeats
-go through a client of their own. So a member still gets them, and does not hang up, while its
-messages wait in the cluster, for example for a backlog of timers.
+others. While the cluster is slow, batches shrink, since other members wait behind them.
 
-A lone message leaves for the cluster in the callback that read it, and its answer leaves in the
-callback that read the event.
+A heartbeat needs a sequence number too, so the acceptor *prompts* the session to send one. Prompts
+go through a client of their own. So a member still gets heartbeats, and does not hang up, while its
+messages wait in the cluster, for example behind a backlog of timers.
 
-A *member* is a counterparty that logs on to this acceptor.
+To keep latency low, a single message does not wait for another turn of the event loop. Its command
+is sent in the callback that has read the message, and the answer is written in the callback that
+has read the session's event.
 """
 
 from __future__ import annotations
@@ -36,8 +42,9 @@ from .message_times import MessageTimes
 lazy from .process import Acceptor
 
 LINGER_S = 2.0
-"""How long the last events may take, and then how long the member may take to close its side.
-Closing a socket with unread data resets it, which can lose the Logout."""
+"""How long each step of closing may take: waiting for the session's last events, and then for the
+member to close its side. The socket is not simply closed, because that resets it if it has unread
+data, which can lose the Logout."""
 MESSAGE_BYTES = 512
 """The number of bytes that the rate limit counts as one message, even if they are garbage."""
 BATCH_S = 0.5
@@ -59,10 +66,11 @@ class Connection(asyncio.BufferedProtocol):
     address: str = field(default="", init=False)
     task: asyncio.Task[None] = field(init=False)
     _transport: asyncio.Transport = field(init=False)
-    _bucket: Bucket = field(init=False)
-    """Limits what is read."""
-    _turns: Bucket = field(init=False)
-    """Limits what goes to the cluster, since one read may hold hundreds of messages."""
+    _read_limit: Bucket = field(init=False)
+    """The token bucket that limits the rate at which the socket is read."""
+    _send_limit: Bucket = field(init=False)
+    """The token bucket that limits the rate at which messages go to the cluster. The first bucket
+    is not enough, since one read may hold hundreds of messages."""
     _batch_max: int = field(default=FIRST_BATCH, init=False)
     _times: MessageTimes = field(init=False)
     _transcript: Transcript | None = field(default=None, init=False)
@@ -70,16 +78,21 @@ class Connection(asyncio.BufferedProtocol):
     """The same member's connection that is still ending."""
     _credentials: Credentials | None = field(default=None, init=False)
     _rate: int = field(default=0, init=False)
+    """The member's limit, in messages per second."""
     _work: Wakeup = field(factory=Wakeup, init=False)
+    """Wakes the connection's task when there may be something for it to do."""
     _output: list[bytes] = field(factory=list[bytes], init=False)
     _prompts: dict[str, asyncio.Task[None]] = field(
         factory=dict[str, asyncio.Task[None]], init=False
     )
-    """The last Heartbeat and the last TestRequest that were asked for, by MsgType."""
+    """The tasks that last prompted the session for a Heartbeat and for a TestRequest, by
+    MsgType."""
     _opened_s: float = field(factory=time.monotonic, init=False)
     _throttled_until_s: float = field(default=0.0, init=False)
     _backlog_since_s: float | None = field(default=None, init=False)
+    """Since when the member has left too much of its output unread, or None."""
     _is_paused: bool = field(default=False, init=False)
+    """Whether reading from the socket is paused."""
     _has_eof: bool = field(default=False, init=False)
     _is_lost: bool = field(default=False, init=False)
 
@@ -94,7 +107,7 @@ class Connection(asyncio.BufferedProtocol):
         rate = own_rate or self.acceptor.limits.messages_per_s_max
         if rate != self._rate:
             self._rate = rate
-            self._bucket, self._turns = Bucket(rate, rate), Bucket(rate, rate)
+            self._read_limit, self._send_limit = Bucket(rate, rate), Bucket(rate, rate)
 
     def _admit(self, comp_id: str, sub_id: str, password: str) -> Admission:
         self._credentials = Credentials(comp_id, sub_id, password, self._certified_names())
@@ -120,6 +133,8 @@ class Connection(asyncio.BufferedProtocol):
         self.close(reason, log_out=True, at_once=True)
 
     def _certified_names(self) -> list[str] | None:
+        """Return the names in the member's TLS certificate, or None if the acceptor asks for no
+        certificate."""
         if not self.acceptor.config.tls_client_authority:
             return None
         certificate: dict[str, Any] = self._transport.get_extra_info("peercert") or {}
@@ -154,21 +169,26 @@ class Connection(asyncio.BufferedProtocol):
             self._transcript.received(self.conversation.member, data)
         self._resume_task()
         self.acceptor.counters["received"] += count
-        if delay_s := self._bucket.borrow(max(count, nbytes / MESSAGE_BYTES), now_s):
+        if delay_s := self._read_limit.borrow(max(count, nbytes / MESSAGE_BYTES), now_s):
             self.acceptor.counters["throttled"] += 1
             self._throttled_until_s = now_s + delay_s
             asyncio.get_running_loop().call_later(delay_s + 0.002, self._control_flow)
         self._control_flow()
 
     def _resume_task(self) -> None:
+        """Run the connection's task now, so that its commands leave within this callback."""
         client = self.acceptor.client
-        # A TLS transport delivers its last bytes when the task closes it, and not from a callback.
+        # Once the conversation is over, this call may come from the task itself: a TLS transport
+        # delivers its last bytes when the task closes it. A task cannot run within itself, so it is
+        # only woken.
         if client is None or self.conversation.is_over:
             self._work.notify()
         else:
             client.send_at_once(self._work.notify_now)
 
     def _control_flow(self) -> None:
+        """Pause reading while too many messages wait or the member is too fast, and resume it
+        afterwards."""
         is_full = len(self.conversation.waiting) >= self.acceptor.limits.waiting_max
         must_pause = is_full or time.monotonic() < self._throttled_until_s
         if must_pause != self._is_paused and not (self._has_eof or self._transport.is_closing()):
@@ -179,6 +199,7 @@ class Connection(asyncio.BufferedProtocol):
         """Close the connection, but still answer the messages that have arrived."""
         self._has_eof = True
         self.close("It closed the connection")
+        # True keeps the socket open for those answers. A TLS transport cannot be half closed.
         return self._transport.can_write_eof()
 
     def connection_lost(self, exc: Exception | None) -> None:
@@ -208,7 +229,7 @@ class Connection(asyncio.BufferedProtocol):
         """Queue an event's bytes until `flush`."""
         if data := self.conversation.write(event, time_ns, time.monotonic()):
             self._output.append(data)
-        else:
+        else:  # An event without bytes may have ended the conversation, or called for a command.
             self._work.notify()
 
     def flush(self) -> None:
@@ -239,6 +260,7 @@ class Connection(asyncio.BufferedProtocol):
     # The cluster
 
     async def _run(self) -> None:
+        """Serve the connection from its first byte, and then close its socket step by step."""
         conversation = self.conversation
         try:
             await self._until(lambda: conversation.member or conversation.is_over)
@@ -270,6 +292,7 @@ class Connection(asyncio.BufferedProtocol):
                     await self._work.wait()
 
     async def _converse(self) -> None:
+        """Send the member's commands to its session in batches, until the conversation is over."""
         conversation = self.conversation
         try:
             if self._previous is not None:
@@ -278,12 +301,12 @@ class Connection(asyncio.BufferedProtocol):
             client = await self.acceptor.leave_wills(conversation)
             while not conversation.is_over:
                 now_s, may_resend = time.monotonic(), self._backlog_since_s is None
-                allowed = self._turns.available(now_s) if conversation.waiting else 0
+                allowed = self._send_limit.available(now_s) if conversation.waiting else 0
                 room = min(allowed, self._batch_max)
                 if not (batch := conversation.next_batch(may_resend=may_resend, room=room)):
                     await self._work.wait()
                     continue
-                self._turns.borrow(len(conversation.in_flight), now_s)
+                self._send_limit.borrow(len(conversation.in_flight), now_s)
                 if self._is_paused:
                     self._control_flow()
                 was_logged_on = conversation.is_logged_on
@@ -294,17 +317,21 @@ class Connection(asyncio.BufferedProtocol):
                     self._times.end_refused(conversation.in_flight)
                     if conversation.is_closing or not was_logged_on:
                         raise
-                    # A reject would have to be stored, and there is no room for that. Log out
-                    # instead: the member resends what was not taken.
+                    # To reject the messages, the session would have to store the rejects, and there
+                    # is no room for that. Log out instead: the member later resends what was not
+                    # taken.
                     self.close(NO_ROOM, log_out=True, at_once=True)
                 self._batch_max = next_batch_max(len(batch), time.monotonic() - now_s)
                 if conversation.is_logged_on and not was_logged_on:
                     self.acceptor.logged_on(self)
         except (ClientError, Rejected) as error:
-            # The wills end the session's connection, and the member resends what was not taken.
+            # The cluster tells the session that this connection has ended, by running the commands
+            # that `leave_wills` has left with it. The member later resends what was not taken.
             self.drop(f"The cluster did not take its messages: {error}")
 
     def _keep_alive(self, type: str) -> None:
+        """Prompt the session to send a message of this MsgType, unless such a prompt is still under
+        way."""
         previous, client = self._prompts.get(type), self.acceptor.prompter
         if client is not None and (previous is None or previous.done()):
             self._prompts[type] = asyncio.create_task(self._prompt(client, type))
@@ -321,14 +348,18 @@ class Connection(asyncio.BufferedProtocol):
 
 
 async def ask_patiently(client: Client, member: str, batch: list[Any]) -> list[object]:
-    """Send a batch, and return the replies and the errors that are answers.
+    """Send a batch to the member's session, and return the outcome of each command: its reply, or
+    the error with which the cluster has answered it.
 
-    This keeps trying during an overload or a wait for timers. It raises any other ClientError.
+    This keeps trying while the cluster is overloaded or holds requests back for its timers. Any
+    other ClientError is raised.
     """
     outcomes: list[object] = []
     while rest := batch[len(outcomes) :]:
         for outcome in await _ask_once(client, member, rest):
-            # A command that an earlier leader may have taken cannot be recalled from the queue.
+            # While the cluster holds the client back, a command may time out as `Unknown`, because
+            # an earlier leader may have taken it. Sending it anew could run it twice, so keep
+            # waiting for its outcome.
             while isinstance(outcome, Unknown) and client.session.throttle.is_active:
                 outcome = await _resolve(client, outcome)
             if isinstance(outcome, Overloaded):  # None of the later commands has run either.
@@ -356,8 +387,10 @@ async def _resolve(client: Client, unknown: Unknown) -> object:
 
 
 def next_batch_max(count: int, took_s: float) -> int:
-    """How many messages may follow a batch of `count` that took this long."""
+    """Return how many messages the next batch may have, after a batch of `count` that took this
+    long."""
     count_max = max(FIRST_BATCH, BATCH_GROWTH * count)
-    if took_s * count_max <= BATCH_S * count:
+    would_be_in_time = took_s * count_max <= BATCH_S * count  # At the same time for each message.
+    if would_be_in_time:
         return count_max
     return max(1, int(count * BATCH_S / took_s))

@@ -1,14 +1,21 @@
-"""One connection's side of the protocol, without I/O: its logon, its commands and their outcomes.
-
-The driver feeds it bytes, events and the time. It takes a batch of commands with `next_batch`, and
-returns their outcomes to `settle` before it takes another. Nothing here needs to survive: the session
-has the numbers, and the member resends whatever was still held here.
-
-A failed command is rolled back with its sequence number. A second command then uses up that number
-and rejects the message, and the commands that were sent after it are sent again.
+"""One connection's side of the FIX protocol, without I/O: its logon, its commands and their
+outcomes.
 
 A *member* is the counterparty at the other end, and its *session* is the actor in the cluster that
-keeps its sequence numbers.
+keeps its sequence numbers. Each message from the member becomes a *request*, which holds a command
+for the session. The session runs the command only if the message has the next number, and replies
+with the number that it expects afterwards. A message that is ahead of that number is held in `Gaps`
+until the missing ones have been resent. *Our own* commands are those that no message has caused,
+such as the one that asks the session for a heartbeat.
+
+The driver (connection.py) feeds a conversation bytes, events and the time. It takes a batch of
+commands with `next_batch`, and returns their outcomes to `settle` before it takes another. Nothing
+here needs to survive a crash: the session has the numbers, and the member resends whatever was
+still held here.
+
+If a command fails, it is rolled back, and its sequence number remains unused. A second command then
+uses up that number and rejects the message. The commands that followed it in the batch have done
+nothing, since their numbers were not the next, and are sent again.
 """
 
 import re
@@ -44,14 +51,17 @@ BATCH_MAX = 256
 RESEND_REQUESTS_MAX = 3
 """How often one missing number is requested. A member that has still not sent it is logged out."""
 LOGOUT_PATIENCE_S = 3.0
-"""A Logout behind a gap is confirmed once the gap has not shrunk for this long."""
+"""A Logout that has arrived ahead of missing messages waits for them, until the gap has not shrunk
+for this long."""
 LOGON_RETRY_S = 0.15
-"""The pause between the attempts of a Logon that waits for another connection to give way."""
+"""The pause between the attempts of a Logon, while the session waits to find out whether the
+member's earlier connection is still alive."""
 TERSE = {fields((Tag.TEXT, REASON_TEXTS[each])) for each in (Reason.COMP_ID, Reason.SENDING_TIME)}
 """The bodies of the Logouts whose reason only a trusted member is told. Other members get an empty
 body."""
 REFERENCE = re.compile(f"{Tag.REF_SEQ_NUM:d}=([0-9]{{1,19}})")
-"""The start of a BusinessMessageReject that a session has written."""
+"""Matches the start of a BusinessMessageReject that a session has written: the number of the
+rejected message."""
 LOST = "Messages for it were lost on their way here"
 
 
@@ -71,15 +81,18 @@ class Admission(NamedTuple):
     invalid, and a Logout for its CompIDs or its clock has no Text, as QuickFIX's acceptance cases
     expect."""
     microseconds: bool = False
+    """Whether the timestamps in messages to the member have microseconds."""
     rate: int | None = None
+    """The member's own limit in messages per second, or None for the acceptor's."""
 
 
 Admit = Callable[[str, str, str], Admission]
-"""Takes the SenderCompID, the SenderSubID and the password. Raises Refused."""
+"""A function that admits a member, given its SenderCompID, its SenderSubID and its password. It
+raises Refused otherwise."""
 
 
 class Stage(IntEnum):
-    """A connection only moves down this list. It may skip stages."""
+    """The stages of a connection. It only moves down this list, and may skip stages."""
 
     STRANGER = 0
     """The peer has not yet sent a Logon with the right credentials."""
@@ -107,13 +120,14 @@ class Outgoing:
 
     comp_id: str = ""
     address: dict[int, str] = field(factory=dict[int, str])
-    """The SubIDs and LocationIDs of the Logon, reversed."""
+    """The SubIDs and LocationIDs of the Logon, with sender and target exchanged."""
     next_number: int = 0
     """The sequence number of the next outgoing message, or 0 until the first message."""
     next_expected: int = 0
     """The number that the member expects next, as its Logon said."""
     resends: deque[tuple[int, int]] = field(factory=deque[tuple[int, int]])
-    """The ranges that the member lacks."""
+    """The ranges of numbers, each as (first, last), that the member lacks and that must be
+    resent."""
 
 
 @define(eq=False)
@@ -134,10 +148,13 @@ class Conversation:
     has_hung_up: bool = field(default=False, init=False)
     """Whether nothing more will be written."""
     has_spoken: bool = field(default=False, init=False)
+    """Whether the peer has sent any bytes."""
     taken: int = field(default=0, init=False)
     """How many messages have become requests."""
     waiting: deque[Request] = field(factory=deque[Request], init=False)
+    """The member's requests that have yet to go to the session, in the order of their arrival."""
     in_flight: Sequence[Request] = field(default=(), init=False)
+    """The requests of the last batch. It is empty if that batch was one of our own commands."""
     _stage: Stage = field(default=Stage.STRANGER, init=False)
     _admission: Admission = field(default=Admission(""), init=False)
     _parser: Parser = field(init=False)
@@ -151,6 +168,8 @@ class Conversation:
     """The command that ends the connection. It is sent after the waiting commands."""
     _batch_size: int = field(default=BATCH_MAX, init=False)
     _has_failed: bool = field(default=False, init=False)
+    """Whether one of our own commands has failed. A second failure ends the conversation at
+    once."""
     _now_s: float = field(default=0.0, init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -287,7 +306,7 @@ class Conversation:
     # To the cluster
 
     def next_batch(self, *, may_resend: bool = True, room: int = BATCH_MAX) -> list[Command[Any]]:
-        """Return the next commands for the session, or none if there is nothing to do.
+        """Return the next commands for the session, or an empty list if there is nothing to do.
 
         `may_resend` says whether the member has read what was written to it. `room` is how many of
         its waiting messages may go.
@@ -318,14 +337,15 @@ class Conversation:
             return
         if logout.header.number > gaps.expected > 0:
             self._deferred = Deferred(self.waiting.popleft(), self._now_s)
-            # The answer to a request that has just left may still be on its way.
+            # If a ResendRequest has just been sent, its answer may still be on its way, so do not
+            # ask again.
             if self._now_s - gaps.requested_s > LOGOUT_PATIENCE_S:
                 gaps.highest = max(gaps.highest, logout.header.number - 1)
                 if gaps.needs_request():
                     self._request_resend()
 
     def _held(self) -> list[Request]:
-        """The early messages whose turn has come."""
+        """Take the early messages whose turn has come."""
         batch: list[Request] = []
         early, expected = self._gaps.early, self._gaps.expected
         while (request := early.get(expected + len(batch))) and self._fits(batch, request):
@@ -333,6 +353,7 @@ class Conversation:
         return batch
 
     def _undeferred(self) -> list[Request]:
+        """Take the deferred request, if it is due now."""
         if self._deferred is None:
             return []
         request, since_s = self._deferred
@@ -347,6 +368,7 @@ class Conversation:
         return [request] if is_due else []
 
     def _arrived(self, room: int) -> list[Request]:
+        """Take up to `room` waiting requests, and stop where an early message is next in turn."""
         batch: list[Request] = []
         waiting, early = self.waiting, self._gaps.early
         if self._deferred and self._deferred.request.type == LOGON:
@@ -368,7 +390,8 @@ class Conversation:
         )
 
     def settle(self, outcomes: Sequence[object], now_s: float) -> list[Request]:
-        """Take the replies or errors of the last batch. Returns the requests that are done with."""
+        """Take the replies or errors of the last batch. Returns the requests that need no further
+        command."""
         answered: list[Request] = []
         before, self._now_s = self._gaps.expected, now_s
         if not self.in_flight:
@@ -395,7 +418,11 @@ class Conversation:
         return answered
 
     def _settle_request(self, request: Request, expected: int) -> bool:
-        """Handle the session's reply to a request, and return whether the request is finished."""
+        """Handle the session's reply to a request, and return whether the request is finished.
+
+        The reply is the number that the session expects next, ENDED if this connection is not the
+        session's any more, or WAIT if a Logon must be repeated.
+        """
         number = request.header.number
         if expected == ENDED:
             if request.type != LOGOUT:
@@ -415,21 +442,25 @@ class Conversation:
             self.report("rejected_by_member", request.complaint)
         if request.resend is not None and not self.is_closing:
             self._outgoing.resends.append(request.resend)
+        # The message is ahead of its turn. Most messages are held, and sent again later. A Logon or
+        # a ResendRequest has already taken effect.
         if number >= expected and (request.is_ordered or request.logon):
             if request.resend is None and not request.logon:
                 self._gaps.hold(request)
                 return False
             heartbeat = self.translator.session.fix_heartbeat(request.header)
-            # Use up the number that the request has left unused.
+            # A heartbeat takes its place, to use up its number once the gap is filled.
             self._gaps.hold(Request(request.header, HEARTBEAT, heartbeat))
         if request.logon:
             self._heartbeats.interval_s = request.logon.heartbeat_s
             self.heard(self._now_s)
-            if request.logon.next_expected and request.fallback:  # Our Logon names the gap.
+            # Our Logon names the next number that we expect, which serves as a ResendRequest.
+            if request.logon.next_expected and request.fallback:
                 self._gaps.requested(self._now_s)
         return True
 
     def _refuse(self, request: Request, error: object) -> None:
+        """Queue the command that rejects a message whose handler has failed."""
         text = "Internal error"
         if isinstance(error, Rejected):
             text = error.reason
@@ -450,7 +481,7 @@ class Conversation:
             self.waiting.appendleft(refusal)
 
     def settle_own(self, outcome: object) -> None:
-        """Take the reply or the error of a command that no message of the member has caused."""
+        """Take the reply or the error of one of our own commands."""
         if isinstance(outcome, Page):
             if outcome.has_forgotten:
                 self.report("forgotten", "asked for messages that are no longer kept")
@@ -464,7 +495,8 @@ class Conversation:
             self._end()
 
     def _abandon(self, error: object) -> None:
-        """End the connection, because one of the session's own commands has failed."""
+        """End the connection, because a command has failed that is not one of the app's
+        handlers."""
         self.report("failed", f"is disconnected, because a command of its session failed: {error}")
         self.close("A command of the session failed", at_once=True)
         self._urgent.clear()
@@ -485,6 +517,7 @@ class Conversation:
         self.close(f"{missing} after {RESEND_REQUESTS_MAX} ResendRequests", log_out=True)
 
     def _prompt(self, type: str) -> None:
+        """Ask the session to send an administrative message of this MsgType."""
         self._urge(self.translator.session.fix_prompt(self.id, type))
 
     def _urge(self, command: Command[int]) -> None:
@@ -502,10 +535,12 @@ class Conversation:
             self._end()
             return b""
         type, number, body, outgoing = event.type, event.number, event.body, self._outgoing
+        # Another connection wants to log on, and the session asks whether this one is alive.
         if number == CHALLENGE:
             if not (self.is_closing or self._heartbeats.is_testing):
                 self._urge(self.translator.session.fix_alive(self.id))
             return b""
+        # A new message, unlike a resent one, must have the next number.
         if event.first_sent_ns is None:
             if type == LOGON:
                 if 0 < outgoing.next_expected < number:
@@ -539,8 +574,12 @@ class Conversation:
             self.in_flight[at].outcome = "rejected"
 
     def events_lost(self) -> None:
-        """Handle the loss of events that the acceptor has missed. If that leaves any doubt, ask for
-        a heartbeat, whose sequence number shows whether any of them were for this connection."""
+        """Handle the news that the acceptor has missed some events, which may have been messages
+        for this member.
+
+        If that could go unnoticed, close the connection. Otherwise ask for a heartbeat: `write`
+        sees from its sequence number whether any message is missing.
+        """
         if self.member and (self._outgoing.resends or not self._outgoing.next_number):
             self.close(LOST, at_once=True)
         elif self.is_logged_on:
@@ -549,7 +588,7 @@ class Conversation:
     # Time
 
     def tick(self, now_s: float) -> None:
-        """Call this several times a second."""
+        """Check the deadlines for gaps and heartbeats. Call this several times a second."""
         self._now_s = now_s
         if not self.is_logged_on or self.is_closing:
             return

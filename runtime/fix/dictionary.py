@@ -49,7 +49,7 @@ CHECKS: dict[str, Callable[[str], object]] = {
 
 @define(eq=False)
 class Part:
-    """A message, or the entry of a group."""
+    """The tags that a message may have, or one entry of a repeating group."""
 
     tags: dict[int, Part | None] = field(factory=dict[int, "Part | None"])
     """The permitted tags, in order. A group's count tag maps to the Part for the group's
@@ -119,7 +119,9 @@ class Dictionary:
         self._check(self.messages[type], fields, 0, None)
 
     def _check(self, part: Part, fields: Fields, at: int, delimiter: int | None) -> int:
-        """Check a message, or one entry of a group. Returns where it ends."""
+        """Check a message, or one entry of a group, from the field `at` on, and return the index at
+        which it ends. `delimiter` is the tag with which each entry of the group begins, or None for
+        a message."""
         seen: set[int] = set()
         while at < len(fields):
             tag, text = fields[at]
@@ -151,5 +153,10 @@ class Dictionary:
         if kind in CHECKS and not CHECKS[kind](text):
             raise Invalid(Reason.FORMAT, tag)
         chosen = text.split(" ") if kind.startswith("MULTIPLE") else [text]
-        if tag != 35 and tag in self._choices and not self._choices[tag].issuperset(chosen):
+        is_message_type = tag == 35  # The list of messages decides which types are valid.
+        if (
+            not is_message_type
+            and tag in self._choices
+            and not self._choices[tag].issuperset(chosen)
+        ):
             raise Invalid(Reason.OUT_OF_RANGE, tag)

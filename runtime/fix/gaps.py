@@ -1,5 +1,10 @@
-"""The gaps in a member's sequence: it holds the messages that came early, and says when to ask for the
-missing ones. One request is outstanding at a time, and covers everything from the first gap on."""
+"""Tracks the gaps in the sequence numbers that a member, the counterparty of a connection, has
+sent.
+
+If the messages 5 and 6 arrive while 3 is expected, they are held here, and the member gets a
+ResendRequest from 3 on. One such request is outstanding at a time, and it covers everything from
+the first gap on.
+"""
 
 from attrs import define, field
 
@@ -17,8 +22,9 @@ class Gaps:
     """The gaps in one connection's sequence numbers, until the numbering is reset."""
 
     expected: int = 0
-    """The session's next number; 0 until the logon is accepted."""
+    """The number that the member's session expects next. It is 0 until the logon is accepted."""
     early: dict[int, Request] = field(factory=dict[int, Request])
+    """The messages that have arrived ahead of their turn, by number."""
     highest: int = 0
     """The highest number that the member is known to have sent."""
     advanced_s: float = 0.0
@@ -27,6 +33,7 @@ class Gaps:
     attempts: int = 0
     """How often the same number has been requested."""
     _requested_from: int = 0
+    """The first number that the last request asked for."""
     _covered: int = 0
     """The highest number that the last request is known to cover."""
 

@@ -1,4 +1,5 @@
-"""Who may log on: a TOML file with a table for each CompID, reloaded when it changes.
+"""The list of members, the counterparties that may log on: a TOML file with a table for each
+CompID, which is reloaded when it changes.
 
     [BANK]
     password = "..."
@@ -118,6 +119,7 @@ def _member(path: Path, comp_id: str, table: object) -> Member:
     if not isinstance(table, dict) or not is_comp_id(comp_id):
         raise OperatorError(f"{path}: {comp_id!r} is not a member's table, such as [BANK].")
     settings = cast(dict[str, Any], table)
+    # The first name makes the password required, unless there is a certificate.
     for name in ("certificate" if settings.get("certificate") else "password", *settings):
         if name not in KINDS:
             raise OperatorError(

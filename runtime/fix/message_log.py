@@ -24,6 +24,8 @@ from ..errors import OperatorError
 FILE_BYTES = 64 << 20
 WAITING_BYTES_MAX = 32 << 20
 WRITE_S, EXPIRE_S, STOP_S = 0.1, 600.0, 2.0
+"""The intervals at which lines are written and old files deleted, and how long `stop` waits for the
+disk."""
 LINE_BYTES = 64 << 10
 """Bytes without a trailer are logged once there are this many, or when the connection ends."""
 STRANGER_BYTES = 4 << 10
@@ -31,9 +33,13 @@ STRANGER_BYTES = 4 << 10
 NAME = re.compile(r"fix-\d{8}T\d{6}\.\d{6}-\d+\.log")
 
 TRAILER = re.compile(rb"\x0110=[^\x01]{0,3}\x01")
+"""Matches the CheckSum field, with which a message ends."""
 PASSWORD = re.compile(rb"(?<![0-9])(554|925)=[^\x01]*")
+"""Matches the fields Password and NewPassword."""
 CUT_PASSWORD = re.compile(rb"(?<![0-9])(554|925)=[^\x01]*\Z")
+"""Matches such a field at the end of the bytes, whose rest has yet to arrive."""
 HAS_CREDENTIALS = re.compile(rb"\x0135=(A|BE)\x01")
+"""Matches the MsgType of a Logon or a UserRequest."""
 RAW_DATA = re.compile(rb"\x01(?:95=([0-9]{1,6})\x01)?96=")
 """Matches the RawData field, which holds a password or its equivalent in a Logon or a
 UserRequest."""
@@ -41,7 +47,7 @@ MASK = b"***"
 
 
 def masked(message: bytes) -> bytes:
-    """A message, or any bytes, without passwords."""
+    """Return a message, or any other bytes, with its passwords masked."""
     if (raw := RAW_DATA.search(message)) and HAS_CREDENTIALS.search(message):
         end = message.find(b"\x01", raw.end() + int(raw[1] or 0))
         message = message[: raw.end()] + MASK + (message[end:] if end >= 0 else b"")
@@ -67,7 +73,9 @@ class Transcript:
             messages.append(masked(data[start : trailer.end()]))
             start = trailer.end()
         self._unread = rest = data[start:]
-        if len(rest) >= LINE_BYTES:  # The next line must recognize the remainder of a password.
+        # Log the bytes without waiting for a trailer. Keep the tag of a password that is cut off,
+        # or the last three bytes, which may be such a tag, so that the next line masks the rest.
+        if len(rest) >= LINE_BYTES:
             cut = CUT_PASSWORD.search(rest)
             self._unread = cut[1] + b"=" if cut else rest[-3:]
             messages.append(masked(rest if cut else rest[:-3]))
@@ -134,7 +142,7 @@ class MessageLog:
             self._waiting_bytes += sum(map(len, lines))
 
     def take_news(self) -> list[tuple[str, str]]:
-        """The level and the sentence of each thing that the operator has yet to hear."""
+        """Return the level and the sentence of each report that the operator has yet to get."""
         return [self._news.popleft() for _ in range(len(self._news))]
 
     def _lose(self, count: int, why: str) -> None:

@@ -2,6 +2,8 @@
 
 Whatever a command sends to its own member is written before its reply is taken, so that time
 includes the answer. A message that came early also includes its wait for the missing ones.
+
+A *member* is the counterparty of the connection.
 """
 
 from collections.abc import Iterable, Sequence

@@ -1,9 +1,15 @@
-"""The acceptor's process: one event loop, its port, and the client that all connections share.
+"""The process of `leftfold fix`, the *acceptor*: one event loop, its port, and the cluster's client
+that all connections share.
 
-The client follows the leader, so a failover only delays the members' messages. One subscription
-brings the events of all sessions, and each goes to the connection that it names. Every connection
-leaves *wills*: commands that the cluster runs if this process stops reporting the connection, and
-that end it in its session.
+A *member* is a counterparty that logs on, and its *session* is the actor in the cluster that keeps
+its sequence numbers. The client follows the leader, so a failover only delays the members'
+messages. One subscription brings the events of all sessions, and each event goes to the connection
+that it names.
+
+If this process dies, the sessions must learn that their connections have ended. So every connection
+leaves *wills* with the cluster: commands that end it in its session. The acceptor regularly reports
+which connections are still present, and the cluster runs the wills of those that are no longer
+reported.
 """
 
 import asyncio
@@ -51,13 +57,14 @@ from .message_log import MessageLog
 from .requests import Translator, session_class
 
 Report = Callable[..., None]
-"""Takes the name of an event, a sentence for the operator, and any fields."""
+"""A function that takes the name of an event, a sentence for the operator, and any further
+fields."""
 
 TICK_S, RELOAD_S = 0.1, 1.0
 READ_BYTES = 32 << 10
 """The most bytes that are read from one member in one turn of the event loop."""
 ID_BITS = 53
-"""The size of a connection's id, which a JSON number must hold exactly."""
+"""The size of a connection's random id. A JSON number holds no more bits exactly."""
 OWNERS_PER_REPORT = 4_096
 
 
@@ -194,8 +201,9 @@ class Acceptor:
                 inherit_addresses(client, last)
                 async with client:
                     cluster, last = client.cluster_id, client
-                    # In one session with the members' messages, the reports would wait behind
-                    # them during an overload, and the wills would hang up on everybody.
+                    # The reports of presence have a client of their own. Otherwise they would wait
+                    # behind the members' messages during an overload, and the wills would
+                    # disconnect everybody.
                     reporter = Client.connect(self.config.connect, cluster=cluster, **options)
                     prompter = Client.connect(self.config.connect, cluster=cluster, **options)
                     inherit_addresses(reporter, client)
@@ -214,6 +222,8 @@ class Acceptor:
     async def _serve_with(
         self, client: EagerClient, reporter: Client, prompter: Client, outage: Outage
     ) -> None:
+        """Let the connections use these clients, and deliver the sessions' events, until the client
+        fails."""
         names = [message_names(type(will))[0] for will in self._wills(1)]
         ids, position = await client.query_with_position(NO_KEY, ReadIds(names))
         if not ids.assigned.keys() >= {*names}:
@@ -261,10 +271,12 @@ class Acceptor:
             self._report("notice", f"{sentence}.", member=member)
 
     async def _report_presence(self, client: Client) -> None:
+        """Tell the cluster which connections still exist, so that it does not run their wills."""
         owners = [_owner(connection.id) for connection in self.by_member.values()]
         starts = range(0, len(owners), OWNERS_PER_REPORT)
         parts = (b"".join(owners[at : at + OWNERS_PER_REPORT]) for at in starts)
-        with contextlib.suppress(ClientError):  # The wills then hang up on the members.
+        # If the reports keep failing, the wills disconnect the members.
+        with contextlib.suppress(ClientError):
             await client.ask_many([(NO_KEY, KeepPresent(part, self._grace_ns)) for part in parts])
 
     # Running
@@ -352,4 +364,5 @@ async def _ask_all(client: Client, wills: list[SetWill]) -> None:
 
 
 def _owner(id: int) -> bytes:
+    """Return the name under which the cluster keeps the wills of the connection with this id."""
     return id.to_bytes(OWNER_BYTES)

@@ -1,8 +1,9 @@
-"""Turns a member's messages into commands of its session, and invalid ones into Rejects.
+"""Turns a member's messages into commands of its session, and invalid messages into Rejects.
 
-It checks all that needs no replicated state: the header, the dictionary if there is one, and the
-app's classes. A command carries only fields that the session or a class declares, so a password
-cannot reach the log.
+A *member* is a counterparty that logs on, and its *session* is the actor in the cluster that keeps
+its sequence numbers. This module checks all that needs no replicated state: the header, the
+dictionary if there is one, and the app's classes. A command carries only fields that the session or
+a class declares, so a password cannot reach the log.
 """
 
 from __future__ import annotations
@@ -47,10 +48,13 @@ REVERSE_ADDRESS = {
     Tag.TARGET_LOCATION_ID: Tag.SENDER_LOCATION_ID,
 }
 REVERSE_ROUTE = REVERSE_ADDRESS | {115: 128, 116: 129, 144: 145, 128: 115, 129: 116, 145: 144}
-"""A Reject goes back through the third parties that the message came through."""
+"""Maps the tags that address a message to those that address its Reject. That includes the
+OnBehalfOf and DeliverTo tags, since a Reject goes back through the third parties that the message
+came through."""
 ID_MAX = 64
 GROUP_TAGS = frozenset((372, 385, 628, 629, 630))
-"""The only tags that an administrative message may repeat, apart from a member's own."""
+"""The tags of the standard repeating groups. They are the only ones that an administrative message
+may repeat, apart from user-defined tags."""
 FIRST_USER_TAG = 5_000
 is_defined_type = re.compile(r"[0-9A-HJ-NP-TV-Za-z]|A[A-Z]|B[A-H]|U[0-9A-Za-z]*").fullmatch
 _read_integer, _read_flag = partial(read_value, int), partial(read_value, bool)
@@ -78,9 +82,11 @@ class Request:
     """Whether the request must wait for its turn in the sequence. Otherwise it acts at once, and
     may leave its number unused."""
     fallback: Command[int] | None = None
-    """What is sent instead while the cluster runs a build of release 0.2, which lacks the command."""
+    """The command that is sent instead if the cluster does not know `command`, because it runs a
+    build of leftfold 0.2."""
     logon: Logon | None = None
     resend: tuple[int, int] | None = None
+    """The first and the last number that a ResendRequest asks for. A last number of 0 means all."""
     complaint: str = ""
     """A warning for the operator about this message, if any."""
     read_s: float | None = None
@@ -193,7 +199,7 @@ class Translator:
         return request
 
     def invalid_logon(self, header: Header, reason: str) -> Request:
-        """The request that tells a member why it cannot log on."""
+        """Return the request that tells a member why it cannot log on."""
         fallback = self.session.fix_disconnect(header.connection, reason)
         refusal = self.session.fix_refuse_logon(header, reason)
         return Request(
@@ -201,13 +207,13 @@ class Translator:
         )
 
     def reject(self, values: dict[int, str], header: Header, invalid: Invalid) -> Request:
-        """The request that answers an invalid message."""
+        """Return the request that rejects an invalid message."""
         route, type = reversed_ids(values, REVERSE_ROUTE), values[Tag.MSG_TYPE][:8]
         command = self.session.fix_reject(header, type, int(invalid.reason), invalid.tag, route)
         return Request(header, type, command, is_ordered=type != SEQUENCE_RESET, outcome="rejected")
 
     def refusal(self, request: Request, text: str) -> Request:
-        """The request that answers a message whose handler has failed."""
+        """Return the request that rejects a message whose handler has failed."""
         handled: Any = request.command
         reference = self.handlers[request.type][0].reference(handled.message)[:200]
         command = self.session.fix_refuse(request.header, request.type, reference, OTHER, text)
@@ -215,7 +221,8 @@ class Translator:
 
 
 def reversed_ids(values: dict[int, str], tags: dict[int, int]) -> dict[int, str]:
-    """The header fields that address an answer to a message."""
+    """Return the header fields that address an answer to a message. `tags` maps each tag of the
+    message to that of the answer."""
     return {back: values[tag][:ID_MAX] for tag, back in tags.items() if values.get(tag)}
 
 
@@ -244,6 +251,7 @@ def _read_time_s(text: str) -> float:
 
 
 def _first_sent_s(type: str, values: dict[int, str], time_s: float) -> float:
+    """Check a message's sending times, and return when it was first sent. Raises Invalid."""
     sent_s = _value(values, Tag.SENDING_TIME, _read_time_s)
     if abs(sent_s - time_s) > CLOCK_SKEW_MAX_S:
         raise Invalid(Reason.SENDING_TIME)

@@ -151,18 +151,21 @@ class FixMember:
         if (
             session := session_class(self._fold.app)
         ) is not connection.conversation.translator.session:
-            connection.conversation.translator = Translator(session, VENUE)  # After an upgrade.
+            # The app has been upgraded.
+            connection.conversation.translator = Translator(session, VENUE)
         data_tags = dict(connection.conversation.translator.data_tags)
         for layout in self._layouts.values():
             data_tags |= layout.data_tags()
         frames = list(filter(None, Parser(data_tags).feed(connection.exchange(data))))
         messages = [Received(each.fields[0][1], each.fields) for each in frames]
         is_in_turn = [self._take(message) for message in messages]
+        # Answer each ResendRequest (2) with a SequenceReset (4) that fills the gap.
         for request in (message for message in messages if message.type == "2"):
             fill, time_ns = f"36={self._next_out}{SOH}123=Y{SOH}", self._fold.time_ns
             self._exchange(
                 frame("4", int(request[7]), self._comp_id, VENUE, time_ns, fill, time_ns)
             )
+        # Send a ResendRequest for all that is missing.
         if not all(is_in_turn):
             self._send("2", f"7={self._next_in}{SOH}16=0{SOH}")
         for message in messages:
@@ -171,13 +174,19 @@ class FixMember:
             raise connection.failures.pop(0)
 
     def _answer(self, message: Received, conversation: Conversation) -> None:
+        """Answer a TestRequest (1) with a Heartbeat (0), and a Logout (5) with a Logout."""
         if message.type == "1" and conversation.is_logged_on:
             self._send("0", f"112={message[112]}{SOH}")
         elif message.type == "5" and conversation.is_logged_on:
             self._send("5", "")
 
     def _take(self, message: Received) -> bool:
-        """Take in a message, and return False if an earlier message is still missing."""
+        """Take in a message, and return False if an earlier message is still missing.
+
+        Tag 34 is the message's number, and tag 36 the next number after a SequenceReset (4). A
+        Logout (5) is taken even out of turn. Administrative messages other than Rejects and Logouts
+        do not reach the inbox.
+        """
         number, layout = int(message[34]), self._layouts.get(message.type)
         if number != self._next_in and message.type != "5":
             return number < self._next_in

@@ -1,9 +1,9 @@
 """FIX on the wire: splits a stream of bytes into the fields of messages, and frames outgoing ones.
 
 Any bytes are safe to feed, and the result does not depend on how they are split into reads. As the
-specification asks, a garbled message is skipped: its sender notices the gap and resends it. A
-message whose length and checksum are right would come back the same, so its malformed field is
-reported instead.
+specification asks, a garbled message is skipped: its sender notices the gap and resends it. But a
+message whose length and checksum are right would be resent with the same malformed field, so that
+field is reported instead.
 
 splitting.c, reading.c and framing.c do the work.
 """
@@ -58,19 +58,21 @@ class Parser:
     _unread: bytes = field(default=b"", init=False)
 
     def feed(self, data: bytes) -> list[Frame | None]:
-        """The messages that are now complete, with None for each garbled one."""
+        """Return the messages that these bytes complete, with None for each garbled one."""
         data = self._unread + data
         frames, self._unread = split_fix(data, self.data_tags, BODY_BYTES_MAX, Frame, _invalid)
         return frames
 
 
 def check_order(fields: Fields) -> None:
-    """Raises Invalid unless each field has a positive tag and a value, and the header comes first."""
+    """Raise Invalid unless each field has a positive tag and a value, and the header comes
+    first."""
     check_fix_order(fields, HEADER_TAGS, _invalid)
 
 
 def read_message(layout: Layout, fields: Fields) -> Any:
-    """The message that these fields hold. Raises Invalid, or whatever its class does."""
+    """Build the message that these fields hold. Raises Invalid, or whatever the message's class
+    raises."""
     return read_fix_message(layout, fields, _invalid)
 
 

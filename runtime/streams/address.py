@@ -1,9 +1,10 @@
-"""The URL of a stream's server: what goes to its library, and what may be shown. No I/O.
+"""Parses the URL of a stream's server into what is passed to its library, and what may be shown. No
+I/O.
 
 Credentials may come before the host or in the query, and people write them without
-percent-encoding. Libraries disagree about such URLs, and quote what they take for the host in their
-errors. So a URL is parsed once, here, and passed on encoded. An ambiguous one is rejected, and no
-error quotes it.
+percent-encoding. Libraries disagree about such URLs, and their errors quote whatever they take for
+the host, which may be part of a password. So a URL is parsed once, here, and passed on encoded. An
+ambiguous URL is rejected, and no error quotes it.
 """
 
 import os
@@ -39,7 +40,8 @@ class Url(NamedTuple):
         return self.hosts + self.path.rstrip("/")
 
     def parameter(self, name: str) -> str | None:
-        """The decoded value of a parameter in the query. A `+` stands for itself."""
+        """Return the decoded value of a parameter in the query. A `+` stands for itself, and not
+        for a space."""
         found = re.search(rf"(?:^|&){name}=([^&]*)", self.query)
         return found and unquote(found[1], errors="surrogateescape")
 
@@ -77,7 +79,8 @@ def parse_url(text: str) -> Url:
 
 
 def _is_cut_password(location: re.Match[str]) -> bool:
-    """Whether `ann:12?a=b@host` is being read as host ann, port 12 and a query."""
+    """Whether this match has mistaken a password for a port and a query. For example,
+    `ann:12?a=b@host` is the user ann with a password, and not the host ann with the port 12."""
     parameters = (part.partition("=") for part in (location["query"] or "").split("&"))
     return not location["path"] and any(
         "@" in value and name not in LOGIN_PARAMETERS for name, _, value in parameters
@@ -100,8 +103,8 @@ def refuse_password(argument: str) -> None:
 
 
 def with_environment(address: str) -> str:
-    """Replace each $NAME. A user, a password or a parameter may hold any characters, so these are
-    percent-encoded."""
+    """Replace each $NAME by the value of that environment variable. A value is percent-encoded if
+    it is a user, a password or a parameter, since those may hold any characters."""
 
     def value(match: re.Match[str]) -> str:
         name, before = match[1] or match[2], address[: match.start()]

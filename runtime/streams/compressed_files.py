@@ -17,7 +17,8 @@ OPENERS: dict[bytes, Callable[..., Any]] = {
 
 
 def decompressed(file: BinaryIO) -> BinaryIO:
-    """The content of a file that is open at its start. The caller still has to close that file."""
+    """Return a reader of the content of a file that is open at its start. The caller still has to
+    close that file."""
     reader = open(file.fileno(), "rb", closefd=False)  # noqa: SIM115
     start = reader.peek()
     for magic, opener in OPENERS.items():

@@ -1,9 +1,10 @@
-"""The file in which importers store dead letters: messages that were consumed but not applied.
+"""The file in which importers store *dead letters*: messages that were consumed but not applied.
 
-Each line is a JSON object with the message, its position and the reason. The cluster numbers a
-source's dead letters, and tracks how many are stored and how many were retried; the file is
-append-only. After a crash or a restore, numbers are written again, and the later lines take
-precedence. Several sources, clusters and processes may share a file. Reading uses constant memory.
+Each line is a JSON object with the message, its position and the reason. The cluster numbers the
+dead letters of a source, and tracks how many are stored and how many were retried. The file is only
+ever appended to. After a crash or a restore, some numbers are therefore written again, and the
+later lines take precedence. Several sources, clusters and processes may share a file. Reading uses
+constant memory.
 """
 
 import asyncio
@@ -32,7 +33,8 @@ class Letter(msgspec.Struct, omit_defaults=True):
 
     source: str
     series: int
-    """Distinguishes imports of the same name (actors/machine_state/streams.py)."""
+    """A number that distinguishes separate imports under the same name
+    (actors/machine_state/streams.py)."""
     number: int
     position: str
     reason: str
@@ -97,9 +99,10 @@ class DeadLetterFile:
                 sync_directory(self.path.absolute().parent)
 
     def letters(self, source: str, series: int, after: int, up_to: int) -> Iterator[Letter]:
-        """The stored letters with numbers after `after` and up to `up_to`, in order."""
-        # A *run* is a stretch of lines with rising numbers. For each run, this is the number from
-        # which a later run replaces it.
+        """Yield the stored letters with numbers after `after` and up to `up_to`, in order."""
+        # A *run* is a stretch of lines with rising numbers, and replaces earlier lines from its
+        # first number on. In 1 2 3 2 3 4, only the 1 of the first run counts. The first pass finds,
+        # for each run, the number from which a later run replaces it.
         ends: list[float] = []
         previous = inf
         for letter in self._lines(source, series):

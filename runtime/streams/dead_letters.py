@@ -1,11 +1,14 @@
 """Moves dead letters from the cluster into their file, and retries them.
 
-The cluster remembers the position and reason of a source's last DEAD_LETTERS_MAX dead letters, and
-accepts no further message while that many are unstored (actors/machine/requests/imports.py). So
-none is lost, no matter when an importer dies. The cluster also counts each retry in the same step
-that runs it. So a dead letter is retried once, and if it fails again it becomes a new one.
+A *dead letter* is a message that an importer has consumed from its source, but that could not be
+applied. The cluster remembers only the position and the reason of a source's last DEAD_LETTERS_MAX
+dead letters. The importer *stores* each in a file, together with the message itself. The cluster
+accepts no further message while that many are unstored (actors/machine/requests/imports.py), so
+none is lost, no matter when an importer dies.
 
-A *dead letter* is a message that an importer has consumed, but that could not be applied.
+The cluster counts each retry in the same step that runs it. So a dead letter is retried only once.
+If it fails again, it becomes a new dead letter, whose position is RETRY_MARK followed by the old
+one's number.
 """
 
 from collections.abc import Iterator, Mapping
@@ -35,14 +38,16 @@ LOST = "the source had lost this message before it could be stored"
 
 
 def unstored(state: SourceState) -> list[tuple[int, DeadLetter]]:
-    """The dead letters that only the cluster knows, with their numbers."""
+    """Return the dead letters that only the cluster knows, with their numbers."""
     letters, tracking = state.source.dead_letters, state.tracking
     numbered = enumerate(letters, state.source.set_aside - len(letters) + 1)
     return [pair for pair in numbered if tracking is not None and pair[0] > tracking.stored]
 
 
 def next_window(sent: int, failed: int) -> int:
-    """How many messages to send next, so that the cluster is unlikely to refuse the last of them."""
+    """Return how many messages to send next, given that `failed` of the last `sent` became dead
+    letters. At that rate, the window yields about half as many dead letters as would make the
+    cluster refuse the rest."""
     return max(DEAD_LETTERS_MAX, min(WINDOW_MAX, sent * DEAD_LETTERS_MAX // (1 + 2 * failed)))
 
 
@@ -78,7 +83,7 @@ async def store(
         for number, dead in pending:
             if (earlier := retried.get(_retried_number(dead))) is not None:
                 position, message = earlier.position, earlier.message
-            # A retried letter may be in another file.
+            # If the retried letter is in another file, this one is stored without its message.
             elif dead.position in messages or _retried_number(dead):
                 position, message = dead.position, messages.get(dead.position)
             else:
@@ -96,12 +101,14 @@ async def store(
 
 
 def _retried_number(letter: DeadLetter) -> int:
-    """The number of the dead letter whose retry has failed; 0 if this one came from the source."""
+    """Return the number of the dead letter whose retry has led to this one, or 0 if this one came
+    from the source."""
     return int(letter.position[1:]) if letter.position.startswith(RETRY_MARK) else 0
 
 
 async def check_app(cluster: ServiceClient, read: MessageReader, name: str) -> None:
-    """Check the app: if its classes differ from the cluster's, good messages would fail."""
+    """Raise OperatorError if the app's classes here differ from the cluster's, since good messages
+    would then fail."""
     checksum = crc32(read.app.written.schema_json())
     if (await cluster.query(ReadSource(name))).schema_checksum != checksum:
         raise OperatorError(
@@ -111,14 +118,14 @@ async def check_app(cluster: ServiceClient, read: MessageReader, name: str) -> N
 
 
 def waiting(file: DeadLetterFile, name: str, state: SourceState) -> Iterator[Letter]:
-    """The source's dead letters in this file that were neither retried nor discarded."""
+    """Yield the source's dead letters in this file that were neither retried nor discarded."""
     if (tracking := state.tracking) is not None:
         yield from file.letters(name, tracking.series, tracking.retried, tracking.stored)
 
 
 @define(eq=False)
 class Retrier:
-    """Retries the dead letters that a source has at the start, in order."""
+    """Retries, in order, the dead letters that a source has when the retry begins."""
 
     cluster: ServiceClient
     file: DeadLetterFile
@@ -151,7 +158,8 @@ class Retrier:
             failed = sum(_retried_number(dead) > done for dead in state.source.dead_letters)
             retried = sum(reply.changed for reply in replies)
             self.retried, self.failed = self.retried + retried, self.failed + failed
-            # Unlike an importer's batches, these are not limited in bytes.
+            # The window is capped because, unlike an importer's batches, these are not limited in
+            # bytes.
             window = min(BATCH_MAX, next_window(retried, failed))
             done = state.tracking.retried
             batch = [letter for letter in batch if letter.number > done]
@@ -163,7 +171,8 @@ class Retrier:
         bytes_max = self.cluster.message_bytes_max
         content = Content(unreadable=LOST) if message is None else self.read(message, bytes_max)
         position = letter.position
-        # The letter's position in the stream is in another file.
+        # The letter's position in the stream is unknown, since the first letter for this message is
+        # in another file.
         if position.startswith(RETRY_MARK):
             position = ""
         checksum = crc32(message or b"")

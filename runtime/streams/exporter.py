@@ -1,15 +1,20 @@
 """Writes a cluster's events to a *sink*, such as a stream, a table or a file, exactly once and in
 order.
 
-On each connection the sink is asked where it ends, and each write names the end that it expects. So
-exporter, sink and leader may die at any time, and two exporters never write the same event. The
-export's *hold* is a position in the cluster, after which the cluster retains all events. It only
-follows the sink, which is the source of truth. Only a file whose events have all been rotated away
-is taken to end where the hold says.
+The sink itself records the progress: on each connection it is asked where it *ends*, which is the
+position of its last event. Each write names the end that it expects, and fails if the sink has
+another. So exporter, sink and leader may die at any time, and two exporters never write the same
+event.
 
-If events are missing, even at the first start, or a table or a file has been emptied, or the sink
-ends with an event that this cluster never emitted, the exporter exits with the reason, and an operator
-decides where to resume.
+A cluster keeps events only for a while. The position up to which it has discarded them is its
+*floor*. An export's *hold* is a position after which the cluster retains all events, and the
+exporter moves it forward as the sink fills. The hold only follows the sink, which is the source of
+truth. The one exception is a file whose events have all been rotated away: it is taken to end where
+the hold says.
+
+The exporter exits with the reason, and an operator decides where to resume, in three cases: events
+are missing, even at the first start; a table or a file has been emptied; or the sink ends with an
+event that this cluster never emitted.
 """
 
 import asyncio
@@ -52,11 +57,12 @@ from .stream import (
 T = TypeVar("T")
 
 RENEW_S = 1.0
-"""How often the hold is moved, and an idle sink is asked whether it still has its end."""
+"""The interval at which the hold is moved, and at which an idle sink is checked for still having
+the same end."""
 RENEW_BYTES = 1 << 20
 """The hold is also moved after this many bytes, which the replicas can then free."""
 STALLED_S = 60.0
-"""How often the hold of an export that makes no progress is renewed, at the least."""
+"""The longest interval at which the hold of an export that makes no progress is renewed."""
 SLOW_S = 3.0
 """The operator is told when a sink takes longer than this to answer."""
 STOP_S = 2.0
@@ -81,11 +87,14 @@ class Exporter:
     """Exit when the sink has all events."""
     written: int = field(default=0, init=False)
     position: Position = field(default=BEFORE_ALL, init=False)
-    """The sink is complete up to here."""
+    """The position up to which the sink is complete. It is beyond the sink's last record if the
+    events after that were left out."""
     _end: SinkEnd | None = field(default=None, init=False)
+    """The last record in the sink, or None while the sink is empty."""
     _hold_position: Position = field(default=BEFORE_ALL, init=False)
     _ahead: ReadAhead = field(factory=ReadAhead, init=False)
     _unreleased_bytes: int = field(default=0, init=False)
+    """The bytes of the events that were read since the hold was last due to move."""
     _is_synced: bool = field(default=False, init=False)
     """Whether `position` was determined for the current `_end`."""
     _changing_hold: asyncio.Lock = field(factory=asyncio.Lock, init=False)
@@ -106,8 +115,8 @@ class Exporter:
             renewing.cancel()
 
     async def _renew_while_stalled(self) -> None:
-        """Keep the hold from expiring while events wait for the sink. This needs no sink, which may
-        have been unreachable since the start."""
+        """Keep the hold from expiring while events wait for the sink. This does not use the sink,
+        which may have been unreachable since the start."""
         before = None
         while True:
             await asyncio.sleep(min(STALLED_S, self.hold_age_max_ns / SECOND_NS / 8))
@@ -155,7 +164,9 @@ class Exporter:
                 record = self.record_of(event)
             except OperatorError:
                 if records:
-                    break  # Write all earlier events first, so that --after skips only this one.
+                    # Write all earlier events first, so that the operator can skip just this one
+                    # with --after.
+                    break
                 await self._learn_missing_classes()
                 record = self.record_of(event)
             position = event.position
@@ -197,8 +208,8 @@ class Exporter:
         return answer
 
     async def _read(self, after: Position, wait_s: float = 0.0) -> Events:
-        """Read the next events. Refresh the log's ids afterwards, so that they cover any new build
-        that has emitted these events."""
+        """Read the next events. Afterwards, refresh the ids that the log has assigned to classes,
+        so that they cover any new build that has emitted these events."""
         events = await self.cluster.query(
             ReadEvents(after, private=True, wait_ms=ceil(wait_s * 1e3), read_ahead=True)
         )
@@ -212,8 +223,8 @@ class Exporter:
             self.record_of.former = await self.cluster.query(ReadFormerClasses(with_active=True))
 
     async def _append(self, records: list[Record]) -> None:
-        """Write records to the sink. If it rejects one permanently, write all the records before
-        that one."""
+        """Write records to the sink. If it rejects one permanently, find that one by bisection,
+        write all records before it, and raise OperatorError."""
         try:
             self._end = await self._watched(self.sink.append(records, self._end))
         except SinkWarning as warning:
@@ -260,7 +271,8 @@ class Exporter:
         return hold is None and self._end is None and self.after == BEFORE_ALL
 
     async def _find_end(self, former_end: SinkEnd | None) -> SinkEnd | None:
-        """Where the sink ends, or where it ended before its last events were rotated away."""
+        """Return where the sink ends, or where it ended before its last events were rotated
+        away."""
         end = await self._watched(self.sink.end())
         if former_end is None or not isinstance(self.sink, Rotates):
             return end
@@ -279,6 +291,9 @@ class Exporter:
             ) from None
 
     async def _position_of(self, hold: Hold | None) -> Position:
+        """Return the position up to which the sink is complete, given its end and the export's
+        hold. Raises OperatorError if that is unknown, or if the sink's last event is not this
+        cluster's."""
         end = self._end
         if hold is not None and _is_same(end, hold.sink_end):
             self._end = hold.sink_end
@@ -331,8 +346,6 @@ class Exporter:
 
         The sink's sequence number tells how many records were written since the hold last moved, so
         this counts that many records from the hold. It returns None if the cluster has fewer.
-
-        Its sequence gives the number of records since the hold last moved. None if there are fewer.
         """
         if hold.sink_end is None or self.after > hold.position:
             return None
@@ -379,6 +392,7 @@ class Exporter:
         self.position = self._hold_position = position
 
     async def _gap(self) -> OperatorError:
+        """Return the error for a sink that lacks events which the cluster no longer keeps."""
         overview = await self.cluster.query(ReadOverview())
         hold, floor = overview.holds.get(self.hold_name), position_text(overview.floor)
         if self._is_first(hold):
@@ -404,7 +418,8 @@ class Exporter:
 
 
 def _is_same(actual: SinkEnd | None, known: SinkEnd | None) -> bool:
-    """Whether a sink still has the end that is known, though that record may have expired."""
+    """Whether a sink still has the end that is known. If its last record has expired, the position
+    or the time of `actual` is missing, and is not compared."""
     if actual is None or known is None:
         return actual is known
     return (

@@ -1,14 +1,17 @@
-"""Applies each message of a source as one command, exactly once and in order.
+"""Applies each message of a *source*, a stream or a file, as one command, exactly once and in
+order.
 
-The cluster stores the position of the last message that it consumed, and accepts only the one after
-it (actors/machine/requests/imports.py). So importer, source and leader may die at any time, and several
-importers may run. Nothing is acknowledged to the source, and nothing is removed from it. While the
-cluster works on one batch, the importer reads the next. Messages that fail are stored by
-dead_letters.py. source_names.py finds out which of the cluster's sources this one is.
+The cluster stores the position of the last message that it has consumed, or *taken*, and accepts
+only the one after it (actors/machine/requests/imports.py). So importer, source and leader may die
+at any time, and several importers may run. Nothing is acknowledged to the source, and nothing is
+removed from it. While the cluster works on one batch, the importer reads the next. Messages that
+fail become *dead letters*, which dead_letters.py stores. source_names.py finds out which of the
+cluster's sources this one is.
 
-If a source has lost its tail, the importer waits for it. If it then has a different message at the
-last position, or has lost unconsumed messages, the importer consumes everything before them and
-exits with the reason.
+If a source has lost its newest messages, which were already consumed, the importer waits until it
+has them again. If it then has a different message at the last position, the importer exits with the
+reason. If it has lost messages that were not consumed yet, a *gap*, the importer consumes
+everything before them and then exits.
 """
 
 import asyncio
@@ -32,10 +35,10 @@ from .source_names import SourceNames
 from .stream import BATCH_MAX, Message, Notifies, Source, keep_open, numbers_of
 
 SEND_S = 0.0005
-"""A pause that lets a batch be sent, before reading the next one keeps the event loop busy."""
+"""A pause that lets one batch be sent, before reading the next batch keeps the event loop busy."""
 MESSAGES_PER_TURN = 500
-"""How many messages the importer converts before it lets the previous batch go on, so that the
-cluster stays busy."""
+"""How many messages the importer converts before it yields to the event loop, so that the previous
+batch keeps the cluster busy meanwhile."""
 WAIT_S = 1.0
 """How often an idle source is read anyway, which shows whether it has lost messages."""
 
@@ -58,7 +61,9 @@ class Importer:
     advance: Callable[[int], None] | None = None
     """A function that is told how many messages of the source have been consumed."""
     taken: int = field(default=0, init=False)
+    """How many messages this importer has had the cluster consume."""
     set_aside: int = field(default=0, init=False)
+    """How many messages have become dead letters while this importer ran."""
     skipped: int = field(default=0, init=False)
     """How many of the consumed messages the format function has left out."""
     _is_named: bool = field(
@@ -68,12 +73,14 @@ class Importer:
     _has_checked_app: bool = field(default=False, init=False)
     _state: SourceState = field(factory=lambda: SourceState(SourceProgress(), 0), init=False)
     _window: int = field(default=BATCH_MAX, init=False)
+    """How many messages to send at once."""
     _warning: str = field(default="", init=False)
     _lost_end: str = field(default="", init=False)
 
     @property
     def pending_dead_letters(self) -> int:
-        """How many of the source's dead letters wait for a retry, also from earlier runs."""
+        """How many of the source's dead letters wait for a retry, including those from earlier
+        runs."""
         tracking = self._state.tracking
         return self._state.source.set_aside - tracking.retried if tracking else 0
 
@@ -120,7 +127,8 @@ class Importer:
             finally:
                 await taking
             if self._state.source.position != position or self._has_unstored():
-                position = await self._resume()  # Another importer is ahead.
+                # The cluster is not where this batch ended, as when another importer is ahead.
+                position = await self._resume()
                 messages, requests = await self._read(position)
             elif gap:
                 problem = self._describe_gap(position, gap[0].position)
@@ -188,7 +196,8 @@ class Importer:
         return requests
 
     async def _resume(self) -> str:
-        """Store the dead letters that a crash has left, and go to the cluster's position."""
+        """Store the dead letters that a crash has left unstored, and move the source to the
+        cluster's position. Returns that position."""
         await self._seek()
         if self.dead_letter_file is not None and (pending := dead_letters.unstored(self._state)):
             wanted = [
@@ -213,7 +222,8 @@ class Importer:
         return SourceNames(self.cluster, self.source, self.intent, self.once)
 
     async def _fetch(self, positions: list[str]) -> dict[str, bytes | None]:
-        """The messages at these positions, which are ascending and are close to each other."""
+        """Read the messages at these positions, which are ascending and close to each other. A
+        message that the source has lost is None."""
         data: dict[str, bytes | None] = dict.fromkeys(positions)
         if positions:
             reached = positions[0]
@@ -276,7 +286,8 @@ class Importer:
     # Taking
 
     async def _take(self, messages: list[Message], requests: list[ImportMessage]) -> None:
-        """Send the requests until all are taken, or the cluster is at a position outside of them."""
+        """Send the requests until all are taken, or until another importer has moved the cluster to
+        a position outside of them."""
         if any(
             request.unreadable or (request.command and not self._has_checked_app)
             for request in requests

@@ -1,10 +1,14 @@
-"""A NATS JetStream stream, as a sink and as a source.
+"""A NATS JetStream stream, as a sink for an exporter and as a source for an importer.
 
-A batch is written atomically (NATS 2.12 and later), and its first message names the sequence that
-the stream must end with. Subjects are STREAM.ACTOR.MESSAGE; a header has the event's position and
-time. For an importer, a message's position is its sequence. It reads through an ephemeral consumer
-(jetstream_reader.py), and never across a lost connection, since the server may have lost messages
-in the meantime.
+JetStream numbers the messages of a stream, and calls that number the *sequence*.
+
+As a sink: a batch is written atomically (NATS 2.12 and later), and its first message names the
+sequence that the stream must end with. Subjects are STREAM.ACTOR.MESSAGE, and headers have the
+event's position and time.
+
+As a source: a message's position is its sequence. The importer reads through an ephemeral consumer
+(jetstream_reader.py). It never continues to read across a lost connection, since the server may
+have lost messages in the meantime.
 """
 # nats-py leaves some parameters without types:
 # pyright: reportUnknownMemberType=false
@@ -43,10 +47,11 @@ T = TypeVar("T")
 
 POSITION, TIME = "Leftfold-Position", "Leftfold-Time-Ns"
 WRONG_LAST_SEQUENCE = (10071, 10164)
+"""JetStream's error codes for a stream that does not end with the expected sequence."""
 CLOSE_S = 0.5
 END_CHECK_S, CATCH_UP_S = 1.0, 0.002
 HEADER_BYTES_MAX = 256
-"""What the headers of a record add to its size."""
+"""An upper bound on what the headers of a record add to its size."""
 NO_PEERS, NO_MESSAGE, SEALED = 10005, 10037, 10109
 LIMITS = (
     "max_age",
@@ -60,7 +65,8 @@ LIMITS = (
 
 
 def _login_of(url: Url) -> dict[str, Any]:
-    """The user and the password in a URL, or its token. nats-py would not unquote them."""
+    """Return the user and the password in a URL, or its token, as arguments for `connect`. nats-py
+    would not decode them if it parsed the URL itself."""
     user = url.user or url.parameter("user") or url.parameter("username") or ""
     password = url.parameter("password") if url.password is None else url.password
     if password is not None:
@@ -78,7 +84,8 @@ class _Client(Client):
 
 
 class JetStream:
-    """See stream.py for the methods."""
+    """A JetStream stream, which is both a `Sink` and a `Source`. stream.py describes the
+    methods."""
 
     errors: ClassVar[tuple[type[Exception], ...]] = (nats.errors.Error,)
     _client: Client
@@ -108,7 +115,8 @@ class JetStream:
 
         async def note_failure(error: Exception) -> None:
             failures[:] = [error]
-            if "permissions violation" in str(error).lower():  # The request would only time out.
+            # The server does not answer a forbidden request, which would only time out.
+            if "permissions violation" in str(error).lower():
                 self._denied = str(error)
                 closed.set()
 

@@ -1,8 +1,11 @@
-"""Reads a JetStream stream from a given sequence, through an ephemeral consumer.
+"""Reads a JetStream stream from a given sequence number on, through an ephemeral consumer.
 
-It makes the pull requests itself, since `fetch` of nats-py sets a timer for each message and takes
-most of an import's time. Nothing is acknowledged, so every delivery is counted: a lost one is a
-ConnectionError, and never looks like a message that the stream has lost.
+It makes the pull requests itself, since `fetch` of nats-py sets a timer for each message, which
+would take most of an import's time.
+
+Nothing is acknowledged, so the server does not deliver a message again if it gets lost on the way.
+That must not look like a message that the stream itself has lost. So the deliveries are counted,
+and a missing one raises ConnectionError.
 """
 # nats-py leaves some parameters without types:
 # pyright: reportUnknownMemberType=false
@@ -60,13 +63,14 @@ class PullReader:
             await self._jetstream.delete_consumer(self._stream, self._name)
 
     async def pull(self) -> list[tuple[int, bytes]]:
-        """The sequence and data of the next messages that are there."""
+        """Return the sequence and the data of the next messages that the stream has now."""
         if not self._is_requested:
             await self._request()
         async with asyncio.timeout(TIMEOUT_S):
             status = await self._ended
         received, self._received, self._is_requested = self._received, [], False
-        if status is None:  # There may be more: the server sends them while these are processed.
+        # The batch was full, so request the next one, which arrives while this one is processed.
+        if status is None:
             await self._request()
         if status is not None and not received:
             headers = status.headers or {}
@@ -74,7 +78,9 @@ class PullReader:
                 raise ConnectionError(headers.get("Description", "its consumer is gone"))
         messages: list[tuple[int, bytes]] = []
         for message in received:
-            # $JS.ACK.[DOMAIN.ACCOUNT.]STREAM.CONSUMER.DELIVERIES.SEQUENCE.DELIVERY.TIME.PENDING
+            # The reply subject is
+            # $JS.ACK.[DOMAIN.ACCOUNT.]STREAM.CONSUMER.DELIVERIES.SEQUENCE.DELIVERY.TIME.PENDING.
+            # `at` is the index of SEQUENCE.
             tokens = message.reply.split(".")
             at = 5 if len(tokens) == 9 else 7
             self._delivered += 1
@@ -110,4 +116,4 @@ class PullReader:
             if len(self._received) >= self._batch and not self._ended.done():
                 self._ended.set_result(None)
         elif message.subject == f"{self._inbox}.{self._pulls}" and not self._ended.done():
-            self._ended.set_result(message)  # A status: this pull gets no more.
+            self._ended.set_result(message)  # This is a status message, which ends the pull.

@@ -1,16 +1,18 @@
-"""A file with one JSON object on each line, as a sink. line_source.py reads one.
+"""A file with one JSON object on each line, as a sink for an exporter. line_source.py reads such a
+file.
 
-One exporter writes at a time, under a lock, and syncs each batch. An unfinished last line is
-removed at the next start. A file that ends with anything else is never changed.
+One exporter writes at a time, under a lock, and syncs each batch. The file's *end*, from which an
+export resumes, is the event in its last line. An unfinished last line is removed at the next start.
+A file whose last line is not an exporter's is never changed.
 
-An empty file continues where the rotated files next to it end (rotated_files.py). So logrotate may
-move the file, or copy and truncate it, whether or not the exporter is running. Once all of the
-rotated files are empty, the exporter says where the file ends. If they are missing or cannot be
+logrotate may move the file, or copy and truncate it, whether or not the exporter is running. So an
+empty file continues where the rotated files next to it end (rotated_files.py). If all of those are
+empty too, it continues at the end that the exporter remembers. If they are missing or cannot be
 read, the export stops.
 
-In a new or emptied directory, the file is refilled. logrotate's option `olddir` also leaves a
-directory without rotated files, so a marker file, .FILE.exported, tells the two cases apart. The
-marker is hidden, so that neither logrotate nor a reader of FILE* touches it.
+In a new or emptied directory, the file is filled again from the start. But logrotate's option
+`olddir` also leaves a directory without rotated files, so a marker file, .FILE.exported, tells the
+two cases apart. The marker is hidden, so that neither logrotate nor a reader of FILE* touches it.
 """
 
 import errno
@@ -31,7 +33,9 @@ from .rotated_files import LINE_BYTES_MAX, LINE_START, Rotation, end_of, read_ro
 from .stream import EndUnknown, Rotated, SinkMoved, Unacceptable
 
 COPY_NS_MAX = 600_000_000_000
-"""An event that came this long after the last rotated file was written was not lost by that rotation."""
+"""The longest that logrotate is assumed to take between copying a file and truncating it. An event
+that came later than this after the last rotated file was written cannot have been lost by that
+rotation."""
 FIRST_LINE = "user.leftfold.first_line"
 
 
@@ -45,7 +49,7 @@ class FirstLine(msgspec.Struct):
 
 
 class JsonLines:
-    """See stream.py for the methods."""
+    """A file as a `Sink` that `Rotates`. stream.py describes the methods."""
 
     errors: ClassVar[tuple[type[Exception], ...]] = ()
     _file: BinaryIO
@@ -60,7 +64,8 @@ class JsonLines:
         """The end of a file that was moved while it was open, perhaps to another directory."""
         self._first_line: FirstLine | None = None
         self._rotation: Rotation | None = None
-        """The rotated files, if this one was empty and nothing else says where it ends."""
+        """What the rotated files show, if this file was empty and nothing else says where it
+        ends."""
         self._was_moved_in_write = False
         self._size = 0
 
@@ -84,7 +89,7 @@ class JsonLines:
             self._file.close()
 
     def _size_now(self) -> int:
-        """The file's size; -1 if the path names another file by now."""
+        """Return the file's size, or -1 if the path names another file by now."""
         info = os.fstat(self._file.fileno())
         is_same = self._path.exists() and os.path.samestat(info, self._path.stat())
         return info.st_size if is_same else -1
@@ -223,7 +228,8 @@ class JsonLines:
             self._note_first_line()
         self._rotation = self._moved_end = None
         if self._file.tell() == length < self._size:
-            # It was truncated just before this write, and its copy may lack earlier lines.
+            # The file was truncated just before this write, and logrotate's copy may lack earlier
+            # lines. Take the write back, and find the end again.
             self._file.truncate(0)
             raise Rotated
         self._was_moved_in_write = self._size_now() < 0

@@ -22,7 +22,7 @@ UTF_16_MARKS = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 
 
 class LineSource:
-    """See stream.py for the methods."""
+    """A file as a `Source`. stream.py describes the methods."""
 
     errors: ClassVar[tuple[type[Exception], ...]] = ()
     lost_end = ""
@@ -45,7 +45,7 @@ class LineSource:
         """The offset of the last bytes that were read before decompression, and those bytes."""
 
     def open_file(self) -> BinaryIO:
-        """The file with the messages."""
+        """Open the file with the messages. Raises OperatorError."""
         if self.path.exists() and not self.path.is_file():
             raise OperatorError(f"{self.path} is not a regular file, so it has no positions.")
         try:
@@ -101,7 +101,8 @@ class LineSource:
             raise ConnectionError("the file was overwritten or shortened")
 
     def _fill(self, *, to_end: bool) -> bool:
-        """Read until there is a whole line; False if none follows."""
+        """Read until there is a whole line, and return False if none follows. With `to_end`, a last
+        line without a line feed counts as whole."""
         while not self._lines:
             if block := self._next_block():
                 # The line that was taken without a line feed has grown or ended. Only reading the

@@ -2,6 +2,8 @@
 
 These are JSON objects that give every argument of a command whose arguments are scalars. One decoder
 knows all such commands. Whatever it does not take is left to records.py, which also explains errors.
+
+A *scalar* is a value without parts, such as a number, a string or a time.
 """
 
 from collections.abc import Callable, Iterable

@@ -1,11 +1,14 @@
-"""A PostgreSQL table, as a sink: one row for each event, with its position as the primary key.
+"""A PostgreSQL table, as a sink for an exporter: one row for each event, with its position as the
+primary key.
 
-A batch is one transaction, which takes a lock among exporters, checks the last row, and copies.
-Readers never wait. PostgreSQL keeps no NUL in text or JSON, so that is escaped (`_escaped`).
+A batch is one transaction, which takes a lock that only exporters use, checks that the last row is
+the expected one, and copies the new rows in. Readers never wait. PostgreSQL cannot store NUL in
+text or JSON, so that is escaped (`_escaped`).
 
-Earlier releases created the table without `audience`. That column is added when the first private
-event needs it, which is the one time that readers wait, for at most a second. While another session
-has the table open, the export waits instead: without the column, private events would look public.
+The column `audience` lists the callers who may see a private event. Earlier releases of leftfold
+created the table without it, so it is added when the first private event needs it. That is the one
+time that readers wait, for at most a second. While another session has the table open, the export
+waits instead of going on without the column, since private events would then look public.
 """
 
 import asyncio
@@ -63,7 +66,7 @@ LIKE_AN_ESCAPE = re.compile("\ufffd(?=0000|fffd)")
 
 
 class Table:
-    """See stream.py for the methods."""
+    """A table as a `Sink`. stream.py describes the methods."""
 
     errors: ClassVar[tuple[type[Exception], ...]] = (psycopg.Error,)
     _connection: psycopg.AsyncConnection[Any]
@@ -85,7 +88,8 @@ class Table:
             self._connection = await psycopg.AsyncConnection.connect(
                 self._address,
                 autocommit=True,
-                # PgBouncer in transaction mode moves a client between connections.
+                # No prepared statements, since PgBouncer in transaction mode moves a client between
+                # connections.
                 prepare_threshold=None,
                 client_encoding="utf8",
                 keepalives_idle=round(TIMEOUT_S),
@@ -126,8 +130,8 @@ class Table:
         return self._end
 
     def end_after_rotation(self, known: SinkEnd) -> SinkEnd:
-        """See `Rotates`. An emptied table is not refilled without asking, since whoever emptied it
-        may already have used its rows."""
+        """Return the table's end, as `Rotates` describes. An emptied table is not refilled without
+        asking, since whoever emptied it may already have used its rows."""
         if self._end is None:
             raise EndUnknown("no row shows where it ended. Put its last row back")
         return self._end
@@ -157,7 +161,8 @@ class Table:
         return records[-1].as_end()
 
     async def _can_keep_audience(self) -> bool:
-        """Whether the table has the column. Raises SinkWarning after the one attempt to add it."""
+        """Whether the table has the column `audience`. If not, try once to add it, and raise
+        SinkWarning with the outcome."""
         connection, statement = self._connection, self._sql(ADD_AUDIENCE)
         try:
             async with connection.transaction():
@@ -197,7 +202,8 @@ class Table:
         )
 
     async def cause_of_delay(self) -> str:
-        """See `HasLocks`. The exporter's own connection is busy, so this makes another."""
+        """Say which sessions hold the lock that the exporter waits for. The exporter's own
+        connection is busy, so this makes another."""
         with suppress(psycopg.Error, TimeoutError):
             async with asyncio.timeout(TIMEOUT_S):
                 connecting = psycopg.AsyncConnection.connect(self._address, prepare_threshold=None)
@@ -207,7 +213,8 @@ class Table:
         return ""
 
     async def _lock_holders(self, connection: psycopg.AsyncConnection[Any], readers: bool) -> str:
-        """The sessions that block the exporter; with `readers`, all that use the table."""
+        """Name the sessions that block the exporter, or with `readers`, all sessions that use the
+        table."""
         table = self._table.as_string(connection)
         arguments = {"own": self._backend, "table": table, "readers": readers}
         rows = await (await connection.execute(LOCK_HOLDERS, arguments)).fetchall()

@@ -1,7 +1,8 @@
 """The events that an exporter has read from the cluster, and has yet to write. No I/O.
 
-Each read waits behind the clients' work at a busy leader. With one batch for each read, an export would
-fall behind during a peak. So a read fetches many batches, which keep their usual size for the sink.
+Each read waits behind the clients' work at a busy leader. If each read fetched only what the sink
+takes in one write, an export would fall behind during a peak. So a read fetches many such batches,
+which are then written one at a time.
 """
 
 from collections import deque
@@ -16,7 +17,7 @@ from .stream import BATCH_MAX
 
 @define(eq=False)
 class ReadAhead:
-    """The rest of the last read."""
+    """The events of the last read that have not been taken yet."""
 
     _after: Position | None = field(default=None, init=False)
     _events: deque[RawEvent] = field(factory=deque[RawEvent], init=False)
@@ -31,7 +32,8 @@ class ReadAhead:
         self._events = deque(events_of(run))
 
     def take_batch(self) -> list[RawEvent]:
-        """The next events: as many as fit, but at least one if there are any."""
+        """Take the next events: as many as fit into one write, but at least one if there are
+        any."""
         batch: list[RawEvent] = []
         room = OUTSIDE_BYTES_MAX
         while self._events and len(batch) < BATCH_MAX:

@@ -1,13 +1,19 @@
 """Decides whether a file or a stream continues a source that the cluster knows. No I/O.
 
+The cluster remembers each *source* that an importer has read: its location, and a hash of what was
+consumed. New content must resume the right source, or some messages would be applied twice or not
+at all. The decision depends on whether the content has what was consumed, and on where the content
+is:
+
 | What the cluster has consumed from a source | At its location | Elsewhere |
 |---------------------------------------------|-----------------|-----------|
 | is there, unchanged                         | resume          | ambiguous |
 | is not there                                | ambiguous       | new       |
 
-A second download and next month's unchanged payroll look the same, and so do an edited file and a
-new one in its place. So the operator settles the ambiguous cases, with --resume or --as-new. Two
-files that merely share some messages are different sources.
+The same content elsewhere may be a second download, or next month's unchanged payroll. Other
+content at the same location may be an edited file, or a new one in its place. So the operator
+settles the ambiguous cases, with --resume or --as-new. Two files that merely share some messages
+are different sources.
 """
 
 from enum import Enum, auto
@@ -35,8 +41,10 @@ class Comparison:
     candidates: dict[str, Source]
     likenesses: dict[str, Likeness] = field(init=False)
     digests: dict[str, int] = field(factory=dict[str, int], init=False)
-    """The running hash at the position of each source that the file continues."""
+    """For each source that the file continues, the hash of the file's messages up to the position
+    that the source has reached."""
     _names_by_count: dict[int, list[str]] = field(factory=dict[int, list[str]], init=False)
+    """The sources to compare once this many messages of the file have been read."""
     _count: int = field(default=0, init=False)
     _digest: int = field(default=0, init=False)
 
@@ -65,7 +73,9 @@ class Comparison:
 
     def _likeness(self, source: Source, position: str, checksum: int) -> Likeness:
         origin = source.origin
-        if not origin:  # Without an origin, the cluster knows only the source's last message.
+        # The source was begun without a record of its origin, so the cluster knows only its last
+        # message.
+        if not origin:
             is_same = (position, checksum) == (source.position, source.checksum)
             return Likeness.CONTINUES if is_same else Likeness.OTHER
         if not source.taken:
@@ -102,10 +112,12 @@ def choose(
     origin: Origin,
     intent: Intent,
 ) -> str:
-    """The name of the source to resume; empty to begin a new one. Raises OperatorError."""
+    """Return the name of the source to resume, or "" to begin a new one. `own` is the source that
+    was last read at this location. Raises OperatorError if the operator has to decide."""
     sources, (location,) = found.candidates, origin.locations
     continues_own = likenesses.get(own) is Likeness.CONTINUES
     if intent.is_new:
+        # Repeating an interrupted command with --as-new resumes the source that it has begun.
         own_origin = sources[own].origin if continues_own else None
         return own if own_origin and own_origin.stamp == origin.stamp else ""
     if continues_own:

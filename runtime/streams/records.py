@@ -1,4 +1,5 @@
-"""What is in a stream, as JSON. No I/O.
+"""Converts between what a stream holds, as JSON, and events, commands and posts. A *post* is a
+command for another cluster. No I/O.
 
     an event    {"position": "7.0.1", "time_ns": 1, "actor": "Lot", "key": "lamp", "message": "Sold", "fields": {}}
     a command   {"key": "lamp", "message": "Bid", "fields": {}}, perhaps with "version": 0
@@ -51,10 +52,12 @@ from .plain_commands import ReadPlain, plain_reader
 from .skip import SKIP, Skip
 
 Format = Callable[[Event[Any]], object]
-"""A user's own format: bytes, a string, or any JSON value. None or SKIP skips the event."""
+"""A user's own format: a function that turns an event into bytes, a string, or any JSON value. If
+it returns None or SKIP, the event is left out."""
 
 NEEDS_CLASS = (TypeError, msgspec.DecodeError)
-"""What reading an event without its class raises if it has an object as a dict's key."""
+"""The errors from reading an event without its class, which fails if the event has an object as the
+key of a dict."""
 
 _encode_line = msgspec.json.Encoder().encode
 
@@ -81,16 +84,16 @@ class Record(NamedTuple):
     key: Key
     message: str
     value: bytes
-    """JSON: the fields, or what the user's format returned."""
+    """The event's fields as JSON, or what the user's format has returned."""
     line: bytes
-    """JSON: all of the above."""
+    """One line of JSON with all of the above."""
     payload: bytes
     """What a message broker carries: the line, or exactly what the user's format returned."""
     audience: tuple[str, ...] | None = None
-    """The callers who may see it; None if it is public."""
+    """The callers who may see the event, or None if it is public."""
 
     def as_end(self, sequence: int = 0) -> SinkEnd:
-        """The end of a sink whose last record is this one."""
+        """Return the end of a sink whose last record is this one."""
         return SinkEnd(self.position, self.time_ns, sequence)
 
 
@@ -106,16 +109,18 @@ class _WrongValue(Exception):
 class EventRecords:
     """Makes records of the application's events.
 
-    If the App lacks an event's class or version, the event is written as it is stored. That is the
-    record which the build that emitted it would have made.
+    If the App lacks an event's class or version, the event is written as it is stored. The result
+    is the same record that the build which emitted the event would have made.
     """
 
     app: App
     format: Format | None = None
     ids: LogIds = field(default=Factory(lambda self: LogIds(self.app), takes_self=True), init=False)
-    """The caller refreshes these after reading events and before making the records."""
+    """The ids that the log has assigned to classes. The caller refreshes them after it has read
+    events, and before it makes the records."""
     former: FormerClasses = field(factory=lambda: FormerClasses([], []), init=False)
-    """The caller refreshes these if an event cannot be exported."""
+    """The cluster's descriptions of classes that this App may lack. The caller refreshes them if an
+    event cannot be exported."""
 
     def __call__(self, event: RawEvent) -> Record | None:
         if event.message_id == POST:
@@ -147,7 +152,7 @@ class EventRecords:
             ) from error
 
     def _emitter_of(self, event: RawEvent) -> tuple[str, Key]:
-        """The class name and the key of an event's actor."""
+        """Return the class name and the key of the actor that has emitted an event."""
         if self.ids.has_actor_type(event.actor_type):
             actor = self.ids.app.actor_types[event.actor_type]
             return actor.cls.__name__, decode_key(actor.key, event.key)
@@ -164,7 +169,7 @@ class EventRecords:
         return is_current or not message_versions(app.messages[id]).refusal(version)
 
     def _as_stored(self, event: RawEvent) -> tuple[str, bytes]:
-        """The name and the JSON of an event that the App cannot read."""
+        """Return the name and the JSON of an event that the App cannot read."""
         if self.format is None:  # A format needs an instance of the class.
             for former in self.former.events:
                 is_same = former.id == event.message_id and former.version == event.version
@@ -269,7 +274,8 @@ _decode_incoming = msgspec.json.Decoder(_Incoming).decode
 _decode_fields = msgspec.json.Decoder(dict[str, Any]).decode
 
 Parse = Callable[[bytes], tuple[Key | None, object] | Skip | None]
-"""A user's own format: the key and the command that a message stands for. A function's key is None."""
+"""A user's own format: a function that turns a message into the key and the command that it stands
+for. The key is None if the command calls a function, which has no actor."""
 NOT_HANDLED = (
     "the --format function has returned None: give it a branch for this message, or return SKIP, "
     "from leftfold.streams, to leave it out"
@@ -277,7 +283,8 @@ NOT_HANDLED = (
 
 
 class Content(NamedTuple):
-    """What a message holds: the last fields of `ImportMessage`. A skipped one holds nothing."""
+    """What a message holds, as the last fields of an `ImportMessage`. `unreadable` is the reason if
+    it cannot be read. All fields are empty for a message that the format has skipped."""
 
     command: EncodedCommand | None = None
     post: Post | None = None
@@ -287,7 +294,8 @@ class Content(NamedTuple):
 
 @define
 class MessageReader:
-    """Reads the messages of a source. It never raises: an unreadable one is dead-lettered."""
+    """Reads the messages of a source. It never raises: an unreadable message becomes a dead
+    letter."""
 
     app: App
     parse: Parse | None = None
@@ -310,7 +318,7 @@ class MessageReader:
         return [*self._routes]
 
     def route_named(self, name: str) -> Route:
-        """The command with this name, or former name. Raises ValueError."""
+        """Return the route of the command with this name, or former name. Raises ValueError."""
         routes = self._routes.get(name) or self._renamed.get(name, [])
         if len(routes) != 1:
             raise ValueError(

@@ -1,9 +1,12 @@
-"""A Redis 7 stream, as a sink and as a source.
+"""A Redis 7 stream, as a sink for an exporter and as a source for an importer. The message is the
+field `data` of an entry.
 
-The id of an entry is the event's position: INDEX-(ORDINAL * 2**32 + NUMBER). A script writes a batch,
-if the stream's last id is the expected one. The message is the entry's field `data`. To an importer,
-the position of a message is its id. Ids have holes, so losses are found by counting: Redis says how many
-entries a stream has ever had, and the highest id that XDEL has removed.
+As a sink: the id of an entry is the event's position, INDEX-(ORDINAL * 2**32 + NUMBER). A script
+writes a batch, if the stream's last id is the expected one.
+
+As a source: the position of a message is its id. Ids are not consecutive, so a missing message
+cannot be seen from them. Losses are found by counting instead: Redis says how many entries a stream
+has ever had, and the highest id that XDEL has removed.
 """
 
 from bisect import bisect
@@ -54,7 +57,7 @@ def _id_of(position: Position) -> str:
 
 
 class RedisStream:
-    """See stream.py for the methods."""
+    """A Redis stream, which is both a `Sink` and a `Source`. stream.py describes the methods."""
 
     errors: ClassVar[tuple[type[Exception], ...]] = (exceptions.RedisError,)
 
@@ -154,7 +157,8 @@ class RedisStream:
         return None
 
     async def wait(self, seconds: float) -> None:
-        # A user who may not run XREAD is left to poll. `read` meets any other error again.
+        # If the user may not run XREAD, the importer polls instead. Any other error occurs again in
+        # `read`, which reports it.
         with suppress(exceptions.ResponseError):
             await self._redis.xread({self._key: self._after or "0-0"}, 1, round(seconds * 1e3))
 
@@ -165,20 +169,22 @@ class RedisStream:
         info, earlier, entries = await pipeline.execute()
         last = info["last-generated-id"].decode()
         deleted = info.get("max-deleted-entry-id", b"0-0").decode()
-        # Redis 6 does not count the added entries, so there any trimming beyond the position may be
-        # a loss.
+        # Redis 6 does not count the added entries. The default makes any trimming beyond the
+        # position count as a loss there.
         added = info.get("entries-added", self._ordinal + info["length"] + 1)
         ids: list[str] = [id.decode() for id, _ in entries]
         gaps: set[int] = set()
-        if not earlier:  # Everything that the stream lacks came before its first entry.
+        # The stream has been trimmed up to the position, so all that it lacks came before its first
+        # entry.
+        if not earlier:
             trimmed = added - info["length"]
             gaps |= {0} if self._after and trimmed > self._ordinal else set()
             ordinal = trimmed
         else:
             ordinal = self._ordinal
         if numbers_of(deleted) > numbers_of(self._after or (ids[0] if ids else last)):
-            # Redis names only the last of several deleted entries. The import stops at that one at
-            # the latest.
+            # Redis names only the last of several deleted entries, so the gap is placed there,
+            # although an earlier one may have been passed.
             gaps.add(bisect(ids, numbers_of(deleted), key=numbers_of))
         self.lost_end = last if self._after and not ids and last != after else ""
         if ids:

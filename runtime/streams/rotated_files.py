@@ -19,6 +19,7 @@ from .records import parse_position
 
 LINE_BYTES_MAX = 4 << 20
 LINE_START = b'{"position":"'
+"""The bytes with which each line of an exporter begins."""
 COMPRESSED = (".gz", ".bz2", ".lz4", ".xz", ".zst", ".zstd")
 LZ4 = b"\x04\x22\x4d\x18"
 LISTINGS_MAX = 10
@@ -30,7 +31,7 @@ class _Line(msgspec.Struct):
 
 
 def end_of(line: bytes) -> SinkEnd:
-    """The end of a sink whose last line is this one. Raises ValueError."""
+    """Return the end of a sink whose last line is this one. Raises ValueError."""
     parsed = msgspec.json.decode(line, type=_Line)
     return SinkEnd(parse_position(parsed.position), parsed.time_ns)
 
@@ -45,8 +46,10 @@ class Rotation:
     oldest_ns: int | None = None
     """When the oldest rotated file was last written, or None if there are none."""
     unreadable: str = ""
-    """Which file may hold a later event than `end`, and why that is unknown."""
+    """A sentence that names a file which cannot be read and may hold a later event than `end`, or
+    ""."""
     is_compressing: bool = False
+    """Whether a rotated file exists both with and without the suffix of a compressed one."""
 
 
 def read_rotation(path: Path) -> Rotation:
@@ -65,7 +68,8 @@ def _rotated_files(path: Path) -> dict[Path, int]:
     stem, suffix = re.escape(path.stem), re.escape(path.suffix)
     compressions = "|".join(map(re.escape, COMPRESSED))
     appended = rf"{stem}{suffix}[-._]\d[-\d_T]*"
-    # With logrotate's `extension`. A short number, as in events-2.jsonl, may be another export's.
+    # logrotate's option `extension` puts the number or the date before the suffix. A short number
+    # after a dash, as in events-2.jsonl, does not count: that may be another export's file.
     inserted = rf"{stem}(\.\d+|[-._]\d{{4}}[-_]?\d\d[-\d_T]*){suffix}"
     pattern = re.compile(rf"({appended}|{inserted})({compressions})?")
     rotated = (other for other in path.parent.iterdir() if pattern.fullmatch(other.name))
@@ -108,7 +112,7 @@ def _last_event(path: Path) -> SinkEnd | None:
 
 
 def _lines(path: Path) -> Iterator[bytes]:
-    """Yield the end of a file, which includes at least its last two lines."""
+    """Yield the lines at the end of a file, at least the last two."""
     with path.open("rb") as file:
         start = file.read(len(LINE_START))
         if LINE_START.startswith(start):

@@ -1,7 +1,10 @@
-"""Finds out under which name the cluster tracks an importer's source, and begins it if it is new.
+"""Finds out under which name the cluster tracks the progress of an importer's source, and registers
+the source if it is new.
 
-recognition.py decides. This file gathers the evidence: for a file, a hash of all that was consumed;
-for a stream, whose old messages expire, its first message and the last that was consumed.
+The name must follow the content, so that the same messages are not applied twice from another
+place. recognition.py decides which known source this is. This file gathers the evidence. For a
+file, that is a hash of all messages that were consumed. The old messages of a stream expire, so
+there it is the first message, and the last one that was consumed.
 """
 
 from zlib import crc32
@@ -57,7 +60,8 @@ class SourceNames:
                 return claimed
 
     async def check(self, name: str, progress: Progress) -> int:
-        """Raise OperatorError unless the source still has what was consumed. Returns its hash."""
+        """Raise OperatorError unless the source still has what was consumed from it. Returns the
+        hash of that, or 0 for a stream."""
         if not progress.taken:
             return 0
         likenesses, digests = await self._compare({name: progress}, name)
@@ -71,7 +75,9 @@ class SourceNames:
     def _origin(self, first: Message | None) -> Origin:
         stamp = ""
         if self.intent.is_new:
-            # A source that is followed keeps growing, and each restart would take it for new.
+            # The stamp lets a repeated --as-new recognize the source that it has begun. A source
+            # that is followed keeps growing, so it gets a constant stamp, or each restart would
+            # take it for new.
             source = self.source
             stamp = source.stamp if isinstance(source, LineSource) and self.once else "new"
         position, checksum = (first.position, crc32(first.data)) if first else ("", 0)
@@ -114,7 +120,8 @@ class SourceNames:
     async def _compare(
         self, candidates: dict[str, Progress], own: str
     ) -> tuple[dict[str, Likeness], dict[str, int]]:
-        """The likeness to each candidate, and for a file the hashes."""
+        """Return the source's likeness to each candidate and, for a file, the hashes of
+        `Comparison.digests`."""
         await self.source.seek("", 0)
         if isinstance(self.source, LineSource):
             comparison = Comparison(candidates)
@@ -132,7 +139,8 @@ class SourceNames:
     async def _continues(
         self, name: str, progress: Progress, first: Message | None, *, is_own: bool
     ) -> bool:
-        """Whether the stream may be this source."""
+        """Whether this stream may be the known source `name`. If the messages that would show it
+        have expired, the location and the name decide."""
         origin, has_same_start = progress.origin, False
         if origin and first and first.position == origin.first_position:
             has_same_start = crc32(first.data) == origin.first_checksum
@@ -146,7 +154,8 @@ class SourceNames:
             last = await self.source.seek(progress.position, 0)
         except OtherContent:
             return False
-        except TooShort:  # The stream's exporter may fill it again.
+        # The stream has lost its newest messages, which its exporter may write again.
+        except TooShort:
             return has_same_start or is_own
         if last is None:
             return is_own or has_same_start or name.partition(" (")[0] == self.source.name

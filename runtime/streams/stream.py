@@ -1,10 +1,11 @@
-"""What exporter and importer need of a stream, and which kind of stream an address names.
-
-To add a kind, write a file with a class that has these methods, and a line in KINDS. The class
-raises OperatorError when an operator has to act, and one of its `errors` when reconnecting may
-help.
+"""The interfaces that exporter and importer need of a stream, and the choice of the class for an
+address.
 
 A *sink* is a stream that an exporter writes to, and a *source* is one that an importer reads.
+
+To add a kind of stream, write a file with a class that has the methods of `Sink`, `Source` or both,
+and add a line to KINDS. The class raises OperatorError when an operator has to act, and one of its
+`errors` when reconnecting may help.
 """
 
 import asyncio
@@ -30,9 +31,12 @@ STREAM_NAME = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.:-]{0,99}")
 
 
 class Kind(NamedTuple):
+    """Where the class for one kind of stream is defined."""
+
     module: str
     cls: str
     extra: str
+    """The extra of leftfold's package that installs the kind's library."""
 
 
 JETSTREAM = Kind("jetstream", "JetStream", "nats")
@@ -59,11 +63,13 @@ class SinkMoved(Exception):
 
 
 class EndUnknown(Exception):
-    """A sink is empty, and cannot tell which events were saved. The message has cause and remedy."""
+    """A sink is empty although it once had events, and cannot tell which of them were saved
+    elsewhere. The exception's message gives the cause and a remedy."""
 
 
 class Rotated(Exception):
-    """A file has been rotated or completed, which is routine. It must be opened again."""
+    """A file has been rotated, or its unfinished last line has been continued. That is routine, and
+    the file must be opened again."""
 
 
 class Unacceptable(Exception):
@@ -71,7 +77,7 @@ class Unacceptable(Exception):
 
 
 class SinkWarning(Exception):
-    """Something that the operator should know. Nothing was written, and the next attempt goes on."""
+    """A warning for the operator. Nothing was written, and the same write should be tried again."""
 
 
 class OtherContent(ConnectionError):
@@ -82,7 +88,8 @@ class OtherContent(ConnectionError):
 
 
 class TooShort(ConnectionError):
-    """A source has lost its end, which its exporter may fill again."""
+    """A source ends before the position that was sought: it has lost its newest messages. The
+    exporter that fills it may write them again, so the importer waits."""
 
     def __init__(self, end: str, position: str) -> None:
         super().__init__(
@@ -98,7 +105,8 @@ class Message(msgspec.Struct, frozen=True, gc=False):
     follows_gap: bool = False
     """Whether messages are missing between the previous message and this one."""
     ordinal: int = 0
-    """How many messages the source has had up to this one, if its positions do not show that."""
+    """The number of this message in the source, from 1 on, including messages that have expired. It
+    is 0 if the positions are consecutive numbers already."""
 
 
 class Stream(Protocol):
@@ -118,16 +126,19 @@ class Stream(Protocol):
 
 
 class Sink(Stream, Protocol):
-    async def end(self) -> SinkEnd | None:
-        """The last record in the sink; None if it never had one.
+    """A stream that an exporter writes to."""
 
-        If that record has expired, its position is BEFORE_ALL or its time is 0.
+    async def end(self) -> SinkEnd | None:
+        """Return the end of the sink: its last record, or None if it never had one.
+
+        If that record has expired, only what the sink still knows is filled in. The time is then 0,
+        and the position is BEFORE_ALL unless the sink uses it as the record's id.
         """
 
     async def append(self, records: Sequence[Record], after: SinkEnd | None) -> SinkEnd:
-        """Write the records durably, if the sink ends at `after`; else raise SinkMoved. A failure
-        may leave the first of them there, and never a gap. Raises Unacceptable and
-        SinkWarning."""
+        """Write the records durably if the sink ends at `after`, and otherwise raise SinkMoved.
+        After a failure, the sink may have the first few records, but never a later one without the
+        earlier ones. Raises Unacceptable and SinkWarning."""
         ...
 
 
@@ -145,7 +156,7 @@ class Rotates(Protocol):
     """A sink that may be empty because rotation has removed all of its records."""
 
     def end_after_rotation(self, known: SinkEnd) -> SinkEnd | None:
-        """Where the sink ends, given that it has once reached `known`. Raises EndUnknown."""
+        """Return where the sink ends, given that it has once reached `known`. Raises EndUnknown."""
         ...
 
 
@@ -159,9 +170,11 @@ class Notifies(Protocol):
 
 
 class Source(Stream, Protocol):
+    """A stream that an importer reads. Each message has a *position*, such as its number."""
+
     lost_end: str
-    """The last position, if a `read` found nothing because the messages up to there expired
-    unread."""
+    """The position of the source's newest message, if the last `read` found nothing because all
+    unread messages have expired. Otherwise it is ""."""
 
     async def check_retention(self, *, accept_gap: bool) -> str:
         """Raise OperatorError if the stream's settings rule out an import. Return a warning if they
@@ -183,10 +196,11 @@ class Source(Stream, Protocol):
 def stream_at(address: str, name: str, *, readable: bool = False, for_posts: bool = False) -> Any:
     """Return the stream of this name at a server's URL, or the file at a path, without opening it.
 
-    The result is a source if `readable` is set, and otherwise a sink. With `for_posts`, the sink
-    must be of a kind that an importer can read too.
+    The result is a source if `readable` is set, and otherwise a sink. A sink `for_posts` carries
+    commands to another cluster, so it must be of a kind that an importer can read too.
     """
     address = with_environment(address)
+    # An address with credentials but no scheme must not be taken for a path, which errors quote.
     if "://" not in address and re.search(r"password\s*=|^[^/]*:.*@", address):
         raise OperatorError(
             "Write the server as a URL that begins with nats://, redis:// or postgresql://."
@@ -216,8 +230,8 @@ def stream_at(address: str, name: str, *, readable: bool = False, for_posts: boo
 
 
 def short_name(text: str) -> str:
-    """Turn a string into the name of a hold or a source. If it is too long, the name is its
-    checksum followed by its end."""
+    """Turn a string into a name under which the cluster can track an export or an import. If the
+    string is too long, the name is its checksum followed by its end."""
     encoded = text.encode(errors="backslashreplace")
     if len(encoded) <= STREAM_NAME_BYTES_MAX:
         return encoded.decode()
@@ -228,7 +242,8 @@ def short_name(text: str) -> str:
 async def keep_open(
     stream: Stream, outage: Outage, work: Callable[[], Awaitable[None]], *, writing: bool
 ) -> None:
-    """Open the stream and call `work`, again after each failure of the stream, until it returns."""
+    """Open the stream and call `work`. After each failure of the stream, open it and call `work`
+    again, until that returns."""
     while True:
         try:
             await _open(stream, writing)
@@ -253,14 +268,15 @@ async def _open(stream: Stream, writing: bool) -> None:
 
 
 def number_of(position: str) -> int:
-    """The position in a source that numbers its messages from 1 on."""
+    """Return a position as a number, for a source that numbers its messages from 1 on. The start,
+    "", is 0."""
     if position and not position.isdecimal():
         raise OperatorError("A stream of another kind was imported under this name: use --name.")
     return int(position or 0)
 
 
 def numbers_of(position: str) -> tuple[int, ...]:
-    """A sort key for the positions of any source."""
+    """Return a sort key for a position of any source."""
     return tuple(map(int, position.split("-")))
 
 
