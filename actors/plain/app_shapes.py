@@ -1,4 +1,5 @@
-"""Makes the shapes of an App's state, from its modules as they are when the App is created."""
+"""Creates the *shapes* of an App's state: its declared types, in the form in which transactions
+check them. They reflect the app's modules as they are when the App is created."""
 
 from collections.abc import Callable
 from functools import cache, partial
@@ -20,10 +21,10 @@ def names_of(actors: list[type]) -> Names:
 
 
 def lazy_shapes(actors: list[type], names: Names) -> Callable[[], Shapes]:
-    """Return a function that makes the shapes when it is first called, which a mere client never
-    does."""
+    """Return a function that creates the shapes when it is first called. A client never needs
+    them."""
     for cls in filter(holds_undeclared, actors):
-        _ = names.inner_functions  # The files may change later.
+        _ = names.inner_functions  # Read the sources now, since the files may change later.
         if any(hasattr(cls, hook) for hook in HOOKS):
             refuse(
                 f"{cls.__qualname__}: an actor's hook runs again after each command, which it cannot "

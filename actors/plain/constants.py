@@ -1,8 +1,11 @@
-"""The records that an app's modules hold when its App is created.
+"""Finds the records (attrs and dataclass instances) that an app's modules hold when its App is
+created.
 
-A commit copies whatever has a second reference, so no actor ever holds one of these. A command that
-stores one need not search its actor for another reference to it (undeclared/ownership/shared_objects.c). A
-record that is missing here gets the same verdict, only later.
+This only saves time. When a command stores a record that has a second reference, the commit has to
+find out whether that reference is in the same actor. A module's constant is copied whenever it is
+stored, so no actor holds the constant itself, and that search can be skipped
+(undeclared/ownership/shared_objects.c). A record that is missing here is treated in the same way,
+after the search.
 """
 
 import builtins
@@ -18,11 +21,12 @@ from ..table import Table
 from .mentions import is_library, packages_of
 
 HOLDERS = (dict, defaultdict, OrderedDict, MappingProxyType, list, tuple, deque, Table, CellType)
+"""The built-in types whose contents are searched for records."""
 CODE = (ModuleType, FunctionType)
 
 
 class Constants:
-    """The records that some classes and functions, or their modules, lead to."""
+    """The records that can be reached from some classes and functions, or from their modules."""
 
     def __init__(self, roots: Collection[object]) -> None:
         self._packages = packages_of(roots)
@@ -35,11 +39,14 @@ class Constants:
             self.by_address[id(record)] = (record,)
 
     def __deepcopy__(self, _memo: object) -> Constants:
-        return self  # Old logs hold the error that a handler got from copying its context.
+        # Never copy this. Old logs hold the error that a handler got from copying its context, and
+        # a new error from here would change it.
+        return self
 
     def _records_in(self, level: list[object]) -> Iterator[object]:
-        """Yield the records that these objects lead to. The search is breadth first, and judges the
-        values by their class, since a catalog may have very many."""
+        """Yield the records that can be reached from these objects. The search is breadth first,
+        and tests each class once instead of each value, since a catalog may have very many
+        values."""
         seen = {id(vars(builtins))}
         while level:
             entered = {
@@ -52,7 +59,8 @@ class Constants:
             level = [*filter(gc.is_tracked, gc.get_referents(*entered.values()))]
 
     def _holders_in(self, values: list[object]) -> Iterator[object]:
-        """The app's containers, objects, classes and modules. A function stands for its variables."""
+        """Yield the values that the search enters: containers, and the app's own objects, classes
+        and modules. For a function, yield its module and its closure."""
         samples = dict(zip(map(id, map(type, values)), values, strict=True))
         if opaque := {address for address, value in samples.items() if is_opaque(value)}:
             values = [value for value in values if id(type(value)) not in opaque]

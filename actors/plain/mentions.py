@@ -1,8 +1,12 @@
-"""Finds the events and effects of a plain actor, so that it need not list them.
+"""Finds the events and effects of a plain actor (a subclass of `Actor`), so that its author need
+not list them.
 
 They are the classes that its code names: in its methods, and in the functions and classes that these
 name in turn, in any module of the application. The result depends on the code alone, and not on what
 else a process has imported, so all replicas agree on it.
+
+An *opaque* object, such as a proxy, raises or gives absurd answers when it is inspected. The search
+does not enter one.
 """
 
 import builtins
@@ -27,23 +31,24 @@ TABLES = (*MAPPINGS, list, tuple)
 DEAD_ENDS = (str, NoneType, bool, int, MemberDescriptorType)
 """A value of these classes leads to no other. Most members of a class are such values."""
 PLACEHOLDERS = "pydantic._internal._mock_val_ser"
-"""The module of what a model holds until it is complete. Reading any attribute of that raises."""
+"""The module of the placeholders that a pydantic model holds until all its types are defined.
+Reading any attribute of a placeholder raises."""
 
 
 def messages_named_by(roots: Iterable[object]) -> list[type]:
-    """Return the message classes that these classes and functions lead to, except for the classes
-    of methods."""
+    """Return the message classes that these classes and functions lead to. The generated message
+    class of a method is not among them, since the search follows a method to its function only."""
     return [cls for cls in classes_named_by(roots) if is_message(cls)]
 
 
 def classes_named_by(roots: Iterable[object]) -> list[type]:
-    """All classes that these classes and functions lead to."""
+    """Return all classes that these classes and functions lead to."""
     return [value for value in reached_from(roots) if isinstance(value, type)]
 
 
 def reached_from(roots: Iterable[object], skipped: Container[object] = ()) -> list[object]:
-    """Return the roots and everything that they lead to, apart from dead ends. The search does not
-    enter a command whose function is `skipped`."""
+    """Return the roots and everything that their code names, directly or not. The search does not
+    enter other actor classes, or a command whose function is in `skipped`."""
     reached: dict[int, object] = {id(root): root for root in roots}
     waiting = list(reached.values())
     packages = packages_of(waiting)
@@ -58,8 +63,11 @@ def reached_from(roots: Iterable[object], skipped: Container[object] = ()) -> li
 
 
 def _is_dead_end(thing: object) -> bool:
-    """Whether the search for mentions stops at this object. A class is entered even if it is
-    opaque, as it was for the builds in existing logs."""
+    """Return whether the search stops at this object.
+
+    It stops at an opaque object, unless that is a class. Earlier releases entered opaque classes,
+    and the builds in their logs must keep the same events.
+    """
     cls = type(thing)
     if cls.__module__ == PLACEHOLDERS:
         return True
@@ -67,19 +75,20 @@ def _is_dead_end(thing: object) -> bool:
 
 
 def _is_actor_class(thing: object) -> bool:
-    """Return whether `thing` is an actor class. This compares no classes and asks no module, since
-    either may run a library's code."""
+    """Return whether `thing` is an actor class. This avoids `==` on classes and `getattr` on
+    modules, since either may run a library's code."""
     bases = () if issubclass(type(thing), ModuleType) else getattr(thing, "__mro__", ())
     return any(base is _native.ActorBase for base in bases)
 
 
 def wraps_any(thing: object, functions: Container[object]) -> bool:
-    """Whether this is the command or the timer method that was made from one of these functions."""
+    """Return whether this is a command or a timer method that was made from one of these
+    functions."""
     return isinstance(thing, _native.Method) and cast(Any, thing).__wrapped__ in functions
 
 
 def packages_of(roots: Iterable[object]) -> set[str]:
-    """The packages of the application that defines these classes and functions."""
+    """Return the packages of the application that defines these classes and functions."""
     packages = {_package(base) for root in roots for base in getattr(root, "__mro__", (root,))}
     return packages - {OWN, "pydantic", *sys.stdlib_module_names}
 
@@ -96,8 +105,12 @@ def _package(thing: object) -> str:
 
 
 def is_library(thing: object, packages: set[str]) -> bool:
-    """Whether this object comes from a library. An installed application has its own package; any
-    other may have modules next to it."""
+    """Return whether this object comes from a library, and not from the app.
+
+    The app's own `packages` never count as libraries, even if they are installed. Any other module
+    counts as one if it is part of leftfold or the standard library, or is installed. So a module
+    that lies next to the app's files belongs to the app.
+    """
     package = _package(thing)
     if package in packages or is_declared_own(package):
         return False
@@ -108,6 +121,8 @@ def is_library(thing: object, packages: set[str]) -> bool:
 
 
 def _named_by(thing: object, packages: set[str]) -> Iterator[object]:
+    """Yield what one object refers to: a class's members, a function's globals, or the classes and
+    functions in a table."""
     if isinstance(thing, _native.Method):
         thing = thing.function
     if isinstance(thing, (staticmethod, classmethod)):
@@ -146,21 +161,27 @@ def _may_be_code(value: object) -> bool:
 
 
 def _is_code(member: str) -> bool:
-    """Return whether a class member counts as code. From Python 3.14 on, a function holds a class's
-    annotations, and only old builds count that function."""
+    """Return whether the search follows the class member with this name.
+
+    From Python 3.14 on, a class keeps its annotations in a function `__annotate__`. Before the rule
+    `annotations_name_no_events`, the search followed that function like any other. A build from
+    that time must find the same events again, so it is still followed for a build that first ran on
+    Python 3.14 or later.
+    """
     if not member.startswith("__annotate"):
         return True
     return not Definitions.rules.annotations_name_no_events and (Definitions.python or 0) >= 14
 
 
 def values_named_by(function: FunctionType) -> Iterator[object]:
-    """The globals and closure variables that a function uses."""
+    """Yield the values of the globals and closure variables that a function uses."""
     names = list(dict.fromkeys(names_in(function.__code__)))
     values = values_named(function.__globals__, names, function.__qualname__)
     for cell in function.__closure__ or ():
         with suppress(ValueError):  # The cell is still empty.
             values.append(cell.cell_contents)
-    for value in values:  # The loop appends whatever `module.name` may refer to.
+    # For each module, the loop appends the attributes that `module.name` may refer to.
+    for value in values:
         if not is_opaque(value) and isinstance(value, ModuleType):
             inside = values_named(vars(value), names, function.__qualname__)
             values += [

@@ -1,11 +1,20 @@
-"""Migrates the state from one build of an App to another. The result equals a snapshot written by
-the old build and restored by the new one.
+"""Converts the state from one build of an App to another.
 
-Clients wait meanwhile, so whatever both builds store identically is reused: sessions, events,
-timers, the actors whose types are unchanged (kept_types.py), and their indexes. All other actors are
-written and read as in a snapshot, unless they were converted in advance (preparation.py).
+Each actor is an instance of the old build's class. The new build has its own class `Account`, even
+if the source has not changed, so every actor has to become an instance of that one. The simple way
+would be to write a snapshot with the old build, and to restore it with the new one. That defines
+the result, but would take far too long, since clients wait meanwhile.
 
-If the new code cannot read the state, the migration fails and nothing changes.
+So only what may differ goes through a snapshot. Sessions, events and, if their versions stay,
+timers pass to the new state as they are. An actor whose types are unchanged (kept_types.py) is
+copied field by field into its new class, and keeps its containers and its index entries. Actors may
+also have been converted in advance (preparation.py).
+
+The invariant: the result equals a snapshot that the old build writes and the new one restores. If
+the new code cannot read the state, the conversion raises and nothing changes.
+
+A container is *tracked* if its writes go to the undo log. That depends on the declared types of the
+class that holds it, so the new build has to track the containers that it takes over.
 """
 
 from collections.abc import Mapping
@@ -47,18 +56,19 @@ class Actors:
 
     instances: Table[bytes, Any]
     indexes: dict[str, _native.Index]
-    """The indexes that hold the right entries already."""
+    """The indexes that already hold the right entries."""
     untracked: Table[bytes, Any]
     """The instances whose containers the new build does not track yet."""
 
 
 @frozen
 class Takeover:
-    """The state as another build reads it."""
+    """The result of a conversion: the state as another build reads it."""
 
     state: State
     indexes: Indexes | None = None
-    """The new build's indexes; None unless they are filled, and the containers are tracked."""
+    """The new build's indexes. If they are None, the caller still has to fill them, and to track
+    the containers."""
     _sources: Indexes = attrs.Factory(Indexes)
     """The indexes whose entries were moved into `indexes`."""
     _sharing: dict[int, Table[bytes, Any]] = attrs.Factory(dict[int, Table[bytes, Any]])
@@ -66,8 +76,8 @@ class Takeover:
 
     def undo(self, old: App, former: State) -> bool:
         """Give the old build back its indexes and its tracking of containers, after every change
-        has been rolled back. Returns False if that is not possible, and they have to be made
-        again."""
+        has been rolled back. Return False if that is not possible, so that the caller has to build
+        them again."""
         if self.indexes is None:
             return False
         for id, sources in self._sources.items():
@@ -84,8 +94,8 @@ class Takeover:
 def convert(
     old: App, new: App, state: State, limits: Limits, seed: int, build: bytes = b""
 ) -> State:
-    """The state as `new` reads it, by the rules in the record `build`, if one is given. Raises
-    ActorsError if that is not possible. The two states share whatever is unchanged."""
+    """Return the state as `new` reads it, by the rules in the record `build` if one is given. Raise
+    ActorsError if it cannot be read. The two states share whatever is unchanged."""
     return take_over(old, new, state, limits, seed, build, None, {}).state
 
 
@@ -114,9 +124,9 @@ def take_over(
     *,
     compares_types: bool = True,
 ) -> Takeover:
-    """Convert the state, as `convert` does. Given the old build's indexes, this also returns the
-    new build's and tracks the containers, unless the rules or a quarantine prevent that. The old
-    indexes are then used up.
+    """Convert the state, as `convert` does. If `old_indexes` are given, also return the new build's
+    indexes and track the containers, unless older rules or a quarantined actor prevent that. The
+    entries of the old indexes are then moved into the new ones.
 
     Without `compares_types`, the caller has made sure that each stored value keeps its meaning.
     """
@@ -157,7 +167,8 @@ def _without_encoding(
     old_indexes: Indexes | None,
     prepared: Mapping[int, Actors],
 ) -> dict[int, Actors]:
-    """The actors that were prepared, or that only have to take their new classes, by type."""
+    """Return the actors that need not go through a snapshot, by type: those that were prepared, and
+    those that only have to take their new classes."""
     values_are_exact = is_exact(state, build) and not state.quarantined
     checks_defaults = rules_of(build).stored_values_checked
     moved: dict[int, Actors] = {}
@@ -172,7 +183,9 @@ def _without_encoding(
         if id in prepared:
             moved[id] = attrs.evolve(prepared[id], indexes=kept | prepared[id].indexes)
         elif plans is not None and not before.graph_codec.is_needed_in(instances):
-            with suppress(AttributeError):  # A field was deleted, and the writer leaves it out.
+            # An actor may lack an attribute that a handler has deleted. The type then goes through
+            # the snapshot, whose writer leaves that field out.
+            with suppress(AttributeError):
                 made = _native.convert_instances(as_written(before, instances, state), plans, True)
                 moved[id] = Actors(made, kept, untracked=made)
     return moved
@@ -189,7 +202,8 @@ def _through_snapshot(
     moved: Mapping[int, Actors],
     compares_types: bool,
 ) -> State:
-    """Write and read all but the moved actors, and the parts that no build reads differently."""
+    """Write the rest of the state with the old build and read it with the new one. Then add the
+    `moved` actors, and the parts that no build reads differently."""
     timers = state.timers
     messages = {id for id, _ in timers.by_id.kinds()}
     keeps_timers = all(old.versions.get(id, 0) == new.versions.get(id, 0) for id in messages)
@@ -219,7 +233,8 @@ def _through_snapshot(
 
 
 def _effects_to_check(old: App, new: App, state: State, build: bytes) -> Timers:
-    """The effects that the reader has to load, to show that the new build can."""
+    """Return the pending effects that the new build might not be able to read. The timers pass to
+    it as they are, so only these effects go through the snapshot, as a check."""
     effects, index = Timers(), state.timers.effects
     if not index.by_key or not (doubtful := doubtful_effects(old, new)):
         return effects
@@ -232,7 +247,8 @@ def _effects_to_check(old: App, new: App, state: State, build: bytes) -> Timers:
 def keep_indexes(
     app: App, state: State, rules: Rules, old_indexes: Indexes | None
 ) -> Indexes | None:
-    """The indexes of an App that stays active under these rules, if `old_indexes` are of use."""
+    """Return the indexes of an App that stays active under new rules, reusing the entries of
+    `old_indexes` where possible. Return None if all have to be filled again."""
     if old_indexes is None or state.quarantined or not rules.transactions:
         return None
     filled = {
@@ -245,8 +261,8 @@ def keep_indexes(
 def still_valid(
     built: dict[str, _native.Index], old: ActorType, new: ActorType, state: State, rules: Rules
 ) -> dict[str, _native.Index]:
-    """The old class's indexes that the new one would fill in the same way under `rules`, given that
-    the fields keep their values."""
+    """Return those of the old class's indexes that the new class would fill in the same way under
+    `rules`, given that the fields keep their values."""
     former = rules_of(state.build)
     if (order_of(old, former).parts is None) != (order_of(new, rules).parts is None):
         return {}
@@ -265,8 +281,8 @@ def still_valid(
 
 
 def _indexed(app: App, state: State, rules: Rules, filled: Indexes, *, checks: bool) -> Indexes:
-    """Build all indexes. The indexes in `filled` hand over their entries, once nothing can fail any
-    more."""
+    """Build all indexes of an App. Those in `filled` are not computed again: their entries are
+    moved over at the end, when nothing can fail any more."""
     built = {
         id: indexes.build(actor, state, rules, checks=checks, left_empty=filled.get(id, ()))
         for id, actor in app.actor_types.items()
@@ -278,7 +294,8 @@ def _indexed(app: App, state: State, rules: Rules, filled: Indexes, *, checks: b
 
 
 def check_fits(old: App, new: App, state: State) -> State:
-    """Raises SnapshotRefused if `new` lacks or misreads a class. Returns what is to be converted."""
+    """Raise SnapshotRefused if `new` lacks or would misread a class. Return the state to
+    convert."""
     if rules_of(state.build).functions_removable:
         state = _without_unused_host(old, new, state)
     reader.check_fits(new, writer.header(old, state, 0), guesses_renames=guesses_renames(state))
@@ -286,19 +303,24 @@ def check_fits(old: App, new: App, state: State) -> State:
 
 
 def guesses_renames(state: State) -> bool:
-    """Whether an actor's field must not go while one of its type appears. Once a judge weighs
-    each loss, that guess would only stand in the way of a migration or a rollback."""
+    """Return whether to refuse a build in which an actor loses a field and gains one of the same
+    type, since that looks like an undeclared rename.
+
+    Only older rules make that guess. Later ones have a judge that examines each loss, and the guess
+    would only block a migration or a rollback.
+    """
     return not rules_of(state.build).values_kept
 
 
 def heir_of(new: App, state: State, build: bytes) -> App | None:
-    """The App to which the writer adapts the large fields. Under older rules it adapts nothing, and
-    a field that the new class cannot read in parts is emptied."""
+    """Return the App that will read the snapshot, so that the writer can adapt large fields to its
+    classes. Return None under older rules, which adapt nothing: a field that the new class cannot
+    read in parts is then emptied."""
     return new if rules_of(state.build).values_kept or rules_of(build).values_kept else None
 
 
 def rules_of(build: bytes) -> Rules:
-    """The rules in a build record, which may be empty."""
+    """Return the rules in an encoded build record, or the first rules if it is empty."""
     record = BuildRecord.read(build)
     return Rules(FIRST if record is None else record.rules)
 
@@ -315,13 +337,15 @@ def conversion_zone_files(old_build: bytes, build: bytes) -> ZoneFiles | None:
 
 
 def changed_zone_files(old_build: bytes, build: bytes) -> tuple[ZoneFiles, ZoneFiles] | None:
-    """The files of both builds, if a stored datetime may mean another instant under the second."""
+    """Return the time zone files of both builds if they differ, so that a stored datetime may come
+    to mean another instant. Otherwise return None."""
     old, new = _recorded_zone_files(old_build), _recorded_zone_files(build)
     return (old, new) if old and new and old != new else None
 
 
 def is_exact(state: State, build: bytes) -> bool:
-    """Whether, before and after this build, each value is exactly what a snapshot would give back."""
+    """Return whether the rules before and after this build guarantee that each live value is
+    exactly what a snapshot would give back. Only then can an actor be copied instead of encoded."""
     return rules_of(state.build).hooks_keep_writes and rules_of(build).hooks_keep_writes
 
 
@@ -333,8 +357,8 @@ def resets_fields(app: App, old_rules: Rules, rules: Rules) -> bool:
 
 
 def _without_unused_host(old: App, new: App, state: State) -> State:
-    """Remove the actor that hosts an App's functions if the new build has none. It has no fields,
-    so nothing is lost."""
+    """Remove the made-up actor that hosts an App's standalone functions, if the new build has no
+    functions. It has no fields, so nothing is lost."""
     unused = [
         id
         for id, actor in old.actor_types.items()
@@ -346,13 +370,16 @@ def _without_unused_host(old: App, new: App, state: State) -> State:
 
 
 def ids_with(new: App, old: App, state: State) -> dict[str, int]:
-    """The log's table of ids once this App is active."""
+    """Return the log's table of ids as it will be once `new` is active."""
     return assign(state.ids, new.claims, old.claims if state.build else ())
 
 
 def as_written(actor: ActorType, instances: Table[bytes, Any], state: State) -> Table[bytes, Any]:
-    """The instances as a snapshot holds them: a quarantined one that would not survive
-    serialization is replaced by a new one. Other replicas may have restored such a snapshot."""
+    """Return the instances as a snapshot would hold them.
+
+    A snapshot replaces a quarantined actor that cannot be serialized with a blank one. Other
+    replicas may have restored such a snapshot, so this replica must convert the blank actor too.
+    """
     stored = ActorCodec(actor)
     replaced = {
         key: actor.blank()

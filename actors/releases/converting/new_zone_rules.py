@@ -1,9 +1,12 @@
-"""Renews the actors that hold local datetimes, for a build that brings other rules of time zones.
+"""Reloads the actors that hold local datetimes, when a new build brings other time zone rules.
 
-Such a datetime keeps its wall clock, so its instant may move. Its hash, its position in a set and
-its entries in indexes must then be those that a replica gets which restores a snapshot. This is the
-last step of a conversion: all others run under the old rules, since some replicas take them before
-the switch.
+A stored "9:00 in Berlin" stays 9:00, so if the zone's offset changes, it means another instant. Its
+hash, its position in a set and its index entries depend on the instant. A replica that restores a
+snapshot would compute them anew, and a replica that keeps its actors must agree. So each actor that
+may hold such a value is encoded under the old rules and decoded under the new ones.
+
+This is the last step of a conversion. All other steps run under the old rules, since some replicas
+take them in advance, while the old build is still active.
 """
 
 from collections.abc import Mapping
@@ -36,7 +39,8 @@ HASHING_CLASSES = (dict, Table, set, frozenset)
 def renewed(
     actor: ActorType, instances: Mapping[bytes, Any], old: ZoneFiles, new: ZoneFiles
 ) -> Table[bytes, Any] | None:
-    """The instances under the new files; None if none has to change. Raises BuildRefused."""
+    """Return the instances as loaded under the `new` zone files, or None if none has to change.
+    Raise BuildRefused if one cannot be loaded."""
     lacks_zones = not old.names <= new.names
     keys = [key for key in instances if lacks_zones or _may_change(actor, instances[key])]
     if not keys:

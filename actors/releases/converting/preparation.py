@@ -1,15 +1,19 @@
 """Converts the actors for another build in small slices, while the active build goes on serving.
 
 Converting a large state at the switch would make clients wait. A *preparation* does most of that
-work in advance, on a copy. It only saves time: at the switch, the copy holds exactly what
-`build_change.convert` would make of the final state. It is not replicated, and a replica may begin
-or abandon it at any time.
+work in advance, on a copy. The *switch* is the log entry at which the new build takes over. The
+invariant: at the switch, the copy holds exactly what `build_change.convert` would make of the final
+state. So a preparation only saves time. It is not replicated, and a replica may begin or abandon it
+at any moment.
 
-The copy of each type holds the oldest actors, in their order of creation, and each slice adds the
-next ones. Commits mark the actors that they change or delete, and later slices convert those again.
-The copy shares nothing mutable with the state. A huge actor would be a pause in any slice, so it is
-left for the switch, where its unchanged fields are moved and not copied. The undeclared objects of
-a huge actor can be copied a few at a time (undeclared/converting/early_copy.py).
+The difficulty is that commands go on: an account that was converted a second ago may have had a
+deposit since. The copy of each type holds the oldest actors, in their order of creation, and each
+slice adds the next ones. Commits mark the actors that they change or delete, and later slices
+convert those again. The copy shares nothing mutable with the state.
+
+A *huge* actor would make clients wait in any slice, so it is left for the switch, where its
+unchanged fields are moved and not copied. The undeclared objects of a huge actor can be copied a
+few at a time (undeclared/converting/early_copy.py).
 """
 
 import decimal
@@ -64,15 +68,15 @@ SWITCH_SLICE = 4_096
 
 def is_worthwhile(app: App, state: State, build: bytes) -> bool:
     """Return whether the state can be prepared for this build, and is large enough to need it. It
-    cannot with a quarantined actor, about which replicas may disagree, or under older rules, which
-    do not tell which actors change."""
+    cannot be prepared if an actor is quarantined, since replicas may disagree about that actor. Nor
+    can it under older rules, which do not report the actors that change."""
     if state.quarantined or not build_change.is_exact(state, build):
         return False
     return is_large(app, state)
 
 
 def is_large(app: App, state: State) -> bool:
-    """Whether clients would notice one uninterrupted pass over all actors."""
+    """Return whether clients would notice one uninterrupted pass over all actors."""
     sizes = (
         _native.count_values(app.shapes.classes[app.actor_types[id].cls], instance, HUGE_VALUES)
         for id, instances in state.actors.items()
@@ -111,12 +115,14 @@ class Copy:
     old_shape: _native.Shape
     shape: _native.Shape
     plans: dict[type, Plan] | None
-    """How the actors take their new classes; None if they have to pass through `recode`."""
+    """The plans for copying the actors into their new classes (kept_types.py), or None if they have
+    to be encoded and decoded by `recode`."""
     recode: Callable[[Instances], Instances]
     indexes: dict[str, _native.Index]
     """The indexes that cannot be taken over from the old build."""
     checker: Check | None
-    """Examines each actor before it is converted, if its class has changed in a risky way."""
+    """The judge's check, which examines each actor before it is converted. It is None unless the
+    class has changed in a risky way."""
     instances: Instances = Factory(Instances)
     """The converted actors. Each one in `huge` has the placeholder 0, which keeps its position."""
     changed: Table[bytes, None] = Factory(Table[bytes, None])
@@ -145,7 +151,7 @@ class Copy:
 
     @property
     def backlog(self) -> int:
-        """About how many actors are left to do; 0 only if none is."""
+        """About how many actors are left to convert or delete. It is 0 only if none is left."""
         return self.uncopied + len(self.changed) + len(self.deleted) + len(self._unfinished_copies)
 
     @property
@@ -158,8 +164,8 @@ class Copy:
         return abs(len(self.source) - len(self.instances))
 
     def advance_in_steps(self, budget: int, is_late: Callable[[], bool]) -> int:
-        """Convert actors as `advance` does, but look at the clock between steps. The first step is
-        always taken, so that no type starves behind a slow one."""
+        """Convert actors as `advance` does, but look at the clock between steps. Return the rest of
+        the budget. The first step is always taken, so that no type starves behind a slow one."""
         least, most = (UPCAST_STEP_MIN, UPCAST_STEP_MAX) if self.runs_code else (STEP_MIN, STEP_MAX)
         while budget > 0 and self.backlog:
             self._step = min(max(self._step, least), most)
@@ -177,10 +183,13 @@ class Copy:
         return self.checker is not None and self.checker.converts
 
     def advance(self, budget: int) -> int:
-        """Do about this many actors. Returns what is left of that budget."""
+        """Convert about `budget` actors, and return the rest of the budget. Deletions come first,
+        then the actors that have never been converted, and then the changed ones."""
         if self.deleted:
             budget -= self._delete(list(islice(self.deleted, budget)))
-        if budget > 0:  # Without deletions to do, the last actor in the copy is in the state too.
+        # All deletions are done now, so the copy's last key is still in the state, and the next
+        # keys follow it there.
+        if budget > 0:
             last = next(reversed(self.instances), None)
             budget -= self._convert(_native.keys_after(self.source, last, budget), budget)
         if budget > 0 and len(self.instances) == len(self.source):
@@ -202,7 +211,7 @@ class Copy:
         return len(keys)
 
     def _convert(self, keys: list[bytes], budget: int) -> int:
-        """Convert as many of these as the budget allows. Returns their cost."""
+        """Convert as many of these actors as the budget allows, and return their cost."""
         chosen: list[bytes] = []
         ordinary = Instances()
         cost = 0
@@ -221,7 +230,9 @@ class Copy:
             if cost >= budget:
                 break
         if chosen:
-            self._forget_findings(chosen)  # An actor may have become huge.
+            # Forget the findings of all chosen actors, since one that has become huge is not
+            # examined again now.
+            self._forget_findings(chosen)
             converted = self._converted(ordinary, moves=False)
             self.shape.track(converted, True)
             self._put(chosen, converted)
@@ -233,6 +244,8 @@ class Copy:
         return are_graphs and self.runs_code and self.old.version == self.new.version
 
     def _converted(self, batch: Instances, *, moves: bool) -> Instances:
+        """Examine and convert a batch. With `moves`, the results may share containers with the live
+        actors."""
         if self.checker is not None:
             batch = self.checker.examine(batch)
             if self.checker.converts:
@@ -242,7 +255,8 @@ class Copy:
         return self.recode(batch) if batch else batch
 
     def _put(self, keys: list[bytes], converted: Instances) -> None:
-        """Store converted actors. If an index refuses a value, they stay marked for another try."""
+        """Store the converted actors, and a placeholder for each other key. If an index refuses a
+        value, the actors stay marked for another try."""
         self._unindex(keys)
         self.instances.extend(keys, (converted.get(key, 0) for key in keys))
         self.huge.difference_update(keys)
@@ -273,7 +287,8 @@ class Copy:
                 index.update(batch, False)
 
     def duplicates(self) -> Instances:
-        """Some actors that break a unique index; empty if there are none. Call it without a backlog."""
+        """Return some actors that break a unique index, or an empty table. Call this only when
+        there is no backlog."""
         while suspects := list(islice(self.suspects, indexes.DUPLICATES_SHOWN_MAX)):
             if pairs := self._index(self._some(suspects)):
                 return self._some(key for pair in pairs for key in pair)
@@ -296,7 +311,7 @@ class Copy:
         self.huge.update(keys)
 
     def result(self) -> Actors:
-        """The copy, once it is finished."""
+        """Return the finished copy."""
         return Actors(self.instances, self.indexes, untracked=self._some(self.huge))
 
 
@@ -314,17 +329,20 @@ class Preparation:
     judge: Judge | None
     load: reader.LoadBuild
     reasons: RefusalReasons | None
-    """What finds all reasons for a refusal. If it is set, a failure is reported only once each type
-    has been examined."""
+    """The finder of all reasons for a refusal. If it is set, a failure is reported only once each
+    type has been examined, so that the author learns of all problems at once."""
     copies: dict[int, Copy] = Factory(dict[int, Copy])
     failure: str = ""
     """Why the last slice could not go on."""
     forecast: str = ""
-    """Why the switch would be refused without an operator's consent, if a survey has shown that."""
+    """The reason why the switch would be refused without an operator's consent, if the survey has
+    found one."""
     _survey: Survey | None = None
-    """The survey that precedes the conversion if an operator has asked for the switch."""
+    """A quick first pass that only examines the actors (predicting/survey.py). It precedes the
+    conversion if an operator has asked for the switch."""
     _errors: dict[int, Exception] = Factory(dict[int, Exception])
-    """Why the copies of some types have stopped, while that failure waits."""
+    """The error at which each type's copy has stopped, while the other types are still being
+    examined."""
     _is_checked: bool = False
     _decimal_context: decimal.Context = Factory(lambda: decimal.getcontext().copy())
     """The `decimal` context of the new build, which is loaded when the preparation begins."""
@@ -365,7 +383,8 @@ class Preparation:
 
     @property
     def marks(self) -> dict[int, tuple[object, object]]:
-        """Where commits have to mark the actors that they change and delete, by type."""
+        """The tables in which commits have to mark the actors that they change and delete, by
+        type."""
         return {id: (copy.changed, copy.deleted) for id, copy in self.copies.items()}
 
     @property
@@ -382,9 +401,9 @@ class Preparation:
         return build_change.conversion_zone_files(self.state.build, build)
 
     def is_for(self, app: App, build: bytes) -> bool:
-        """Return whether this preparation serves an entry with this record, which the leader has
-        packed itself. Call it with that build loaded, since the record may give it another
-        `decimal` context."""
+        """Return whether this preparation serves an entry with this build record. The leader has
+        packed that record itself, so it is compared by what matters, and not byte by byte. Call
+        this with that build loaded, since the record may give it another `decimal` context."""
         return (
             app.written is self.new.written
             and build_change.rules_of(build) == self._rules
@@ -402,7 +421,8 @@ class Preparation:
             raise
         except Exception as error:  # noqa: BLE001 (the new build's classes may raise anything)
             self.failure = _described(error)
-            self._errors.clear()  # A command may correct the data.
+            # Try all types again in the next slice, since a command may correct the data.
+            self._errors.clear()
 
     def _advance(self, budget: int, is_late: Callable[[], bool]) -> None:
         if self.reasons is not None:
@@ -422,7 +442,8 @@ class Preparation:
             self.judge.judge_actors()
 
     def _advance_survey(self, survey: Survey, budget: int, is_late: Callable[[], bool]) -> int:
-        """Do only what the forecast needs. Returns the budget that is left for anything else."""
+        """Advance only the work that the forecast needs, and return the budget that is left for
+        anything else."""
         needed = {id: copy for id, copy in self.copies.items() if copy.runs_code}
         budget = survey.advance(budget, is_late)
         for copy in needed.values():
@@ -436,6 +457,8 @@ class Preparation:
     def _advance_past_errors(
         self, reasons: RefusalReasons, budget: int, is_late: Callable[[], bool]
     ) -> None:
+        """Advance all types, even after one has failed. Once all have been examined, raise a
+        refusal with every reason."""
         assert self.judge is not None
         hopeless = reasons.unconvertible_types()
         ids = self.copies.keys() - self._errors.keys() - set(hopeless)
@@ -490,7 +513,7 @@ class Preparation:
 
     def finish(self) -> Prepared:
         """Convert what is left, at the switch and with the new build loaded. A type that has a
-        problem is left out, so that `build_change` gives the verdict."""
+        problem is left out, so that the ordinary conversion in build_change.py reports it."""
         prepared = Prepared()
         for id, copy in self.copies.items():
             try:
@@ -510,7 +533,7 @@ class Preparation:
         return attrs.evolve(self.state, actors={id: instances}, build=self.build)
 
     def _recoded(self, id: int, batch: Instances) -> Instances:
-        """Some actors, written and read as in a snapshot."""
+        """Convert some actors by writing and reading them, as a snapshot would."""
         heir = build_change.heir_of(self.new, self.state, self.build)
         records = writer.actor_records(self.old, self._with_only(id, batch), id, heir)
         converted = self._with_only(id, Instances())
@@ -528,8 +551,8 @@ class Preparation:
         try:
             self.load(record)
             RUNNING_ENTRY.zone_files = self._zone_files_for(self.build)
-            # Replicas run an upcaster different numbers of times, which must leave no trace in the
-            # context.
+            # Replicas run an upcaster different numbers of times, so it must leave no trace in the
+            # `decimal` context.
             with decimal.localcontext(self._decimal_context):
                 yield
         finally:
@@ -545,7 +568,8 @@ class Preparation:
 
 def _findings_of(copies: dict[int, Copy]) -> dict[int, Findings]:
     findings = {id: copy.checker.findings for id, copy in copies.items() if copy.checker}
-    for id, each in findings.items():  # A refusal quotes an actor, so it must still exist.
+    # Drop the findings about deleted actors, since a refusal quotes an actor that must still exist.
+    for id, each in findings.items():
         each.forget(list(copies[id].deleted))
     return findings
 
@@ -555,6 +579,6 @@ def _described(error: Exception) -> str:
 
 
 def _settings(context: decimal.Context) -> tuple[object, ...]:
-    """The settings of a `decimal` context, without the flags that computations raise."""
+    """Return the settings of a `decimal` context, without the flags that computations raise."""
     limits = context.prec, context.Emin, context.Emax, context.clamp
     return *limits, context.rounding, context.capitals, dict(context.traps)

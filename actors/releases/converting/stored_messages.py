@@ -1,7 +1,13 @@
-"""Finds the messages in each part of the state, and rewrites them or gives them up.
+"""Finds the app's messages in each part of the state, and rewrites them or gives them up.
 
-It knows only how the state is laid out. Which parts matter to a release, and what a harm to them
-means, is in the inventory of each judge.
+Besides actors, the state holds encoded messages: those of timers, effects, jobs and events, of
+*wills* (commands that run when a user leaves) and of *receipts* (replies that are kept for an
+idempotency key). A new build may read them differently, so a release has to go through them. To
+*give up* a message is to make sure that nothing decodes it again.
+
+This file knows only how the state is laid out. Each judge has an inventory that says which parts
+matter, and what follows if a message there would be harmed (judging/inventory.py). The functions
+that yield items take the message ids of interest, and may yield other items too.
 """
 
 from collections.abc import Collection, Iterable, Iterator
@@ -32,7 +38,7 @@ class Message(NamedTuple):
 
     id: int
     version: int | None
-    """None for the version of the active build."""
+    """The version in which the body was written, or None for that of the active build."""
     body: bytes
 
 
@@ -44,6 +50,8 @@ class Item(NamedTuple):
 
 
 def _holding(holder: Holder, message: Message | None) -> Holder:
+    """Return a copy of `holder` with this message's version and body, or `holder` itself for
+    None."""
     return holder if message is None else evolve(holder, version=message.version, body=message.body)
 
 
@@ -51,8 +59,8 @@ def _holding(holder: Holder, message: Message | None) -> Holder:
 
 
 def timers_with(state: State, messages: Collection[int]) -> list[Timer]:
-    """Return the pending and the parked timers with these messages. If there are none, no timer is
-    visited."""
+    """Return the pending and the parked timers with these message ids. The table knows which ids it
+    holds, so if there are none, no timer is visited."""
     timers = state.timers.by_id
     if not any(id in messages for id, _ in timers.kinds()):
         return []
@@ -85,7 +93,8 @@ def rewrite_timer(state: State, timer: Timer, messages: list[Message | None]) ->
 
 
 def timer_with(state: State, timer: Timer, messages: list[Message | None]) -> Timer:
-    """Return a timer or an effect with other messages, except where the list has None."""
+    """Return a copy of a timer or an effect with other messages. None in the list keeps that
+    message."""
     message, *result = messages
     if timer.message_id != EFFECT:
         assert message is not None
@@ -147,7 +156,9 @@ def give_up_dropped(state: State, item: Dropped) -> None:
     else:
         item = evolve(item, version=UNREADABLE_VERSION)
     for dropped in queues:
-        if name in dropped:  # A migration may have orphaned it since it was judged.
+        # Keep the current `is_orphaned`: a migration may have deleted the item's actor since it was
+        # judged.
+        if name in dropped:
             dropped[name] = evolve(item, is_orphaned=dropped[name].is_orphaned)
 
 
@@ -171,7 +182,8 @@ def debts(state: State, _: Collection[int]) -> Iterator[Item]:
 
 
 def incomplete_jobs(state: State, _: Collection[int]) -> Iterator[Item]:
-    """Yield the other ended jobs that have missed an actor. No others can run again."""
+    """Yield the ended jobs that have missed an actor, but are no debts. Besides debts, only these
+    can run again."""
     return _job_items(job for job in state.jobs.ended.values() if job.kept_keys and not job.is_debt)
 
 
@@ -203,13 +215,13 @@ def wills(state: State, messages: Collection[int]) -> Iterator[Item]:
 def rewrite_will(
     state: State, will: tuple[bytes, EncodedCommand], messages: list[Message | None]
 ) -> None:
-    """Replace a leaving command."""
+    """Replace the message of a will."""
     owner, command = will
     state.wills.replace(owner, command, _holding(command, messages[0]))
 
 
 def give_up_will(state: State, will: tuple[bytes, EncodedCommand]) -> None:
-    """Cancel a leaving command."""
+    """Cancel a will."""
     state.wills.cancel(*will)
 
 
@@ -223,7 +235,8 @@ def receipts(state: State, messages: Collection[int]) -> Iterator[Item]:
 def replace_replies(state: State, replies: Iterable[tuple[Receipt, Message]]) -> None:
     """Give these stored answers other bytes."""
     messages = {receipt.key: message for receipt, message in replies}
-    receipts = Receipts()  # Each caller's quota is charged anew.
+    # Build a new table, so that each caller's quota is charged for the new sizes.
+    receipts = Receipts()
     for key, receipt in state.receipts.by_key.items():
         receipts.add(_holding(receipt, messages.get(key)))
     state.receipts = receipts
@@ -238,8 +251,9 @@ def give_up_receipt(state: State, receipt: Receipt) -> None:
 
 
 def _events(state: State, messages: Collection[int], *, are_held: bool) -> Iterator[Item]:
-    """Yield the retained events, each with its slot as the item. Posts are left out, since another
-    cluster's app reads them."""
+    """Yield the retained events, each with its slot as the thing. `are_held` selects those that an
+    exporter has yet to read, or else the others. Posts are left out, since another cluster's app
+    reads them."""
     positions = [hold.position for hold in state.streams.holds.values() if not hold.dropped]
     exported = min(positions, default=None)
     if are_held and exported is None:
@@ -247,6 +261,8 @@ def _events(state: State, messages: Collection[int], *, are_held: bool) -> Itera
     for slot in state.events:
         length, _, id, *_, key_bytes, word, _ = EVENT.unpack_from(slot)
         if id in messages and are_held == (exported is not None and position_of(slot) > exported):
+            # The upper half of the version field is the length of the audience, which ends the
+            # slot.
             audience_bytes, version = divmod(word, 1 << 16)
             body = slot[EVENT.size + key_bytes : length - audience_bytes]
             yield Item(slot, [Message(id, version, body)])

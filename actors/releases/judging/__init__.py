@@ -1,5 +1,5 @@
-"""The rules of a release. A stored value keeps its meaning, and disappears only if
-the build names it or an operator consents.
+"""Judges whether a new build may take over the state. The rule: a stored value keeps its meaning,
+and disappears only if the build declares that or an operator consents.
 
 A verdict depends on declarations, schemas and stored values, and never on source, bytecode or
 samples. Each replay computes it again, so changing one takes a new rule in protocol/rules.py.
@@ -36,4 +36,8 @@ unit_changes.py     the messages that an actor's change of unit may leave behind
 module_changes.py   the start of the watch over the app's modules, and copies of constants
 zone_changes.py     a change between datetimes in UTC and as they were sent
 drops.py            counts what a release drops
+
+The checks work on *plain* values, as msgpack decodes them without a type: a record is a dict of its
+fields, and a Decimal is a string. A *problem* is one change of one field that harms some of its
+values. It is *named* if the build has declared it, as with `removed=`.
 """

@@ -1,8 +1,17 @@
-"""Applies class_change.py to the actors of one type, and keeps count of what it finds.
+"""Examines the stored actors of one type for values that a new build would lose or misread.
+
+class_change.py knows from the two schemas what could go wrong, such as that `Order.note` is gone.
+That matters only if some order has a note. So this check goes through the actors, and records which
+of them really have each *problem* (findings.py). The judge refuses the build for any problem that
+the build has not declared.
 
 If the version changes, a rename is undone, or loading could change a value, the check converts the
-actors too. Each upcaster and hook then runs once for an actor, and what is judged is the very result
-that is kept.
+actors too. Each upcaster and hook then runs once for an actor, and what is judged is the very
+result that is kept.
+
+An actor takes one of four paths. `_read` handles a class that has no upcaster to run, `_upcast` a
+higher version, `_invert` a lower version with inverses, and `_read_heap` an actor that is stored as
+a graph.
 """
 
 from collections.abc import Callable
@@ -46,8 +55,8 @@ class ActorCheck:
     rewritten: RewrittenFields | None
     """The finder of fields that upcasters change; None unless a migration follows."""
     loading: LoadCheck | None
-    """The check of what loading changes. None before cluster version 11, where an actor that cannot
-    be read also ends the check."""
+    """The check of what loading changes. It is None before cluster version 11. Under those rules,
+    the first actor that cannot be read also ends the whole check."""
     graphs: GraphCheck
     findings: Findings = Factory(Findings)
     examples: Examples = Factory(Examples)
@@ -73,15 +82,15 @@ class ActorCheck:
         return Problem(self.new.name, "", "cannot be read", Harm.UNREADABLE)
 
     def example_of(self, problem: Problem, key: bytes, instance: object) -> str:
-        """What a problem does to one of its actors; empty if the problem itself says that. Call it
-        within `converting`."""
+        """Describe what a problem does to one actor, or return "" if the problem's own text says
+        enough. Call this within `BuildPair.converting`."""
         again = evolve(self, findings=Findings(), examples={})
         again.examine(Instances({key: instance}))
         return again.examples.get(problem, "")
 
     def examine(self, batch: Instances) -> Instances:
-        """Record the problems of these actors, and return those that the new build can take.
-        It may raise SnapshotRefused. Call it within `converting`."""
+        """Record the problems of these actors, and return those that the new build can take. This
+        may raise SnapshotRefused. Call it within `BuildPair.converting`."""
         self.findings.forget(batch)
         try:
             if self.builds.inverts_actor(self.old.id):
@@ -117,12 +126,15 @@ class ActorCheck:
                 passed[key] = result
         if self.converts and RUNNING_ENTRY.rules.hooks_keep_writes:
             adoption.adopt_decoded(self.builds.new, self.new, _without(passed, checked))
+        # Actors that the upcasters have left as they were go into the fingerprint, which lets a
+        # rollback without inverses tell that it is still safe.
         for key in unchanged:
             self.findings.add_hash(key, passed[key], self.new)
         return passed
 
     def _invert(self, batch: Instances) -> Instances:
-        """Take each step for the whole batch, since loading another build takes time."""
+        """Take actors back to an older version, and record what that loses. Each step is done for
+        the whole batch, since the steps need different builds loaded, and switching takes time."""
         inverse = ActorInverse(self.old, self.new, self.change, self._restored)
         for key in batch if self.keys else ():
             assert self.keys is not None
@@ -160,7 +172,9 @@ class ActorCheck:
         return f"its class {self.new.name} cannot read the stored {named(self.old, key)}: {problem}"
 
     def _note_unreadable(self, key: bytes, instance: object, reason: str) -> None:
-        with suppress(TypeError, ValueError, OverflowError):  # That may be what has failed.
+        """Record an actor that cannot be converted, along with any other problems that it has."""
+        # Encoding the actor may be the very step that has failed.
+        with suppress(TypeError, ValueError, OverflowError):
             is_tree = not self.graphs.takes(instance)
             problems = self.change.problems(decode_any(encode(instance))) if is_tree else ()
             self.findings.add(key, (each for each in problems if each.harm not in DECODER_HARMS))
@@ -170,6 +184,9 @@ class ActorCheck:
     def _read_graph(
         self, key: bytes, instance: object, unchanged: list[bytes], checked: set[bytes]
     ) -> object:
+        """Examine an actor that is stored as a graph, and return it as `examine` does. Add its key
+        to `unchanged` if no upcaster has changed it, and to `checked` if it needs no further
+        validation."""
         result = self.graphs.examine(instance, self.change, self._restored.get(key, {}))
         if result.is_checked:
             checked.add(key)
@@ -183,6 +200,7 @@ class ActorCheck:
         return result.converted if self.converts else instance
 
     def _upcast(self, key: bytes, instance: object, unchanged: list[bytes]) -> object:
+        """Run the upcasters on an actor, record its problems, and return the converted actor."""
         body = encode(instance)
         stored = decode_any(body)
         between: list[Fields] = []
@@ -201,11 +219,14 @@ class ActorCheck:
         return converted
 
     def _read(self, key: bytes, instance: object) -> object | None:
+        """Examine an actor for which no upcaster runs. Return it as `examine` does, or None if it
+        would be harmed."""
         names = self.old.versions.fields.intersection(self.change.risky_fields)
         fields = {name: getattr(instance, name) for name in names}
         problems = self.change.problems(decode_any(encode(fields)))
         restored = {name: decode_any(body) for name, body in self._restored.get(key, {}).items()}
         if restored:
+            # A field that the inverse of a migration has refilled is no problem.
             owner = self.change.root.old.name, self.change.root.new.name
             problems = {
                 each for each in problems if not (each.owner in owner and each.name in restored)

@@ -1,7 +1,9 @@
 """Takes the actors of one type back to an older version, with the inverses of their upcasters.
 
-An inverse needs no `drops`, because its result is upcast again and compared with the stored actor. That
-*round trip* finds every value that the older build would lose, round or misread.
+An upcaster has to declare what it drops, but an inverse does not. Instead, its result is upcast
+again and compared with the stored actor. If the inverse turns 1,050 cents into 10 euros, upcasting
+gives 1,000 cents, and the difference is reported. That *round trip* finds every value that the
+older build would lose, round or misread.
 """
 
 import decimal
@@ -26,8 +28,8 @@ from .way_back import RestoredFields
 
 @frozen(eq=False)
 class ActorInverse:
-    """The three steps that take one actor back. Each must run with the build that it names
-    loaded."""
+    """The three steps that take one actor back. Each method says which build's modules must be
+    loaded while it runs."""
 
     newer: ActorType
     older: ActorType
@@ -78,7 +80,8 @@ class ActorInverse:
 
 
 def lowered(stored: Fields, newer: Versions, older: Versions, change: ClassChange) -> Fields:
-    """Run the inverses on plain fields, and undo the renames of `Was`. Raises UpcastFailed."""
+    """Run the inverses on plain fields, and give renamed fields their older names. Raise
+    UpcastFailed if an inverse fails, or invents a field."""
     given = {*stored}
     fields = decode_any(encode(newer.lower(older.current, stored)))
     known = {name for field in change.root.new.body["fields"] for name in names_of(field)}
@@ -94,7 +97,9 @@ def lowered(stored: Fields, newer: Versions, older: Versions, change: ClassChang
 def lifted(value: object, version: int, versions: Versions) -> Fields:
     """Upcast an object of an older version to the plain fields of the current one."""
     fields = decode_any(encode(value))
-    with decimal.localcontext():  # Replicas convert in different orders and slices.
+    # Replicas convert in different orders, so a change to the `decimal` context must not reach the
+    # next object.
+    with decimal.localcontext():
         for step in range(version, versions.current):
             fields = versions.lift_once(step, fields)
     return fields

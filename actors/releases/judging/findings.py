@@ -1,4 +1,5 @@
-"""What actor_check.py has found in the actors of one type."""
+"""The record of what actor_check.py has found in the actors of one type: their problems, and a
+fingerprint of their values."""
 
 from collections.abc import Collection, Iterable
 from hashlib import blake2b
@@ -12,8 +13,8 @@ from ..converting.findings import Holders, Instances
 from .declarations import Problem
 
 HASH_BYTES = 7
-"""The size of an actor's hash, which is small enough to be an ordinary integer to a Table and to
-msgpack."""
+"""The size of an actor's hash. Seven bytes fit into a signed 64-bit integer, which a Table and
+msgpack store cheaply."""
 
 
 @define(eq=False)
@@ -32,11 +33,11 @@ class Findings:
     holders: Holders[Problem] = Factory(Holders[Problem])
     """The actors that have each problem."""
     rewritten: Holders[str] = Factory(Holders[str])
-    """The actors for each field that an upcaster has returned with another value; empty unless a
+    """For each field, the actors in which an upcaster has changed its value. It is filled only if a
     migration follows."""
     hashes: Instances = Factory(Instances)
-    """If the version changes: a hash of each actor whose values are the same in both versions. It
-    covers the key, and the encoding under the higher version."""
+    """A hash of each actor whose values are the same in both versions, if the class's version
+    changes. It covers the key, and the encoding under the higher version."""
     fingerprint: int = 0
 
     def add(self, key: bytes, problems: Iterable[Problem]) -> None:

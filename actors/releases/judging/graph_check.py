@@ -1,8 +1,10 @@
-"""Judges an actor by the objects that it really holds, where no schema describes them.
+"""Examines an actor that holds shared or undeclared objects, for which no schema says what a new
+build would do.
 
-The actor is written as a serialized graph and read with the new build's classes (undeclared/serializing/loading.py).
-What that loses is a problem like a field that is gone, and whatever else does not fit makes the
-actor unreadable.
+A field such as `book: Any` may hold any of the app's classes, so only the stored objects themselves
+can tell. The actor is written as a serialized graph, and read with the new build's classes
+(undeclared/serializing/loading.py). An attribute that this loses is a problem, like a declared
+field that is gone. Anything else that does not fit makes the actor unreadable.
 """
 
 from collections.abc import Iterator, Mapping
@@ -36,7 +38,8 @@ class Result(NamedTuple):
     rewritten: list[str]
     """The fields that the upcasters may have changed."""
     is_checked: bool
-    """Whether a check of the whole actor, with its validators, could find nothing."""
+    """Whether the actor is known to pass a check of all its values and validators, so that the
+    check can be skipped."""
 
 
 @frozen(eq=False, slots=False)
@@ -54,7 +57,7 @@ class GraphCheck:
 
     @property
     def is_needed(self) -> bool:
-        """Whether a release may harm these actors although their schema says nothing of it."""
+        """Whether a release may harm these actors even if their schema is unchanged."""
         return self._takes_all or self.old.graph_codec.may_hold_undeclared
 
     def takes(self, instance: object) -> bool:
@@ -85,14 +88,16 @@ class GraphCheck:
         return Result(converted, problems, is_unchanged, rewritten, is_checked)
 
     def _inside_plain_fields(self, loading: Loading, change: ClassChange) -> Iterator[Problem]:
-        """What an upcaster has rebuilt from plain values is judged as in a tree. The losses of the
-        actor's own fields are known already."""
+        """Yield the problems in the fields that an upcaster got and returned as plain values. They
+        are judged by their schemas, as in an ordinary actor. The losses of the actor's own fields
+        are known already, and are left out."""
         if loading.replaced or loading.decoded:
             for problem in change.problems_after(loading.replaced, [loading.decoded]):
                 if not (problem.is_loss and problem.owner == change.root.old.name):
                     yield problem
 
     def _check_hooks(self, converted: object) -> None:
+        """Raise if the new build's hooks would change the converted actor."""
         graph_codec = self.new.graph_codec
         if not any(map(hook_of, graph_codec.shapes.classes)):
             return
@@ -115,6 +120,8 @@ class GraphCheck:
                 yield name
 
     def _problem(self, loss: Loss) -> Problem:
+        """Describe a lost attribute as a problem, with the declarations that would allow or avoid
+        the loss."""
         owner, declared = loss.cls.__name__, self.declared
         full_names = {f"{base.__name__}.{loss.name}" for base in loss.cls.__mro__}
         steps = range(self.old.version, self.new.version)

@@ -1,4 +1,5 @@
-"""What a release has to do with the app's modules: the start of their watch, and stored constants.
+"""Handles the effects of a release on the app's modules: the start of the *watch* that undoes
+handlers' changes to them, and the constants that actors store by name.
 
 A build for cluster version 17 or earlier may keep memos in its modules. Under the watch (module_watch/),
 each command that fills one would fail. So the cluster keeps that build until its author has written
@@ -21,8 +22,10 @@ UNLISTED = (
 def refuse_unlisted(old: App, new: App, old_rules: Rules, rules: Rules) -> None:
     """Raise BuildRefused if the watch would begin without the author's consent.
 
-    It asks which version the active build was written for, since a rollback keeps the cluster's. If the
-    log has no sources, the same App stands for both builds, and only the rules can tell."""
+    The test uses the cluster version that the active build was written for. The cluster's own
+    version would mislead, since a rollback does not lower it. If the log has no sources, the same
+    App stands for both builds, and only the rules can tell.
+    """
     was_watched = old.modules is not None
     if old.written is new.written:
         was_watched = old_rules.modules_watched
@@ -32,13 +35,15 @@ def refuse_unlisted(old: App, new: App, old_rules: Rules, rules: Rules) -> None:
 
 
 def prepare_modules(new: App, rules: Rules, *, is_rollback: bool) -> None:
-    """Watch the new build's upcasters and hooks, and tell its constants which way the release goes."""
+    """Put the new build's upcasters and hooks under the watch, and tell its table of constants
+    whether this is a rollback."""
     new.watch_modules(rules)
     new.shapes.names.is_restored = is_rollback
 
 
 def constant_warnings(old: App, new: App) -> list[str]:
-    """Warn of the copies of constants that a switch to or from a build without their names leaves."""
+    """Return warnings for a switch between a build that stores constants by name and one that
+    stores copies of them."""
     former, names = old.shapes.names, new.shapes.names
     if former.paths and not names.paths:
         heirs = names.heirs.get(former, {}).get(names.is_restored, {})

@@ -1,9 +1,20 @@
-"""Decides whether a build may take over the state. judge_protocol.py describes its steps.
+"""Decides whether a build may take over the state. judge_protocol.py documents the public methods.
 
-It goes through the actors and the inventory, and looks at values only where a class has changed in a
-way that could harm them. A *fault* always refuses the build. An *obstacle* is a problem of stored
-values that the build has not named, and an operator's consent lifts those that only drop something.
-From cluster version 11 on, a refusal lists all faults and obstacles together.
+Suppose that a new build lacks the field `Order.note`. If no order has a note, nothing is lost. If
+some have one, the author may have meant to drop it, or may have renamed it and forgotten `Was`. The
+judge does not guess: it refuses the build unless the build declares the loss, or an operator
+consents to it.
+
+It goes through the actors (actor_check.py), and through the messages in all other parts of the
+state (message_check.py). It compares the schemas first, and looks at values only where a class has
+changed in a way that could harm them.
+
+A *fault*, such as a changed type of key, always refuses the build. An *obstacle* is a problem of
+stored values that the build has not declared, and an operator's consent lifts those that only drop
+something. From cluster version 11 on, a refusal lists all faults and obstacles together.
+
+The invariant: the verdict depends only on the two builds' declarations and on the stored values, so
+every replica and every replay reaches the same one.
 """
 
 from collections import Counter
@@ -172,6 +183,8 @@ class StrictJudge:
         if not self.pending:
             obstacles += self._unconverted_timers(())
         faults += self._faults_of_versions()
+        # The conversion would find broken indexes, but a refused build never gets that far. So look
+        # for them now, and let the refusal list everything.
         if self._builds.compares_values and (faults or not self._can_overcome(obstacles)):
             faults += self._broken_indexes() if broken_indexes is None else broken_indexes
         dropped += self._overcome(obstacles, faults)
@@ -180,7 +193,8 @@ class StrictJudge:
         return Verdict(self.plan(), converted, dropped, self._given_up, self._give_ups)
 
     def judge_code(self) -> None:
-        # A fault waits for the other reasons, unless a class cannot be converted at all.
+        # A fault is reported later, together with the other reasons, unless a class cannot be
+        # converted at all.
         if not self._builds.compares_values or self.unconvertible_types:
             _refuse_for(self._faults())
 
@@ -188,7 +202,8 @@ class StrictJudge:
         faults = self._faults() if self._builds.compares_values else []
         faults += self._faults_of_versions()
         problems = (each for check in self.checks.values() for each in check.findings.holders)
-        # Wording an obstacle takes a pass over its actors, and a preparation asks after each slice.
+        # Word the obstacles only if they will refuse the build. That takes a pass over their
+        # actors, and a preparation calls this after each slice.
         if faults or not (self.may_drop and all(map(self._is_tolerable, problems))):
             self._overcome(list(self._actor_obstacles()), faults)
 
@@ -251,7 +266,8 @@ class StrictJudge:
         yield from drops_of_messages(self._messages)
 
     def _overcome(self, obstacles: list[Obstacle], faults: Collection[str] = ()) -> list[str]:
-        """Return what the operator's consent drops. Raises for a fault, or if any obstacle remains."""
+        """Return the losses that the operator's consent covers. Raise BuildRefused for a fault, or
+        for any obstacle that it does not cover."""
         if self._can_overcome(obstacles):
             _refuse_for([*faults])
             return [each.problem for each in obstacles]
@@ -264,13 +280,14 @@ class StrictJudge:
         return all(self.may_drop and each.can_be_dropped for each in obstacles)
 
     def _is_tolerable(self, problem: Problem) -> bool:
-        """Whether an operator may let the new build use an object that has this problem."""
+        """Return whether an operator may let the new build use an object that has this problem."""
         return problem.is_loss or (self._is_rollback and problem.harm is Harm.CHANGED)
 
     @cached_property
     def _not_restored(self) -> list[str]:
-        """A caution for a rollback that drops values, if the release has removed anything: its
-        migration may have moved values from there to what is dropped."""
+        """A caution for a rollback that drops values, if the release has removed anything. The
+        release's migration may have moved values from the removed fields into those that the
+        rollback now drops, and nothing moves them back."""
         removed = self.old.removed - self.new.removed if self._is_rollback else ()
         if self._builds.way_back.undone.names:
             return []
@@ -279,7 +296,7 @@ class StrictJudge:
     # Classes
 
     def _operators_drops(self) -> Iterator[str]:
-        """Count the actors that an operator drops."""
+        """Yield a phrase with the count of actors for each class that an operator drops."""
         ids = {actor.name: id for id, actor in self._missing_types.items()}
         for name in dict.fromkeys(self._dropped_classes):
             if name not in ids:
@@ -290,6 +307,7 @@ class StrictJudge:
             yield counted(len(self.state.actors.get(ids[name], ())), f"{name} actor")
 
     def _fault_of_class(self, id: int) -> str:
+        """Return why the new build cannot take this type's actors at all, or ""."""
         actor = self.old.actor_types[id]
         heir = self.new.actor_types.get(id)
         instances = self.state.actors.get(id)
@@ -353,6 +371,8 @@ class StrictJudge:
     # Actors
 
     def _faults_of_versions(self) -> Iterator[str]:
+        """Yield a fault for each class that goes back to a lower version without inverses, although
+        its actors have changed since the release (see the fingerprint in findings.py)."""
         for id, check in self.checks.items():
             findings = check.findings
             is_lowered = self.new.actor_types[id].version < self.old.actor_types[id].version
@@ -432,7 +452,8 @@ class StrictJudge:
 
     def _message_obstacles(self) -> Iterator[Obstacle]:
         yield from self._obstacles_in(TIMERS, self._timers_to_name())
-        # A rollback has a rule too if only the outgoing build does.
+        # Use the newer of the two builds' rules, so that a rollback protects what the outgoing
+        # build has promised.
         both = self._builds.rules, rules_of(self.state.build)
         for part in parts_at_stake(max(both, key=lambda rules: rules.version)):
             if part is TIMERS:
@@ -454,9 +475,11 @@ class StrictJudge:
             self._give_ups += ((part.give_up, thing) for thing, _ in harmed)
 
     def _gives_up(self, part: Part, problems: set[Problem]) -> bool:
-        """Tell whether a thing with these problems is given up. A rollback keeps owed work if it
-        only changes values. A given-up effect or a dropped result survives whatever a pending one
-        would."""
+        """Tell whether a thing with these problems is given up.
+
+        A given-up effect or a dropped result survives whatever a pending one would. Work that is
+        owed also survives if a rollback only changes or rounds its values.
+        """
         if part in (GIVEN_UP_EFFECTS, DROPPED_RESULTS):
             return not all(map(self._is_tolerable, problems))
         if part.stake is not Stake.SPARE and all(each.change == IRREVERSIBLE for each in problems):
@@ -528,7 +551,7 @@ class StrictJudge:
         return self._obstacles_in(TIMERS, left)
 
     def _can_run(self, problems: set[Problem]) -> bool:
-        """Whether the new build can run a timer despite these problems."""
+        """Return whether the new build can run a timer despite these problems."""
         return all(
             self._is_tolerable(each) or (each.is_named and each.change != GONE) for each in problems
         )
@@ -540,10 +563,13 @@ def _refuse_for(faults: list[str]) -> None:
 
 
 def _can_name(problem: Problem, part: Part) -> bool:
-    """Whether a declaration settles this problem in this part of the state."""
+    """Return whether a declaration settles this problem in this part of the state."""
     if not problem.declaration:
         return False
-    if not problem.name:  # A job or a will without its method is left to an operator.
+    # The whole method is gone. A declaration may drop its timers, but a job or a will is left to an
+    # operator.
+    if not problem.name:
         return part is TIMERS
-    # A retry refuses an unknown field, and a stored answer would show a default in its place.
+    # In the spare parts, only an upcaster can settle a lost field: a retry refuses an unknown
+    # field, and a stored answer would show a default in its place.
     return problem.is_upcast or part.stake is not Stake.SPARE

@@ -1,6 +1,7 @@
 """Finds the unique indexes that the stored actors would break, for a refusal that has other reasons.
 
 The conversion checks those indexes too, but a build that its judge refuses never gets that far.
+Without this, the author would learn of a broken index only after fixing everything else.
 """
 
 from collections.abc import Iterator
@@ -18,16 +19,19 @@ from ..converting.findings import Instances
 
 
 def broken_indexes(old: ActorType, new: ActorType, state: State, rules: Rules) -> Iterator[str]:
-    """Yield the fault of an index that is new, or whose actors are upcast. Call it within
-    `converting`."""
+    """Yield the fault of a unique index that is new, or whose actors are upcast. Call this within
+    `BuildPair.converting`."""
     unique = _unique_indexes(new, rules)
     if new.version < old.version:
-        return  # The check of the actors converts them, and may need their inverses.
+        # Actors that go back to an older version may need their inverses, which only actor_check.py
+        # runs.
+        return
     if not unique or (old.version == new.version and unique <= _unique_indexes(old, rules)):
         return
     loaded = Instances()
     for key, instance in indexes.in_service(old, state).items():
-        with suppress(Exception):  # The refusal lists the actors that cannot be read.
+        # Skip an actor that cannot be read, which the refusal lists anyway.
+        with suppress(Exception):
             if old.graph_codec.is_needed(instance) or new.graph_codec.is_always:
                 loaded[key], _ = new.graph_codec.take_over(instance, old.graph_codec)
                 continue

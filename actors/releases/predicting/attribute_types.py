@@ -1,8 +1,12 @@
 """Finds an undeclared attribute that a release gives another type, as when `self.n = 0` becomes `self.n = []`.
 
-Nothing declares that type, so it reads what the classes of both builds assign. Only if that has changed
-does it look for a stored value that the new class would not have made. An upcaster with `of=` has the last
-word on its class.
+The stored objects would keep their 0, and the new code would fail on it. No schema declares the
+attribute's type, so this reads the source of the classes in both builds, to see what they assign.
+Only if that has changed does it search the actors for a value that the new class would not have
+made.
+
+A class that has an upcaster with `of=` is skipped, since its author has dealt with the change. The
+result is a guess from source, so it can stop a build only before its entry (screening.py).
 """
 
 import ast
@@ -34,6 +38,7 @@ DISPLAYS: dict[type, type] = {
     ast.Tuple: tuple,
     ast.JoinedStr: str,
 }
+"""The class of the value that each kind of literal makes."""
 ABSTRACT_MODULES = ("typing", "collections.abc", "numbers")
 WIDER_THAN_INT = frozenset(("float", "Decimal", "Fraction", "complex"))
 """The classes for which an `int` can stand, as in a declared field."""
@@ -41,13 +46,16 @@ WIDER_THAN_INT = frozenset(("float", "Decimal", "Fraction", "complex"))
 
 @define
 class Assignments:
-    """What a class's own code gives one attribute. Classes are compared by name, and None fits all."""
+    """The classes of the values that a class's own code assigns to one attribute. Classes are
+    compared by name, and an assignment of None is ignored."""
 
     made: set[str] = Factory(set[str])
-    """The classes of its literals and constructor calls."""
+    """The classes of the literals and constructor calls that are assigned."""
     annotated: set[str] = Factory(set[str])
+    """The classes in the attribute's annotations, and in those of the parameters that are assigned
+    to it."""
     has_others: bool = False
-    """Whether it also gets values whose class the code does not show."""
+    """Whether the attribute also gets values whose class the code does not show."""
 
     @property
     def classes(self) -> set[str]:
@@ -55,16 +63,19 @@ class Assignments:
         return self.made | self.annotated
 
     def fits(self, cls: type) -> bool:
-        """Whether a value of this class may be one of the evident ones."""
+        """Return whether a value of this class matches one of the classes that the code shows."""
         names = {base.__name__ for base in cls.__mro__}
         return not self.classes.isdisjoint(names | WIDER_THAN_INT if "int" in names else names)
 
     def has_replaced(self, former: Assignments, cls: type) -> bool:
-        """Whether a stored value of this class is one that only the former code would have given."""
+        """Return whether a stored value of this class is one that only the `former` code would have
+        assigned."""
         if self.fits(cls):
             return False
         if former.fits(cls):
             return bool(self.classes - former.classes)
+        # Neither build shows this class. It counts only if the former code could have assigned
+        # anything, and the new code assigns only classes that it shows.
         return bool(self.made - former.made) and former.has_others and not self.has_others
 
 
@@ -78,12 +89,13 @@ def retyped_attributes(builds: BuildPair, state: State) -> Iterator[str]:
         old, new = builds.old.actor_types[id], builds.new.actor_types[id]
         if not (state.actors.get(id) and new.graph_codec.may_hold_undeclared):
             continue
-        if builds.inverts_actor(id):  # The judge's round trip shows what the inverses have missed.
+        # The judge upcasts the inverses' results again, which shows whatever they have missed.
+        if builds.inverts_actor(id):
             continue
         changes = _changes(old, new)
         for key, instance in state.actors[id].items() if changes else ():
             mistake = None
-            # The judge refuses an actor that cannot be read.
+            # Skip an actor that cannot be read, which the judge refuses anyway.
             with suppress(Exception), builds.converting():
                 converted, _ = new.graph_codec.take_over(instance, old.graph_codec)
                 mistake = _mistake_in(converted, new, changes, is_rollback=builds.is_rollback)
@@ -93,9 +105,9 @@ def retyped_attributes(builds: BuildPair, state: State) -> Iterator[str]:
 
 
 def retyping_warnings(builds: BuildPair, state: State) -> list[str]:
-    """Return the findings of `retyped_attributes` as warnings, for a rollback. No guess may keep an
-    operator from going back."""
-    with suppress(Exception):  # A guess must not end the process.
+    """Return the findings of `retyped_attributes` as warnings, for a rollback. They are only
+    guesses, and must not keep an operator from going back."""
+    with suppress(Exception):  # An error in this guesswork must not end the process.
         return [f"{each[0].upper()}{each[1:]}." for each in retyped_attributes(builds, state)]
     return []
 
@@ -144,7 +156,7 @@ def _mistake_in(
 
 
 class _Reader:
-    """Reads the assignments in the sources of one build."""
+    """A reader of the assignments in the sources of one build."""
 
     def __init__(self, names: Names) -> None:
         self._names = names
@@ -163,6 +175,7 @@ class _Reader:
                 continue
             module = self._names.modules[base.__module__]
             for name, value, annotation in _assigned_in(definition):
+                # Python mangles a private name.
                 if name.startswith("__") and not name.endswith("__"):
                     name = f"_{base.__name__.lstrip('_')}{name}"
                 _note(found[name], value, annotation, module)
@@ -235,7 +248,8 @@ def _class_of(value: ast.expr, module: ModuleType) -> type | None:
             found = _look_up(function, module)
             return found if isinstance(found, type) else None
         case ast.Attribute(scope) if isinstance(owner := _look_up(scope, module), type):
-            return owner if type(_look_up(value, module)) is owner else None  # An enum's member.
+            # This is a member of an enum.
+            return owner if type(_look_up(value, module)) is owner else None
         case _:
             return DISPLAYS.get(type(value))
 
@@ -253,7 +267,8 @@ def _classes_in(annotation: ast.expr, module: ModuleType) -> Iterator[str]:
 
 
 def _look_up(name: ast.expr, module: ModuleType) -> object:
-    """What a dotted name means at the top of a module. None if it is no such name."""
+    """Return what a dotted name means at the top level of a module, or None if the expression is no
+    such name."""
     match name:
         case ast.Name(first):
             return vars(module).get(first, vars(builtins).get(first))
