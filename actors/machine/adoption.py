@@ -1,8 +1,10 @@
 """Converts actors that no transaction has written for use in transactions: all of them when a
 cluster reaches version 6, and a single one whenever a QUARANTINE entry replaces it.
 
-Each becomes what a snapshot would give back. Older rules may have left a value that no snapshot can
-hold. Only that value is dropped, and its actor is quarantined with the rest of its state.
+To *adopt* an actor is to give its values their declared types, and to track the writes to it from
+then on. Each actor becomes what a snapshot would give back. Older rules may have left a value that
+no snapshot can hold. Only that value is dropped, and its actor is quarantined with the rest of its
+state.
 """
 
 from typing import Any, cast
@@ -88,6 +90,8 @@ def adopt(app: App, state: State, actor: ActorType, key: bytes) -> None:
 
 
 def _path_to_wrong_value(shape: _native.Shape, instance: object) -> list[Any] | None:
+    """Return the path from the actor to a value that no snapshot can hold, or None if it has none.
+    Each step is a field's name, or a tuple that holds a key or an index."""
     path: list[Any] = []
     try:
         shape.check(instance, path)
@@ -100,7 +104,7 @@ def _path_to_wrong_value(shape: _native.Shape, instance: object) -> list[Any] | 
 
 def _drop(instance: Any, path: list[Any]) -> None:
     """Remove the innermost item on the path. Without one, reset the actor's field."""
-    value, item = instance, None
+    value, item = instance, None  # `item` is a container and a key in it.
     for step in path:
         try:
             inner = getattr(value, step) if type(step) is str else value[step[0]]

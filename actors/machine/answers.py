@@ -1,4 +1,4 @@
-"""Words the refusals of commands and queries, and holds their keys and replies to the limits.
+"""Words the refusals of commands and queries, and checks their keys and replies against the limits.
 
 Nothing here runs a handler or changes the state. The answer to a command is replicated, so its text
 changes only with a new rule. execution.py and execution.c both use this file.
@@ -99,29 +99,32 @@ class Answers:
 
     def no_such_actor(self, actor: ActorType, key: bytes) -> Answer:
         """The answer to a query for a missing actor."""
-        if issubclass(actor.cls, _native.ActorBase):  # The other style keeps its released message.
+        if issubclass(actor.cls, _native.ActorBase):  # Only plain actors are named here.
             with suppress(ValueError):
                 name = f"{actor.name} {decode_key(actor.key, key)!r}"
                 return self.text(Status.NO_SUCH_ACTOR, f"there is no {name}")
         return Status.NO_SUCH_ACTOR, 0, b"no command has reached this actor"
 
     def nothing_to_leave(self, actor: ActorType) -> Answer:
-        """The answer to a command that leaves a missing actor."""
+        """Return the answer to a command that is marked `leaves=True`, if its actor does not exist.
+        Such a command never creates one."""
         return self.text(REJECTED, wordings.NOTHING_TO_LEAVE.text(self._rules, actor=actor.name))
 
     def refusal_for(self, actor: ActorType, key: bytes) -> Answer | None:
-        """Why a command may not reach this actor: it is quarantined, or cannot be created."""
+        """Return the refusal of a command to this actor, or None if the command may run. It is
+        refused if the actor is quarantined, or is missing and cannot be created."""
         state = self._state
         if state.quarantined and (quarantine := state.quarantined.get((actor.id, key))):
             return self.text(Status.QUARANTINED, quarantine)
         if key in state.actors[actor.id]:
             return None
-        if len(key) > (limit := 0 if actor.is_keyless else self._limits.key_bytes_max) // 2:
+        limit = 0 if actor.is_keyless else self._limits.key_bytes_max
+        if len(key) > limit // 2:  # Beyond half of the limit, the app's author is warned.
             if len(key) > limit:
                 remedy = KEY_REMEDY if limit else "a function takes none"
                 text = self._with_remedy("the key is too long", remedy)
                 return self.text(Status.BAD_REQUEST, text)
-            route = self._app.commands.get(self._position[2])
+            route = self._app.commands.get(self._position[2])  # The id of the running message.
             at = route.method.function if route else actor.cls
             near_limit("bytes in a key", len(key), limit, KEY_REMEDY, at=at)
         try:

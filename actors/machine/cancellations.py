@@ -1,7 +1,12 @@
-"""Checks that a handler cancels what it means to: a timer, an effect or a job, or by a deletion, an
-actor's effects. Cancelling what has already ended is harmless, and anything else takes effect or fails.
+"""Checks a handler's calls of `cancel_timer`, `cancel_effect`, `cancel_job` and `delete`, so that
+none silently does the wrong thing.
 
-It sees the state as the running command has left it, whose outputs are not committed yet.
+Cancelling something that has already ended is harmless. But a call fails if it names another
+actor's timer or effect, or confuses a timer with a job. A deletion fails if it would drop a pending
+effect.
+
+The timers and effects that the running command has started are not committed yet, so the checks
+search its outputs as well as the state.
 """
 
 from collections.abc import Iterator
@@ -80,12 +85,16 @@ class Cancellations:
         return cancellation in self.outputs or deletion in self.outputs
 
     def _timer_with(self, id: int) -> Timer | SetTimer | None:
+        """Find a timer by its id, either in the state or among those that the running command has
+        set."""
         if not 0 < id < self.state.timers.next_id:
             return None
         known = self.state.timers.by_id.get(id) or _native.buffered_timer(id)
         return known or next((timer for timer in self._new_timers() if timer.id == id), None)
 
     def _effect_with(self, key: str) -> Timer | SetTimer | None:
+        """Find the timer that stores the effect with this key. The effect may be pending, new in
+        the running command, or given up."""
         timers = self.state.timers
         if id := timers.effects.by_key.get(key):
             return timers.by_id[id]

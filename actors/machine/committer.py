@@ -1,4 +1,9 @@
-"""Gives effect to what a handler leaves behind: its outputs, or the timer or result that it failed on.
+"""Applies the outputs of a handler that has succeeded: its events, posts, timers, effects and jobs.
+If the handler of a timer or a result has failed, it *parks* that timer or result instead, which
+keeps it for an operator to retry.
+
+A *post* is a command for another cluster. It is emitted as an event, and a *hold* keeps such events
+until their exporter has read them.
 
 The committer runs when the outcome is settled, and nothing that it does can be rolled back. Outputs
 take effect in the order in which they were made. execution.c does the same for plain events and
@@ -65,14 +70,14 @@ class Committer:
         state, witness = self._state, self._observers.witness
         if type(witness) is not Witness:
             witness.committing(self._context.position, outputs)
-        number = 0
+        number = 0  # Numbers the command's events and posts, from 1.
         for output in outputs:
             if type(output) is Timer:
                 if output.key in state.actors[output.actor_type]:
                     state.timers.restore(output)
             elif type(output) is CancelTimer:
                 state.timers.cancel(output.id, output.actor_type, output.key)
-            elif type(output) is tuple:
+            elif type(output) is tuple:  # An event: actor type, key, message id and body.
                 number += 1
                 self._emit(*output, number)
             elif type(output) is EmitTo:
@@ -95,6 +100,8 @@ class Committer:
         outputs.clear()
 
     def _commit_lifetime(self, change: Lifetime) -> None:
+        """Apply the creation or the deletion of an actor. Each condition first checks cheaply
+        whether the state has anything to update, since most apps use few of these features."""
         state = self._state
         if change.begins or state.creations.table or state.first_events.table or state.timers.by_id:
             lifetimes.apply(state, change, self._context.position)
@@ -129,6 +136,8 @@ class Committer:
         self._emit(POST, b"", POST, encode_body(attrs.evolve(post, stamp=stamp)), number)
 
     def _emit_to_current(self, output: EmitToCurrent, number: int) -> None:
+        """Emit an event that stores no list of callers. Its audience is whoever the actor names at
+        the time of reading."""
         actor_type, key, id, body = output.event
         self._emit(actor_type, key, id, body, number, CURRENT_AUDIENCE)
         self._state.first_events.note((actor_type, key), (*self._context.position, number))
@@ -136,6 +145,8 @@ class Committer:
     def _emit(
         self, actor_type: int, key: bytes, id: int, body: bytes, number: int, audience: bytes = b""
     ) -> None:
+        """Add an event to the entry's outputs and to the retained events. The audience is appended
+        to the body, and its length is packed into the upper bits of the version."""
         if self._is_watched and id != POST and not self._rules.outgoing_values_checked:
             strict_mode.check_decodes(self._app, id, body)
         position = (*self._context.position, number)

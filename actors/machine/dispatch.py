@@ -1,4 +1,6 @@
-"""Which target runs a message, for each way in which it can arrive.
+"""Maps each message to its target, with one table for each way in which a message can arrive.
+
+A *target* holds the decoder, the method and the checks of one message (targets.py).
 
 No table for clients has an internal method. The tables are built once for an executor.
 """
@@ -21,6 +23,7 @@ class Dispatch:
         )
         """What clients may send."""
         self.all_queries = targets.of(app.queries)
+        """What actors may ask, which includes the internal queries."""
         self.queries = {
             id: target._replace(decode=targets.for_clients(target.route, target.decode))
             for id, target in self.all_queries.items()
@@ -41,6 +44,8 @@ class Dispatch:
         self.timers = targets.of(app.timers)
         imports = {id: route for id, route in app.commands.items() if route.message in app.imports}
         self.imports = self.commands | targets.of(imports, known_fields=True)
+        """What an importer or a web server may deliver: the clients' commands, and those that the
+        App lists as imports."""
         self.results = {
             (actor_type, id): targets.of({id: route})[id]
             for (actor_type, id), route in app.results.items()

@@ -1,8 +1,9 @@
 """Frees the cycles that graphs have dropped after the garbage collector had stopped watching them.
 
-A search for them visits all graphs, in slices (undeclared/ownership/unreachable.c). So the search waits until
-the graphs have doubled, or until a replica's memory calls for it (runtime/logic/cycle_pacing.py).
-Objects without cycles are freed at once, and never count.
+A *graph* is an actor that holds undeclared or shared objects. A search for dropped cycles visits
+all graphs, in slices (undeclared/ownership/unreachable.c). So the search waits until the graphs
+have doubled, or until a replica's memory calls for it (runtime/logic/cycle_pacing.py). Objects
+without cycles are freed at once, and never count.
 """
 
 import sys
@@ -15,6 +16,7 @@ from ..table import Table
 from .machine import Machine
 
 GROWTH_MIN = 200_000
+"""The fewest new objects that make a search due."""
 SLICE_STEPS = 50_000
 """The steps of one slice, which take a millisecond or two."""
 STEPS_PER_NEW_OBJECT = 64
@@ -30,11 +32,16 @@ class DroppedCycles:
 
     current_machine: Callable[[], Machine]
     due_at: int = GROWTH_MIN
+    """A search is due when the graphs own this many objects."""
     is_searching: bool = False
     _is_requested: bool = False
+    """Whether a search has to begin, which may be after the running one."""
     _slices: Iterator[None] | None = None
+    """The running search. Each `next` does one slice."""
     _steps: int = 0
+    """The size of the current slice."""
     _owned_after_slice: int = 0
+    """How many objects the graphs owned after the last slice."""
 
     def note_start(self) -> None:
         """Note that the process has loaded its state, which does not count as growth."""
@@ -70,6 +77,7 @@ class DroppedCycles:
         self.is_searching, self._slices = False, None
 
     def _marking(self) -> Iterator[None]:
+        """Mark every object that an actor leads to, and yield after each slice."""
         _native.begin_search()
         for id in list(self.current_machine().state.actors):
             end = sys.maxsize
@@ -85,6 +93,7 @@ class DroppedCycles:
         return self.current_machine().state.actors.get(id) or Table()
 
     def _sweeping(self) -> Iterator[None]:
+        """Hand the unmarked objects to the garbage collector, and yield after each slice."""
         _native.begin_sweep()
         has_more = True
         while has_more:

@@ -5,11 +5,13 @@ when the one before has run, so that order includes the next run of a schedule, 
 just set. A timer that was set in this entry for the entry's own time waits for the next one, so no
 chain of timers can starve the others.
 
-There are two exceptions, both in a backlog:
+A *backlog* arises when more timers are due than one entry can fire. The order then has two
+exceptions:
 
 - The end of an effect's backoff or lease runs no method, and does not wait. Otherwise a schedule that is
   catching up would use up the retry period.
-- For requests, skipping ticks (machine_state/ticks.py) *give way* to the other timers. Otherwise each
+- A *tick* is a timer that recurs at short intervals (machine_state/ticks.py). In an entry that
+  requests wait for, the ticks that skip missed runs *give way* to the other timers. Otherwise each
   request of a game beyond its capacity would wait for a round of all its ticks.
 
 While timers wait for memory, timers that are marked `frees=True` overtake the others.
@@ -51,6 +53,7 @@ class Turn(NamedTuple):
     sizes: dict[int, int]
     """How much of the entry's room a timer takes, by message id."""
     unlisted_size: int
+    """How much room a timer takes if its message id is not in `sizes`."""
     ticks_give_way: bool = False
 
 
@@ -161,7 +164,8 @@ class DueTimers:
         return room if len(self.fired) > count else None
 
     def _fire_in_python(self, timer: Timer, turn: Turn, room: int) -> int:
-        """Fire one timer, or set it aside. Returns the room that is left."""
+        """Fire one timer, or set it aside. Returns the room that is left. To *hold* a timer is to
+        take it out of the order of deadlines, while it stays in the table."""
         self.state.timers.by_id.hold(timer.id)
         if timer.owner in self.state.quarantined:
             return room  # The timer is woken with its actor.
@@ -174,6 +178,7 @@ class DueTimers:
         return room - turn.sizes.get(timer.message_id, turn.unlisted_size)
 
     def _finish(self, turn: Turn, *, is_full: bool) -> None:
+        """End the entry's firing, and record in `state.overrun_ns` whether it leaves a backlog."""
         if is_full:
             self._end_leases_and_backoffs(OUT_OF_TURN_MAX)
         is_overrun = (is_full or turn.ticks_give_way) and self._is_any_due(turn.time_ns)

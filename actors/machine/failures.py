@@ -26,6 +26,7 @@ from ..schema.routes import ActorType, decode_key
 
 RECENT_MAX = 4_096
 OWN_FOLDER = __file__.rpartition("machine")[0]
+"""The folder of leftfold's actor library, whose frames are left out of the app's stacks."""
 FRAMES_MAX = 30
 ACTORS_SHOWN_MAX = 3
 
@@ -120,7 +121,8 @@ class Raised(NamedTuple):
 
 
 class Failures:
-    """The failures of one machine, or what it has dropped."""
+    """The recent failures of one machine. A second instance records the timers and results that it
+    has dropped."""
 
     def __init__(self, text_bytes_max: int) -> None:
         self.counts = Counter[str]()
@@ -188,7 +190,7 @@ class Failures:
         explained, at = bytearray(), 0
         while at < len(run):
             length, type_, _ = HEADER.unpack_from(run, at)
-            slot = run[at : at + ((length + 7) & ~7)]
+            slot = run[at : at + ((length + 7) & ~7)]  # Slots are padded to 8 bytes.
             at += len(slot)
             if type_ == SlotType.REPLY:
                 _, _, _, session, request, index, ordinal, status, _ = REPLY.unpack_from(slot)

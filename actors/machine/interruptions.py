@@ -1,4 +1,5 @@
-"""Gets the state back after Ctrl-C or a strict violation has cut an entry short, for `Folded`.
+"""Restores the state of a `Folded`, the in-memory cluster of tests, after Ctrl-C or a failed check
+of strict mode has cut an entry short.
 
 A replica would restart from its disk. A test has only its log, and may have changed its actors
 without one. So a lone command that was rolled back is undone in place, and only the other entries
@@ -45,6 +46,7 @@ class EntryStart:
         state, session = machine.state, None
         if kind == EntryKind.COMMANDS and len(body) >= COMMAND.size:
             length, _, message_id, session_id, *_ = COMMAND.unpack_from(body)
+            # The command is alone if what follows it is too short for another.
             if message_id != SYSTEM and len(body) - length < COMMAND.size:
                 session = state.sessions.find(session_id)
         return cls(state.index, state.time_ns, session)
@@ -81,7 +83,8 @@ def replayed(
     log: Sequence[LoggedEntry],
     checkpoint: Checkpoint | None,
 ) -> Machine | None:
-    """A machine that has applied the log again; None if an entry had other outputs this time."""
+    """Return a new machine that has applied the log again, or None if an entry had other outputs
+    this time."""
     limits, seed = broken.limits, broken.seed
     if checkpoint is None:
         machine = Machine(app, limits, seed, load=load)

@@ -4,10 +4,11 @@ A deleted actor's timers and pending effects end, and its jobs lose their final 
 that store no callers lose their audience (machine_state/first_events.py), and the wills that its guard
 has admitted must pass a guard again.
 
-A post that returns to a deleted actor is parked: it must not be lost, and must not reach a new actor
-with the same key. So the state records when each actor that can post was created, and a post that is
-older than its sender was sent by an earlier one. A cluster before version 6 does not report the age of
-a post that it returns, so only a missing sender is noticed then.
+A *post* is a command for another cluster, and *returns* to its sender if it cannot be delivered.
+One that returns to a deleted actor is parked for an operator: it must not be lost, and must not
+reach a new actor with the same key. So the state records when each actor that can post was created,
+and a post that is older than its sender was sent by an earlier one. A cluster before version 6 does
+not report the age of a post that it returns, so only a missing sender is noticed then.
 """
 
 from msgspec import UNSET

@@ -69,7 +69,8 @@ def _position(write: tuple[int, object]) -> int:
 
 
 def _changed_part(actor: object, written: set[int], *, enters_plain: bool = True) -> str:
-    """Describe what leads to one of these ids: the actor, or one of its fields. Empty if none does."""
+    """Name the part of an actor that leads to an object with one of the `written` ids: the actor
+    itself, or one of its fields. Returns "" if none does."""
     name = type(actor).__qualname__
     if id(actor) in written:
         return f"a field of {name}"

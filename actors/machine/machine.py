@@ -9,6 +9,8 @@ end.
 A machine that replays the log outputs the same replies again, and the logic process drops them: a
 client that got no answer asks again under the same request number, and gets the kept reply.
 
+I5, I7 and I9 are invariants that ARCHITECTURE.md lists.
+
 The machine orders the work, and an executor does it. Each executor serves one `Program`, and is
 replaced along with it. The `Cursor` and the `Observers` last as long as the machine.
 
@@ -219,6 +221,8 @@ class Machine:
         if kind == EntryKind.TERM_START:
             sweeps.note_jump(state, index, time_ns)
             state.streams.note_term(index, time_ns, self.active_rules)
+            # The session clock is log time less `jumps_ns`, so sessions do not age without a
+            # leader.
             state.jumps_ns += time_ns - state.time_ns
             lease_grace.note_election(self.app, state, time_ns, self.active_rules)
         elapsed_ns = time_ns - state.time_ns
@@ -275,6 +279,7 @@ class Machine:
         time_consumers.pass_time(TimeEntry(body, self.app, state, rules, executor, timers))
 
     def _change_build(self, kind: int, body: BuildBody) -> None:
+        """Apply an entry that may name another build: the start of a term, or an upgrade."""
         self._cursor.leave_commands()
         if body.entropy:
             self.state.uuid_key = mix_entropy(self.state.uuid_key, body.entropy)
@@ -319,13 +324,16 @@ class Machine:
         )
 
     def drop_holds(self) -> bool:
-        """Drop the holds that have reached a limit, as the last step of each entry. Returns whether
-        a dropped hold has yet to be reported to the operator."""
+        """Drop the holds that have reached a limit, as the last step of each entry. A *hold* keeps
+        events until an exporter has read them. Returns whether a dropped hold has yet to be
+        reported to the operator."""
         state = self.state
         self.dropped_holds |= state.streams.drop_holds(state.events, state.time_ns, state.clock_ns)
         return bool(self.dropped_holds)
 
     def _quarantine(self, body: bytes) -> None:
+        """Apply a QUARANTINE entry (quarantines.py). The entry may replace its actor, so the actor
+        is taken out of the indexes meanwhile."""
         self._executor.change_log.forget()
         self.stop_preparing()
         state, rules = self.state, self.active_rules
@@ -420,7 +428,9 @@ class Machine:
             return native
         slot = bytes(slot)
         length, _, tag, session, request, asks, key_length, version = COMMAND.unpack_from(slot)
-        # This repeats `stamp_in` and `caller_bytes_in` of slot_layout.h.
+        # `asks` packs the web server's stamp (withdrawn_methods.py), and the length of a caller's
+        # name at the end of the slot. This repeats `stamp_in` and `caller_bytes_in` of
+        # slot_layout.h.
         stamp = asks & STAMP_BITS if asks & STAMPED else 0
         caller_length = asks & ~(CALLER_FOLLOWS | stamp) if asks & CALLER_FOLLOWS else 0
         body_at, end = COMMAND.size + key_length, length - caller_length
@@ -594,7 +604,7 @@ class Machine:
         return writer.digest(self.app, self.state, self.seed)
 
     def comparable_digest(self) -> bytes:
-        """What replicas compare."""
+        """Return the digest of the state that replicas compare with each other."""
         if not self.active_rules.differences_settled:
             return self.state_digest()
         return comparison.digest(self.app, self.state, self.seed)

@@ -17,7 +17,8 @@ from ..schema.declared_values import without_subclasses
 
 
 def _passed_classes(app: App) -> set[type]:
-    """The messages that a method gets, as opposed to replies and events."""
+    """Return the classes of the messages that are passed to a method, as opposed to replies and
+    events."""
     return _internal_classes(app) | {route.message for route in app.results.values()}
 
 
@@ -64,13 +65,16 @@ class HandlerEncoders:
         encode = unchecked = encoder(cls, self._form_of)
         if "__record_types__" in vars(cls):
             encode = partial(_encode_passed if cls in self._passed else _encode_reduced, encode)
-        # A boxed reply was checked when its method returned.
+        # A boxed reply, which wraps a plain method's return value, was checked when its method
+        # returned.
         if self._refuses_mistaken and not is_boxed(cls) and may_be_mistaken(cls):
             return unless_exact(cls, unchecked, partial(_encode_unmistaken, encode))
         return encode
 
 
 def _encode_unmistaken(encode: Encode, message: object) -> bytes:
+    """Encode a message, and refuse it if its receiver would take an enum or a record in it for one
+    of another class."""
     body = encode(message)
     refuse_mistaken(message, body, WrongValue)
     return body

@@ -1,8 +1,9 @@
 """Runs a method's guard for a call between actors.
 
-The guard runs for each nested query of a client's command or query, and any handler may ask for it
-with `guarded=True`. The verdict is the one that a client would get in the present state. Whatever
-the guard writes is rolled back.
+A *guard* is the `allow=` of a method, which names the callers that may use it. It runs for each
+nested query of a client's command or query, and any handler may ask for it with `guarded=True`. The
+verdict is the one that a client would get in the present state. Whatever the guard writes is rolled
+back.
 """
 
 from collections.abc import Mapping

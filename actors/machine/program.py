@@ -55,6 +55,8 @@ class Program:
         build = BuildRecord.read(state.build)
         rules = Rules(FIRST if build is None else build.rules)
         if checks_calls is None:
+            # A build that was already active when these checks took effect is not subjected to
+            # them.
             is_spared = build is not None and build.is_called(state.unchecked_build)
             checks_calls = rules.calls_checked and not is_spared
         sorts_sets = app.sorts_sets(rules)

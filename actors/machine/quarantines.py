@@ -1,14 +1,17 @@
 """Quarantines that are not caused by a handler's exception, and how quarantines end.
 
+A *quarantined* actor is out of service: it keeps its state, but accepts no messages.
+
 A handler that depends on anything but its command, its actor and its context gives different
 results on different replicas. The leader answered the clients, so its state takes precedence. Its
 consensus process detects the difference (runtime/consensus/divergence/) and puts QUARANTINE entries
 into the log:
 
 1. The first names the actor. From then on it accepts no messages on any replica.
-2. The machine then has records with the actor's dropped items, and one with its state and timers, which
-   no longer change. The leader appends its own records to the log, and all replicas adopt them. Each
-   record stands alone, so the next leader can start over, and no item is missing meanwhile.
+2. Each machine then builds records of its own version of the actor, which no longer changes: some
+   with its *dropped items* (the timers and results that its methods have rejected), and one with
+   its state and timers. The leader appends its records to the log, and all replicas adopt them.
+   Each record stands alone, so the next leader can start over, and no item is missing meanwhile.
 
 A handler may also leave a value that no snapshot can hold, such as a tuple in a list, where the checks
 after each command do not look (nested_values.py). That would prevent all further snapshots. So
@@ -90,7 +93,8 @@ class QuarantineRecord:
 
     @property
     def is_first(self) -> bool:
-        """Whether the digests of all replicas are equal again from this entry on."""
+        """Whether this record begins a quarantine, or only resets the output digest. The digests of
+        all replicas are equal again from its entry on."""
         return not self.state and not self.dropped and not self.rewrites_state
 
     @property

@@ -26,6 +26,7 @@ REPEATS = 20
 
 
 def _is_refused(call: Callable[[], object]) -> bool:
+    """Return whether a call is refused under the checks that apply in handlers."""
     try:
         _native.create_in_mode(_native.CHECKED_CALLS, call)
     except RefusedCall:
@@ -34,10 +35,14 @@ def _is_refused(call: Callable[[], object]) -> bool:
 
 
 def _always(mode: int, compute: Callable[[], object], expected: object) -> bool:
+    """Return whether `compute` gives the expected result in this call mode, even once the
+    interpreter has specialized it."""
     return all(_native.create_in_mode(mode, compute) == expected for _ in range(REPEATS))
 
 
 def _roll_back(value: object, write: Callable[[], object]) -> None:
+    """Call `write` repeatedly in a transaction that tracks `value`, and roll that transaction
+    back."""
     _native.trial_rollback(value, lambda: [write() for _ in range(REPEATS)], decimal.getcontext)
 
 
@@ -147,7 +152,7 @@ class _Slotted:
     value: Any
 
 
-def _open_shapes() -> UndeclaredShapes:
+def _undeclared_shapes() -> UndeclaredShapes:
     shapes = UndeclaredShapes(Names((), lambda _: True), {})
     for cls in _Plain, _Slotted:
         shapes[cls] = shapes.object_shape(cls)
@@ -169,7 +174,7 @@ def _attributes() -> bool:
         stored,
         lambda: [write(stored) for _ in range(REPEATS)],
         decimal.getcontext,
-        _open_shapes().dict,
+        _undeclared_shapes().dict,
     )
     return vars(stored) == vars(_Plain(0))
 
@@ -179,7 +184,7 @@ def _freeing() -> bool:
 
     Python keeps some lists and dicts for reuse, and those never reach the slot that frees.
     """
-    shapes = _open_shapes()
+    shapes = _undeclared_shapes()
     shape = shapes[_Slotted]
     assert shape is not None
     makers: list[Callable[[], object]] = [list, dict, set, deque, _Slotted, lambda: _Plain(0)]
@@ -207,6 +212,7 @@ CHECKS: dict[str, Callable[[], bool]] = {
     "the decimal context": _decimal_context,
     "message classes": _messages,
 }
+"""The checks, by the name that an error gives their patch. Each returns whether its patch works."""
 GRAPH_CHECKS: dict[str, Callable[[], bool]] = {
     "attributes": _attributes,
     "freed objects": _freeing,

@@ -28,7 +28,7 @@ REFUSALS = {
     Status.SKIPPED: SKIPPED_TEXT,
     Status.UNKNOWN_MESSAGE: WITHDRAWN,
 }
-"""The bodies of the replies that no handler has a part in."""
+"""The bodies of the replies that the machine gives without running a handler."""
 
 
 class SessionSlots:
@@ -76,6 +76,8 @@ class SessionSlots:
         self._slots.append(reply_slot(SlotType.REPLY, 0, id, 0, position, status, body))
 
     def _open(self, id: bytes, caller: bytes, kind: int, since: int) -> int | None:
+        """Open or resume a session. Returns the number of its last request, None if there are too
+        many sessions, or a negative number if this caller may not have the session."""
         sessions, clock_ns = self._state.sessions, self._state.clock_ns
         if not self._rules.callers_known:
             return sessions.open(id, clock_ns)

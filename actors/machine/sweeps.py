@@ -1,5 +1,9 @@
 """Applies a sweep (machine_state/forgetting.py): removes the state's copies of past data.
 
+With `--forget-after`, personal data must be gone once that *period* has passed. A *sweep* is a TIME
+entry that does the state's part of this. Stored replies have no dates, so sweeps leave *marks*,
+which record the time at which the log had reached an index.
+
 Events, stored replies, the dropped items of deleted actors, ended jobs and the reasons of dead
 letters are removed once they are older than a quarter of the period. The rest of the period is the
 time for removing the snapshots and the log, which hold them too
@@ -24,6 +28,7 @@ from ..protocol.time_bodies import Sweep
 from ..releases.converting.build_change import rules_of
 
 KEPT_SHARE = 4
+"""Copies in the state are kept for the period divided by this."""
 OWED_PER_ENTRY = 1_000
 """An entry forgets at most this many dropped items and given-up effects. More entries follow."""
 EXPIRED_TEXT = b"the reply has expired, since the cluster forgets old data"
@@ -48,6 +53,7 @@ def apply(state: State, sweep: Sweep, rules: Rules) -> None:
         _note_owed_item(state, min(others_ns, cutoff_ns))
     oldest_ns = min(dropped_ns, others_ns)
     mark = forgetting.swept = _mark(state, state.index, oldest_ns)
+    # Keep a mark at intervals, and drop the marks that are more than a period old, except the last.
     progress_ns = max(now_ns - marks[-1].time_ns, oldest_ns - marks[-1].oldest_ns)
     if progress_ns >= sweep.period_ns // MARKS_PER_PERIOD:
         marks.append(mark)
@@ -156,8 +162,8 @@ def _expire_replies(state: State, cutoff_ns: int) -> int:
 
 
 def _oldest_copy(state: State, replies_ns: int, cutoff_ns: int) -> int:
-    """Return the date of the oldest other copy that is left. If that copy should be gone, record
-    what keeps it."""
+    """Return the date of the oldest reply, event, parked timer or job that is left. If it should be
+    gone, record the exporter or the timer that keeps it."""
     forgetting = state.forgetting
     forgetting.exporter, forgetting.parked_timer = "", 0
     events_ns = state.events.oldest_ns or state.time_ns

@@ -55,6 +55,7 @@ class Target(NamedTuple):
     instances: Table[bytes, Any]
     call: Callable[[Any, Any, Any], Any]
     replies: dict[type, int]
+    """The message id of each class that the method may return. None has the id 0."""
     actor: ActorType
     route: Route
     row: int
@@ -199,7 +200,8 @@ def _rows(app: App, metrics: memoryview | None) -> dict[int, int]:
     if metrics is None:
         return dict.fromkeys(ids, 0)
     rows = len(metrics) // HANDLER_WORDS
-    # A new build's rows come after the previous build's, whose counts are kept.
+    # A row's first word is its message id, and a row whose first two words are 0 is free. A new
+    # build's rows come after the previous build's, whose counts are kept.
     row_by_id = {metrics[row * HANDLER_WORDS]: row for row in range(rows)}
     free = (row for row in range(rows) if not any(metrics[row * HANDLER_WORDS :][:2]))
     taken: dict[int, int] = {}
@@ -213,8 +215,8 @@ def _rows(app: App, metrics: memoryview | None) -> dict[int, int]:
 
 
 def _without_draws(decode: Decode, body: bytes) -> Any:
-    """Decode a request, and refuse it if a default is not deterministic. If the sender's class
-    lacks a field, each replica computes that field's default for itself."""
+    """Decode a request, and refuse it if a default draws on the clock or on randomness. If the
+    sender's class lacks a field, each replica computes that field's default for itself."""
     if not RUNNING_ENTRY.rules.sources_logged:
         return decode(body)
     try:

@@ -49,11 +49,13 @@ class Consumer(NamedTuple):
 
 
 def _in_next_expiry(state: State, clock_ns: int | None) -> int | None:
-    """The log time of the first expiry from this time of the session clock on."""
+    """Convert a deadline on the session clock to the log time of the first expiry at or after it.
+    The *session clock* is log time less `state.jumps_ns`, the time for which no request could be
+    served."""
     if clock_ns is None:
         return None
     step_ns = max(1, state.sessions.timeout_ns // EXPIRIES_PER_TIMEOUT)
-    return -(-clock_ns // step_ns) * step_ns + state.jumps_ns
+    return -(-clock_ns // step_ns) * step_ns + state.jumps_ns  # The division rounds up.
 
 
 def _sessions_deadline_ns(state: State) -> int | None:

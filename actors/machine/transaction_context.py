@@ -68,6 +68,7 @@ from .recording.creation_log import CreationLog
 
 T = TypeVar("T")
 Touched = list[tuple[ActorType, bytes, Any]]
+"""The actors that a transaction has reached: the type, the key and the instance of each."""
 
 Depths = dict[tuple[int, bytes], tuple[int, int]]
 """Two numbers for each actor of a recursive type: an upper bound on its depth, which saves checks,
@@ -319,6 +320,7 @@ class TransactionContext(Context):
             raise Forbidden(f"{reason}; {remedy}" if has_remedy else reason)
 
     def _without_checks(self, function: Callable[..., T], *arguments: object) -> T:
+        """Call a function without applying the guards of the nested queries that it makes."""
         checks_queries, self._checks_queries = self._checks_queries, False
         try:
             return function(*arguments)
@@ -365,6 +367,8 @@ class TransactionContext(Context):
         outputs.append(output)
 
     def _count_large_output(self, body: bytes) -> None:
+        """Add a large send, event or timer to the running command's total, and raise if that
+        exceeds the limit."""
         if not self._has_one_size_limit():
             return
         position, earlier_bytes = self._large_outputs
@@ -425,6 +429,8 @@ class TransactionContext(Context):
         return [listed for listed in self._app._types if cls in listed.__mro__]
 
     def _lookup(self, cls: type) -> Lookup | CombinedLookup:
+        """Return what finds the actors of a class by their fields. For a base class, it combines
+        the lookups of the subclasses."""
         known = None
         if self._live_reads is not None:
             known = self._tracked_lookups.get(cls)
@@ -528,6 +534,8 @@ class TransactionContext(Context):
                 self._check_whole(touched, growth, True)
 
     def _check_whole(self, touched: Touched, growth: int, has_wrong_write: bool) -> None:
+        """Check the touched actors that need it. `growth` is the most that the command can have
+        added to an actor's depth."""
         shapes, depths = self._app.shapes, self._depths
         if len(depths) > DEPTHS_KEPT_MAX:
             depths.clear()
@@ -558,7 +566,8 @@ class TransactionContext(Context):
             if is_nested_too_deeply(str(error)) and isinstance(error.__cause__, OverflowError):
                 error.args = (self._with_remedy(str(error), LEVELS_REMEDY),)
             raise
-        # This way, an actor that stays just below half is not measured at each commit.
+        # The warning is due at half of the limit. The margin of a sixteenth keeps an actor that
+        # stays just below half from being measured at each commit.
         if depth <= limit // 2:
             return depth, max(limit // 2, depth + limit // 16)
         near_limit("levels of nesting", depth, limit, LEVELS_REMEDY, at=self._handler())
@@ -601,6 +610,8 @@ class TransactionContext(Context):
                     vars(error)[name] = self._copy_answer(value, touched)
 
     def _release_locals(self, error: BaseException) -> None:
+        """Free the local variables of a failed handler before its rollback, so that the writes of
+        their finalizers are undone too."""
         if self._rules.all_writes_undone:
             # Finalizers are the app's code. A refused call must not replace the first error.
             mode = _native.swap_call_mode(self._call_mode & ~_native.CHECKED_CALLS)
@@ -658,6 +669,8 @@ class TransactionContext(Context):
         near_limit(what, count, limit, OUTPUTS_REMEDY, at=self._handler())
 
     def _watch_actor(self, actor: ActorType, key: bytes) -> None:
+        """In strict mode, record an actor's bytes when a transaction first reaches it, to check
+        later that a rollback or a query has left it unchanged."""
         if self._reads is not None:
             self._reads.add((actor.id, key))
         if (actor, key) not in self._before:
@@ -704,6 +717,8 @@ def _may_need_python(cls: type) -> bool:
 
 
 def _unboxed(reply: Any) -> Any:
+    """Return the value of a reply that merely wraps a plain method's return value, or else the
+    reply itself."""
     return reply.value if is_boxed(reply.__class__) else reply
 
 

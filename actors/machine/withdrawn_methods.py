@@ -1,4 +1,4 @@
-"""Keeps pages from the methods that a release has withdrawn from the web.
+"""Refuses requests from the web for methods that a release no longer exposes.
 
 A web server decides what is exposed, and a replica runs the guards. If a release removes both `web=True`
 and `allow=`, a request could pass the old build's first check and the new build's second, although
@@ -25,6 +25,7 @@ from ..protocol.slot_layout import STAMP_BITS, STAMPED, STAMPED_UNANSWERED_MAX
 WITHDRAWN = b"a release has withdrawn this method from the web"
 
 _STAMPS = range(STAMPED, STAMP_BITS + 1, STAMPED_UNANSWERED_MAX + 1)
+"""The values that fit into the bits that a frame has for a stamp."""
 WHILE_GUARDED = _STAMPS[0]
 BUILD_STAMPS = _STAMPS[1:]
 
@@ -44,9 +45,9 @@ def is_withdrawn(app: App, state: State, message_id: int, stamp: int) -> bool:
 
 
 def cancel_withdrawn_wills(wills: Wills, old: App, new: App, rules: Rules) -> None:
-    """Cancel the wills of the methods that a release withdraws. Any user can register a will, and
-    only the new build's guard would check it. The same holds for an admitted will, once its actor
-    is deleted."""
+    """Cancel the wills of the methods that a release withdraws. A *will* is a command that runs
+    when its page disconnects. Any user can register a will, and only the new build's guard would
+    check it. The same holds for an admitted will, once its actor is deleted."""
     guarded = {id for id in old.commands if _names_callers(old, id)}
     withdrawn = {id for id in guarded - new.web_ids if not _keeps_wills(old, new, id)}
     if rules.open_wills_cancelled:

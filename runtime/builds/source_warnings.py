@@ -1,4 +1,4 @@
-"""Finds the mistakes that only an app's source files show. `leftfold schema --check`,  `leftfold
+"""Finds the mistakes that only an app's source files show. `leftfold schema --check`, `leftfold
 upgrade --check` and a starting replica report them.
 
 It imports none of those files, and none of its findings is replicated.
