@@ -1,6 +1,9 @@
 """Chooses the next batch of the running jobs: short enough that other clients hardly wait, and with no
 visits while an exporter is far behind.
 
+A *batch* is one log entry with a number of *steps* for each of some jobs. A step visits one actor,
+or calls a job's final method. A *hold* keeps the events that an exporter has not read yet.
+
 Nothing here is state. The leader writes its choice into the log, so it may depend on a clock.
 """
 
@@ -47,6 +50,7 @@ this full."""
 
 
 def _share_of(hold: Hold) -> int:
+    """Return how many bytes of events a hold may keep before jobs wait for its exporter."""
     return UNLIMITED_SHARE_BYTES if hold.bytes_max == NO_LIMIT else hold.bytes_max // HOLD_SHARE
 
 
@@ -119,6 +123,7 @@ class Pacer:
         filled = 0.0  # The part of the batch that is taken, from 0 to 1.
         for job in _in_turn(waits, is_held):
             cost = self._cost_of(job)
+            # `pace` is how many of this job's steps would fill a whole batch.
             pace = max(1, min(BATCH_NS / cost.time_ns, bytes_max / cost.output_bytes, PACE_MAX))
             steps = min(job.steps_left, int((1 - filled) * pace))
             if not steps or len(plan.batch) == BATCH_JOBS_MAX:
@@ -195,5 +200,7 @@ def _in_turn(waits: Waits, is_held: Callable[[StoredJob], bool]) -> Iterator[Sto
 
 
 def _frees(app: App, job: StoredJob) -> bool:
+    """Return whether all of a job's commands are marked `frees=True`, so that it may run while
+    memory is full."""
     ids = (call.message_id for call in job.commands)
     return all((app.commands.get(id) or app.timers[id]).method.frees for id in ids)

@@ -1,4 +1,10 @@
-"""Makes a job from the arguments of `context.for_each`. It joins the state when its command commits."""
+"""Makes a job from the arguments of `context.for_each`. It joins the state when its command
+commits.
+
+A *backfill* is a job that a migration has started, directly or through another backfill. A *debt*
+is a job that has ended with work undone. A job keeps its actors' keys in *runs*, which are encoded
+groups of keys.
+"""
 
 import sys
 from collections.abc import Callable, Iterable
@@ -105,6 +111,8 @@ class JobStarter:
             )
 
     def _mark_run(self, job: StoredJob) -> None:
+        """Record which run of a timer or a schedule the job belongs to. A job that another job
+        starts inherits that job's run."""
         if timer := self.running_timer:
             job.schedule = timer_jobs.schedule_of(timer)
             job.run_ns = timer_causes.due_ns_of(timer)
@@ -115,6 +123,8 @@ class JobStarter:
             job.utc_offset_s = parent.utc_offset_s
 
     def _mark_if_backfill(self, job: StoredJob) -> None:
+        """Record the migration that the job belongs to, if a migration or another backfill starts
+        it."""
         migration_ids = [route.message_id for route in self.app.migrations.values()]
         parent = self.running_job
         if self.running_message_id in migration_ids:
@@ -133,6 +143,8 @@ class JobStarter:
         return [as_inherited(command, cls) for cls in subclasses]
 
     def _route_of(self, message: object, role: str) -> Route:
+        """Return the route of a job's command or final method, or raise if a job cannot call it.
+        `role` names the argument in the error."""
         try:
             route = self.app.route_for(type(message))
         except TypeError:
@@ -186,6 +198,7 @@ class JobStarter:
         return call, self.key
 
     def _stored(self, route: Route, message: object) -> StoredCall:
+        """Encode a message for the job to keep, and check that it can be decoded again."""
         body = self.encode(message)
         try:
             route.decode(body)

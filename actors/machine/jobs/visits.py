@@ -72,10 +72,13 @@ def _key_in_run(job: StoredJob, run: bytes, first: int, offset: int) -> bytes:
 
 
 def _is_taken_for_complete(final_step: JobSteps) -> bool:
+    """Return whether a final method would mistake its job for complete: the job has missed actors,
+    and the method has not read the job's counts."""
     return not final_step.has_read_counts and not final_step.job.progress().is_complete
 
 
 def _check_final_method(step: JobSteps, target: Target, _outputs: object) -> None:
+    """Fail a final method, before its commit, if it has mistaken its job for complete."""
     if _is_taken_for_complete(step):
         method = target.route.method
         file, line = place_of(method.function)
@@ -146,7 +149,8 @@ class Visits:
         return len(self.state.timers.by_id) <= self._timers_ceiling
 
     def _visit_some(self, job: StoredJob, count_max: int) -> None:
-        """Visit the next actors of the job's first run of keys."""
+        """Visit up to `count_max` actors from the first of the job's waiting *runs*, the groups in
+        which it stores its keys. C takes the visits that succeed, and Python the others."""
         number, run = job.read_run(job.waiting[0])
         call = job.commands[number]
         keys = run[job.taken : job.taken + count_max]
@@ -253,6 +257,7 @@ class Visits:
         is_final: bool,
         judge: Judge | None = None,
     ) -> Outcome:
+        """Run one visit or final method in Python, and return how it has ended."""
         if key not in target.instances and not target.actor.is_keyless:
             return DELETED
         if not is_final and self.state.jobs.was_deleted_during(job, (call.actor_type, key)):

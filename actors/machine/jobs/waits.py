@@ -1,10 +1,10 @@
 """Says which running jobs must not take a step, and why.
 
-A backfill waits for the earlier ones, and a schedule's job waits for the jobs of its earlier runs.
-A job whose visits add timers or effects waits while their table is nearly full, and a job whose
-visits start jobs waits while many are running. All of this follows from the state alone, and a
-batch that names such a job leaves it alone. So a job waits whatever the leader had planned, and it
-waits in `Folded` too.
+A *backfill*, which is a job that a migration has started, waits for the earlier ones, and a
+schedule's job waits for the jobs of its earlier runs. A job whose visits add timers or effects
+waits while their table is nearly full, and a job whose visits start jobs waits while many are
+running. All of this follows from the state alone, and a batch that names such a job leaves it
+alone. So a job waits whatever the leader had planned, and it waits in `Folded` too.
 """
 
 from bisect import bisect_right
@@ -56,10 +56,12 @@ class Waits:
 
     @cached_property
     def _active_jobs(self) -> list[StoredJob]:
+        """The running jobs that wait neither for an earlier run nor for an earlier backfill."""
         return [job for job in self._jobs_of_current_runs() if not self._awaits_backfill(job)]
 
     @cached_property
     def _starter_ids(self) -> list[int]:
+        """The sorted ids of the active jobs whose visits start other jobs."""
         return sorted(job.id for job in self._active_jobs if job.starts_jobs)
 
     def _has_job_room(self, job: StoredJob) -> bool:

@@ -36,6 +36,7 @@ class Batch:
 
     last_index: int
     actors: frozenset[int] | None
+    """The hashes of the changed actors, or None if they are too many."""
     actor_types: frozenset[int]
     entries: Entries
 
@@ -49,6 +50,7 @@ class ChangeLog:
     web_loads: dict[bytes, WebLoad] = field(factory=dict[bytes, WebLoad], init=False)
     """What the web servers have said about themselves since the metrics last looked."""
     _known_after: int | None = field(default=None, init=False)
+    """The changes after this log index are all in `_batches`. None if nothing is known."""
     _batches: deque[Batch] = field(factory=deque[Batch], init=False)
     _followed: dict[tuple[int, str], tuple[int, set[bytes]]] = field(factory=dict, init=False)
     """The number of each followed index, and what it has collected since the last batch, by actor
@@ -81,6 +83,8 @@ class ChangeLog:
         return _merged([*newer], index)
 
     def _end_batch(self, index: int) -> None:
+        """Close what has changed since the last request into a batch. If the set of changes has
+        overflowed, all that was known is discarded instead."""
         changed = self.changed or set[tuple[int, bytes]]()
         entries = self._take_entries()
         if self._known_after is None or len(changed) >= OBSERVED_MAX:

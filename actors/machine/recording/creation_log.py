@@ -89,6 +89,8 @@ class CreationLog:
         return Creations(counts, more_after, deleted, tuple(targets), more_targets_after)
 
     def _deleted_after(self, index: int) -> tuple[int, ...] | None:
+        """Return the hashes of the actors that were deleted after a log index, or None if some may
+        have been forgotten."""
         deleted = [actor for at, actor in self.deletions if at > index]
         if len(deleted) >= DELETIONS_MAX:
             return None

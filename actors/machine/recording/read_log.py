@@ -47,6 +47,7 @@ class ReadLog:
 
     def types(self) -> set[int]:
         """Return the types of all that was read."""
+        # Each read of an actor or of a range begins with the id of its actor type.
         return {read[0] for read in (*self.reads.actors, *self.reads.ranges)}
 
     def whole_types(self) -> list[int]:

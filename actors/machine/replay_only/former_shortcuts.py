@@ -1,8 +1,9 @@
-"""The shortcuts of cluster versions 7 to 9, for the one case in which they decided an outcome.
+"""Replays the lookups of cluster versions 7 to 9 on a field with a name like `x__gt`.
 
-A plan of those versions takes a field named `x__gt` for a condition on `x`, which usually fails. A
-shortcut, which served a lookup with one read of an index, took it for the field. So which lookups had a
-shortcut is replicated, and cannot change.
+Those versions served a lookup in one of two ways. The general one made a *plan*, which mistook such
+a name for a condition on `x`, and so usually failed. A *shortcut* served simple lookups with one
+read of an index, and took the name for the field. So the outcome depended on which lookups had a
+shortcut, and this file must keep deciding that as those versions did.
 """
 
 from collections.abc import Callable, Container, Iterable, Sequence

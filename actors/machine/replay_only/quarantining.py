@@ -9,7 +9,8 @@ How an execution ends:
 - It reaches the limit on timers or holds. That is an answer too, and the
   actors are as they were before (shared_limits.py).
 - It raises anything else, or `Rejected` after an output or in a handler that was sent a message.
-  All outputs are dropped, and every actor that the command touched is quarantined.
+  All outputs are dropped, and every actor that the command touched is *quarantined*: taken out of
+  service.
 - A query raises. That is only its answer, because a query runs on one replica.
 MemoryError and an interrupt from outside are raised to the caller: the state is unusable then.
 """

@@ -20,6 +20,7 @@ from ...schema.routes import ActorType, encode_body
 from ...table import Table
 
 SMALL_VALUES_MAX = 1_000
+"""An actor with more values than this is too large to be saved before each command."""
 
 
 class SavedActors:

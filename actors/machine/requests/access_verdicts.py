@@ -3,9 +3,13 @@
 Guarantees: the verdict is the same for a missing actor as for one that refuses the caller. It is the
 answer to a query, so it is not replicated state.
 
-A guard runs with the reader as its caller, and an @audience method with the sender of the event. The
-verdict on an event is None if that method depends on a sender who is unknown, who has left, or whose
-audience may have changed, as after a move to another team.
+The *audience* of an event is the users who may receive it. It is named either by a guard, which
+runs with the reader as its caller, or by an @audience method, which runs with the *sender*: the
+caller of the command that emitted the event.
+
+A *verdict* is True, False, or None for undecided. It is None if an @audience method depends on a
+sender who is unknown, who has left, or whose audience may have changed, as after a move to another
+team.
 """
 # pyright: reportPrivateUsage=false
 
@@ -37,8 +41,8 @@ from .web_rules import access_rules, build_checksum
 
 NAMES_MAX = 2_000
 """No further sender is tried once an @audience method has returned this many names for the others."""
-STRANGER = "\0"
-"""The name of no user."""
+UNKNOWN_USER = "\0"
+"""A name that no user has, which stands in for a sender about whom nothing is known."""
 
 Verdicts = dict[str, bool | None]
 """The verdict for each caller."""
@@ -130,6 +134,8 @@ class AccessRequests:
     def _judge_by_sender(
         self, actor: ActorType, key: bytes, callers: list[str], sender: str
     ) -> Verdicts:
+        """Judge the readers of an event whose sender is known, by running the actor's @audience
+        method for that sender."""
         if named := self._for_any_sender.get((actor.id, key)):
             return {caller: caller in named for caller in callers}
         audience = _audience_guard(self.executor, actor.audience, key)
@@ -207,6 +213,8 @@ def named_callers(executor: Executor, id: int, key: bytes, callers: list[str]) -
 def _named_by(
     executor: Executor, guard: Guard, actor: ActorType, key: bytes, callers: list[str]
 ) -> set[str]:
+    """Run a guard's function once, as the first of the callers, and return the callers that it
+    names. The set is empty if the function fails, or asks for the time while that is hidden."""
     named: set[str] = set()
 
     def collect(instance: object = None) -> None:
@@ -259,7 +267,7 @@ def _hears_some_sender(
             return True
         if sender != reader:
             names_count += len(named)
-        others = [name for name in sorted(named) or [STRANGER] if name not in tried]
+        others = [name for name in sorted(named) or [UNKNOWN_USER] if name not in tried]
         senders += others
         tried.update(others)
     return False
@@ -286,6 +294,8 @@ def _audience_of(
 
 @contextmanager
 def _noting_caller(context: Context) -> Generator[ContextReads]:
+    """Record whether the code in this block reads `context.caller`. If it does not, its result
+    holds for any caller."""
     original = type(context)
     context.__class__, has_read = noting_reads(original)
     has_read.caller = False
@@ -310,6 +320,8 @@ def _audience_guard(executor: Executor, rule: AudienceRule, key: bytes) -> Guard
 
 
 def _lists(executor: Executor, guard: Guard, actor: ActorType, key: bytes, caller: str) -> bool:
+    """Return whether a function names the caller, when it runs for this actor with that caller in
+    its context."""
     context = executor.context
     before = context._asking, context._actor, context._key
     context._asking, context._actor, context._key = caller, actor, key

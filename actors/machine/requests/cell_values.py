@@ -23,10 +23,13 @@ from ...system_messages.operator_requests import CellKind
 from .places import field_types
 
 INTERVAL = re.compile(r"(?:(-?\d+) days? ?)?(?:(-?)(\d+):(\d\d):(\d\d(?:\.\d+)?))?")
+"""An interval as SQL writes it, such as `2 days 03:04:05.6`."""
 SHORT_OFFSET = re.compile(r".*:.*[-+]\d\d")
+"""A timestamp whose UTC offset has only hours, as SQL writes it."""
 HUGE_INTEGER = re.compile(rf"[-\d]\d{{{INTEGER_CHARACTERS_MAX},}}")
 NON_FINITE = {"NaN": "nan", "-nan": "nan", "Infinity": "inf", "-Infinity": "-inf"}
 ALWAYS_TEXT = (inspect.StrType, inspect.BytesType, inspect.DecimalType)
+"""The types whose cells are never read as JSON."""
 KINDS: dict[type, CellKind] = {
     inspect.IntType: CellKind.INTEGER,
     inspect.FloatType: CellKind.NUMBER,

@@ -1,11 +1,15 @@
 """Chooses the effects that a worker should lease next.
 
+The ready effects of a class are queued by *group*, which the app declares, or which is the host of
+a webhook. A host's effects are queued again by *receiver*. In this file, `full` has the groups and
+receivers for which the worker has no room.
+
 Classes take turns, as do the groups of a class and the receivers of a host, so that many effects of one
 do not delay the others. No more are offered than rates and pauses allow. An offer is only a hint:
 `lease` in effects.py decides, and does not depend on it.
 
-A restored cluster offers nothing until it knows its purpose, and then only to workers that use the
-right keys (machine_state/restores.py).
+A restored cluster offers nothing until an operator has stated its *purpose*, as a replacement or a
+copy, and then only to workers that use the right keys (machine_state/restores.py).
 """
 
 from collections import Counter
@@ -89,7 +93,7 @@ class Offers:
     app: App
     state: State
     rules: Rules
-    signs: Collection[str]
+    death_errors: Collection[str]
     """The values of `last_error` that make an effect with several attempts a *suspect*: one that
     may be what kills its workers."""
 
@@ -118,6 +122,8 @@ class Offers:
         return Keys([], (*groups,))
 
     def _turns(self, request: ReadyEffects) -> list[_Turn]:
+        """Choose the receivers for one offer, and divide each class's allowance among its
+        receivers."""
         ready, full = self.state.timers.effects.ready, set(request.full_hosts or ())
         ids = [id for id in request.message_ids if id in ready and ready[id].effects]
         if not ids:
@@ -150,6 +156,7 @@ class Offers:
                 return
 
     def _allowance(self, id: int) -> int:
+        """Return how many effects of a class its rate allows to start now."""
         options = options_of(self.app.messages[id])
         interval_ns = options.interval_ns if self.rules.effects_throttled else 0
         return self.state.timers.throttles.allowance(id, interval_ns, self.state.time_ns)
@@ -166,7 +173,7 @@ class Offers:
             for key in islice(turn.keys, count_max + max(0, KEYS_MAX - len(suspects))):
                 if key in timers.effects.retried:
                     effect = timers.effect_with(key)
-                    if effect.last_error in self.signs:
+                    if effect.last_error in self.death_errors:
                         suspects.append((effect.attempts, turn.offer([key])))
                         continue
                 if len(keys) == count_max:

@@ -61,6 +61,8 @@ def pending_row_of(app: App, state: State, names: Mapping[int, str], timer: Time
 
 
 def _hold_on(app: App, state: State, effect: PendingEffect) -> tuple[str, int]:
+    """Return what keeps a ready effect from being leased, a pause's scope or "rate", and until
+    when. Returns ("", 0) if nothing does."""
     if effect.phase is READY:
         throttles, id = state.timers.throttles, effect.message_id
         for pause in throttles.pauses_of(effect, options_of(app.messages[id]).group):

@@ -4,6 +4,9 @@
       ▲                 │ an error, or the end of the lease
       └──── backoff ◄───┘
 
+A pending effect is stored as a timer of its actor. The timer's deadline is the end of the current
+phase: the lease, the backoff, or for a ready effect the retry period.
+
 The result and the removal of the effect are one step of the log, so the actor gets one result. A
 result for an effect that is gone changes nothing. Delays, leases and deadlines use log time. A
 running attempt is never abandoned, since its result may be on the way. A result for a quarantined
@@ -87,8 +90,8 @@ class Effects:
     def ready(self, request: requests.ReadyEffects) -> requests.Keys:
         """The effects that a worker should lease next."""
         rules = self.executor.rules
-        signs = (LEASES_ENDED, DIED_ALONE) if rules.repeated_deaths_noted else DEATHS
-        return Offers(self.app, self.state, rules, signs).answer(request)
+        death_errors = (LEASES_ENDED, DIED_ALONE) if rules.repeated_deaths_noted else DEATHS
+        return Offers(self.app, self.state, rules, death_errors).answer(request)
 
     def find_cancelled(self, request: requests.FindCancelled) -> requests.Keys:
         """Return the keys of the effects that were cancelled. Deleting an actor removes its
@@ -111,7 +114,7 @@ class Effects:
             return requests.Lease(None)
         # The effect's timer is late, or waits for a quarantined actor.
         if effect.give_up_ns <= now_ns:
-            self._keep(timer, evolve(effect, phase=Phase.BACKOFF), effect.give_up_ns)
+            self._store(timer, evolve(effect, phase=Phase.BACKOFF), effect.give_up_ns)
             return requests.Lease(None)
         options = self._options(effect)
         if self.executor.rules.effects_throttled:
@@ -122,7 +125,7 @@ class Effects:
         effect.attempts += 1
         if request.is_alone:
             effect.last_error = TRIED_ALONE
-        self._keep(timer, effect, now_ns + _lease_ns(options, is_renewed=request.renews))
+        self._store(timer, effect, now_ns + _lease_ns(options, is_renewed=request.renews))
         # Encode the message as the active build writes it, since a worker refuses fields that its
         # class lacks.
         message, _ = self.app.decode_effect(timer.actor_type, effect)
@@ -139,7 +142,7 @@ class Effects:
             timer, effect = pending
             if effect.phase is RUNNING and effect.attempts == attempt:
                 lease_ns = _lease_ns(self._options(effect), is_renewed=True)
-                self._keep(timer, effect, self.state.time_ns + lease_ns)
+                self._store(timer, effect, self.state.time_ns + lease_ns)
                 changed = True
         return Done(changed)
 
@@ -153,7 +156,7 @@ class Effects:
             timer, effect = pending
             end_ns = self.state.time_ns + GRACE_NS
             if effect.phase is not RUNNING or timer.deadline_ns < end_ns:
-                self._keep(timer, evolve(effect, phase=RUNNING), end_ns)
+                self._store(timer, evolve(effect, phase=RUNNING), end_ns)
                 changed = True
         return Done(changed)
 
@@ -181,7 +184,7 @@ class Effects:
             cls = self.app.messages[effect.message_id]
             near_limit("bytes in its result", size, limit, RESULT_REMEDY, at=cls)
         if (timer.actor_type, timer.key) in self.state.quarantined:
-            self._keep(timer, effect, self.state.time_ns)
+            self._store(timer, effect, self.state.time_ns)
         else:
             self._deliver_outcome(timer, effect, message, result)
         return Done(True)
@@ -205,7 +208,7 @@ class Effects:
         if is_current:
             self._back_off(timer, effect, error, request.pause_ns)
         elif request.permanent:
-            self._keep(
+            self._store(
                 timer, effect, timer.deadline_ns if effect.phase is Phase.RUNNING else now_ns
             )
         else:
@@ -224,9 +227,9 @@ class Effects:
         if effect.give_up_ns <= self.state.time_ns and self.executor.rules.retries_undo_giving_up:
             effect.give_up_ns = self._end_of_retries_ns(effect)
             if effect.phase is RUNNING:  # A second attempt would overlap with this one.
-                self._keep(timer, effect, timer.deadline_ns)
+                self._store(timer, effect, timer.deadline_ns)
                 return Done(True)
-        self._keep(timer, evolve(effect, phase=Phase.READY), effect.give_up_ns)
+        self._store(timer, evolve(effect, phase=Phase.READY), effect.give_up_ns)
         throttles = self.state.timers.throttles
         throttles.end(throttles.pauses_of(effect, self._options(effect).group))
         return Done(True)
@@ -249,7 +252,7 @@ class Effects:
             timer, effect = pending
             deadline_ns = timer.deadline_ns if effect.phase is Phase.RUNNING else now_ns
             give_up_ns = CANCELLED_NS if effect.give_up_ns == CANCELLED_NS else now_ns
-            self._keep(timer, evolve(effect, give_up_ns=give_up_ns), deadline_ns)
+            self._store(timer, evolve(effect, give_up_ns=give_up_ns), deadline_ns)
         return Done(pending is not None)
 
     def retry_many(self, request: effect_requests.RetryEffects) -> requests.Affected:
@@ -288,7 +291,7 @@ class Effects:
             # An earlier timer of this entry has quarantined the actor. This timer is woken with it.
             return
         if later_ns := self._put_off(timer, effect, results_wait=results_wait):
-            self._keep(timer, effect, later_ns)
+            self._store(timer, effect, later_ns)
         elif effect.phase is Phase.RUNNING:
             self._back_off(timer, effect, self._error_of_silence(effect))
         elif effect.phase is Phase.FINISHED:
@@ -302,7 +305,7 @@ class Effects:
             if cls is GaveUp and timer.id not in self.state.timers.parked:
                 self._note_given_up(timer, effect)
         else:
-            self._keep(timer, evolve(effect, phase=Phase.READY), effect.give_up_ns)
+            self._store(timer, evolve(effect, phase=Phase.READY), effect.give_up_ns)
 
     def _refusing_truth_tests(
         self, message: object, result: GaveUp
@@ -357,6 +360,8 @@ class Effects:
         return LEASES_ENDED if is_repeated else LEASE_ENDED
 
     def _note_given_up(self, timer: Timer, effect: PendingEffect) -> None:
+        """Count an effect that was given up, and keep it for an operator if its actor has no
+        @on_result method for it."""
         timers = self.state.timers
         timers.effects.newly_given_up[effect.message_id] += 1
         method = self.app.results[timer.actor_type, effect.message_id].method
@@ -384,19 +389,22 @@ class Effects:
     def _back_off(
         self, timer: Timer, effect: PendingEffect, error: str, backoff_ns: int = 0
     ) -> None:
+        """End an attempt with this error, and make the effect wait for its next one. Without
+        `backoff_ns`, the effect's own retry policy says how long."""
         backoff_ns = backoff_ns or self._options(effect).retry.backoff_ns(effect.attempts)
         until_ns = min(self.state.time_ns + backoff_ns, effect.give_up_ns)
-        if (
-            self.executor.rules.leases_outlast_outages
-        ):  # An earlier deadline would look like a stall.
+        # A deadline in the past would look like a stall (lease_grace.py).
+        if self.executor.rules.leases_outlast_outages:
             until_ns = max(until_ns, self.state.time_ns)
-        self._keep(timer, evolve(effect, phase=Phase.BACKOFF, last_error=error), until_ns)
+        self._store(timer, evolve(effect, phase=Phase.BACKOFF, last_error=error), until_ns)
 
     def _keep_error(self, timer: Timer, effect: PendingEffect) -> None:
+        """Store an effect's new error without moving its deadline, unless the effect is parked."""
         if timer.id not in self.state.timers.parked:
-            self._keep(timer, effect, timer.deadline_ns)
+            self._store(timer, effect, timer.deadline_ns)
 
-    def _keep(self, timer: Timer, effect: PendingEffect, deadline_ns: int) -> None:
+    def _store(self, timer: Timer, effect: PendingEffect, deadline_ns: int) -> None:
+        """Store a changed effect in its timer, with a new deadline."""
         body = encode_body(effect)
         changed = Timer(timer.id, deadline_ns, timer.actor_type, timer.key, timer.message_id, body)
         self.state.timers.replace(changed, effect)
@@ -422,6 +430,8 @@ class Effects:
         self._note_given_up(evolve(timer, body=encode_body(given_up)), given_up)
 
     def _deliver(self, timer: Timer, effect: PendingEffect, message: Any, result: Any) -> None:
+        """Remove the effect, and run its actor's method with the result. If that fails, or the
+        actor is gone, the result is parked for an operator."""
         self.state.timers.take(timer.id, effect)
         if is_orphaned(self.state, timer.actor_type, timer.key, effect):
             self.executor.note_orphan(timer.actor_type, timer.key, message, result)

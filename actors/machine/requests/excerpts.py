@@ -51,6 +51,8 @@ class Excerpt:
         return digest_of(unfolded(value, None, Unfolding(elsewhere=self._identify)))
 
     def _name(self, value: object, spot: Spot) -> str | None:
+        """Return the text of the `$ref` that stands for an object outside of the excerpt, or None
+        if the object belongs to the excerpt."""
         if not self._is_outside(value, spot):
             return None
         if id(value) in self._depths:
@@ -59,8 +61,9 @@ class Excerpt:
         return f"a shared {value.__class__.__qualname__}" + (f" #{serial}" if serial else "")
 
     def _identify(self, value: object, spot: Spot) -> str | None:
-        """Return a text that tells a shared object from all others. A list has no serial, for
-        example. Unless it is on the path, it gets None, and so is compared by its content."""
+        """Return a text that identifies an object outside of the excerpt, or None if the object has
+        to be compared by its content. That is the case inside the excerpt, and for an object
+        without a serial, such as a list, unless it is on the path."""
         if not self._is_outside(value, spot):
             return None
         if value is self.places[0].holder:
@@ -70,6 +73,8 @@ class Excerpt:
         return f"step {self._depths[id(value)]}" if id(value) in self._depths else None
 
     def _is_outside(self, value: object, spot: Spot) -> bool:
+        """Return whether the actor also reaches an object without passing through the excerpt's
+        value."""
         if spot.outer is None or not self._is_graph:
             return False
         return id(value) in self._depths or self._rest.has(value)

@@ -1,5 +1,8 @@
 """Turns the messages of a stream into commands, exactly once each.
 
+A *source* is a stream or a file that is being imported. A *post* is a message that an actor of
+another cluster has sent. A *dead letter* is a message that has failed, and is kept for an operator.
+
 A message is accepted only after the one that the importer names as its predecessor, and the
 source's position moves in the same step. So any number of importers may send the same messages, at
 any time. A message that fails counts as consumed, or it would block all later ones. If it is a
@@ -207,6 +210,7 @@ class Imports:
             return f"a post has at most {bytes_max} bytes"
         if reason := self._misdirected(post):
             return reason
+        # A sender's posts have rising stamps, so one whose stamp is not above the last is a repeat.
         last = streams.senders.get(request.sender)
         if last is None and len(streams.senders) >= SENDERS_MAX:
             return f"{SENDERS_MAX} other clusters have posted to this one"
@@ -225,6 +229,7 @@ class Imports:
         if failure is not None:
             self.executor.note_failure(Status.BAD_REQUEST, failure)
             source.returned += 1
+            # A stamp is the time, index, ordinal and number with which the post was emitted.
             posted = post.stamp[1:3] if has_lifetimes else UNSET
             original = post.stamp if has_originals else UNSET
             returned = evolve(post, failure=shortened(failure), posted=posted, original=original)
@@ -232,6 +237,7 @@ class Imports:
         return None
 
     def _misdirected(self, post: Post) -> str:
+        """Return the reason to refuse a post that is addressed to another cluster, or ""."""
         name = self.state.streams.cluster_name
         return "" if name in ("", post.to) else f"a post is for {post.to}, and this is {name}"
 

@@ -58,7 +58,8 @@ class JobRequests:
         )
 
     def missed(self, request: requests.ListMissed) -> requests.MissedPage:
-        """List a page of the actors that a job has missed. A page is named by its first run."""
+        """List a page of the actors that a job has missed. A job stores their keys in groups,
+        called runs, and `request.page` is the number of the page's first run."""
         job = self._ended(request.id)
         runs: list[tuple[bytes, requests.WhyMissed]] = []
         runs.extend((run, "quarantined") for run in job.unexamined_keys)
@@ -156,6 +157,8 @@ class JobRequests:
             raise Rejected(f"{JOBS_MAX} jobs are running: try again later")
 
     def _readable(self, call: StoredCall) -> StoredCall:
+        """Return a stored call in the active build's version. Raises Rejected if that build cannot
+        run it."""
         try:
             return current_call(self.app, call)
         except MemoryError:
@@ -186,6 +189,7 @@ class JobRequests:
 
 
 def _cautions(job: StoredJob) -> list[str]:
+    """Return what an operator should know before resuming or retrying a job."""
     cautions: list[str] = []
     if job.is_unwanted and (job.unvisited or job.missed):
         cautions.append("the app has cancelled it, and may no longer want the missed visits")

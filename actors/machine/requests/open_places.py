@@ -1,4 +1,7 @@
-"""What places.py needs inside an undeclared value: the steps into it, and the values that an operator types.
+"""Follows a path inside an undeclared value, and reads what an operator types for it.
+
+An *undeclared* value has no annotation that says what it is, so the value itself has to show which
+steps are possible. places.py does the same by the declared types.
 
 Keys and values travel as the JSON that `leftfold state` shows (codec/shown_values.py).
 """
@@ -19,6 +22,7 @@ from ...system_messages.operator_requests import Step
 from ...undeclared.storable import kinds
 
 MARKS = (b"$class", b"$ref", b"$name", b"$$")
+"""The keys with which that JSON marks an object that JSON has no form for."""
 
 
 class Attribute(str):
@@ -77,6 +81,7 @@ def step_for(label: str, value: Any) -> Step:
         return label
     shown = typed_value(label)
     if isinstance(value, dict) and not dict.__contains__(value, read_shown(shown)):  # pyright: ignore
+        # The dict has no such key, but may have one of another type that is shown as the same text.
         text = shown if type(shown) is str else label
         keys: Any = dict.keys(value)  # pyright: ignore
         alike = (key for key in keys if (key if type(key) is str else text_of_leaf(key)) == text)

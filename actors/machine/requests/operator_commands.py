@@ -1,7 +1,10 @@
 """Runs an operator's calls and corrections, and the calls for which a client names a caller.
 
-Each is one transaction with the checks of any command, and its answer is the reply.
-terminal_queries.py prepares them. named_callers.c repeats the common case of AskAs and QueryAs.
+A *correction* is what `leftfold set` sends: new values for some of an actor's fields or items.
+
+Each of these requests is one transaction with the checks of any command, and its answer is the
+reply. terminal_queries.py prepares them. named_callers.c repeats the common case of AskAs and
+QueryAs.
 """
 # pyright: reportPrivateUsage=false
 
@@ -111,6 +114,8 @@ class OperatorCommands:
         return Done(True)
 
     def _consume(self, progress: requests.RowProgress) -> Source:
+        """Advance the source that tracks a file of corrections past these rows. Raises Rejected
+        unless they are the next ones."""
         source = self.state.streams.sources.get(progress.source)
         if not source or not source.origin or source.position != progress.previous:
             raise Rejected(requests.OUT_OF_TURN)
@@ -139,9 +144,9 @@ class OperatorCommands:
             )
 
         def write_all(holder: Any) -> None:
-            for way, label, value in writes:
+            for outer_labels, label, value in writes:
                 inner = holder
-                for step in way:  # The hooks of the objects on the way run again.
+                for step in outer_labels:  # The hooks of the objects on the way run again.
                     inner = places.read(inner, step)
                 places.write(inner, label, value)
 
@@ -154,6 +159,8 @@ class OperatorCommands:
 
 
 def _refusal(route: Route | None, command: EncodedCommand) -> Answer | None:
+    """Return the refusal of a command that has no route, or whose key has the wrong type; otherwise
+    None."""
     if route is None:
         return Status.UNKNOWN_MESSAGE, 0, b"no actor takes this message from a client"
     kind = route.actor.key.__name__
@@ -191,11 +198,11 @@ def _checked(graph_codec: GraphCodec, instance: object, change: requests.Change)
     Rejected."""
     try:
         path = places.follow(instance, change.path)
-        *way, label = [place.label for place in path]
+        *outer_labels, label = [place.label for place in path]
         if Excerpt(graph_codec, change.path, path).digest() != change.expected:
             raise places.NoSuchPlace
         if change.value is None:
-            return way, label, MISSING
+            return outer_labels, label, MISSING
         value = path[-1].decode(change.value)
     except MemoryError:
         raise
@@ -205,4 +212,4 @@ def _checked(graph_codec: GraphCodec, instance: object, change: requests.Change)
         raise Rejected(wordings.WRONG_CORRECTION.text(RUNNING_ENTRY.rules)) from None
     if RUNNING_ENTRY.rules.values_unchanged and (field := places.field_refusing(value, path)):
         raise Rejected(f"{field} takes no NaN, infinity or extreme Decimal: {REMEDY}")
-    return way, label, value
+    return outer_labels, label, value

@@ -1,7 +1,9 @@
 """Remembers where each source came from and what it held, so that tools can recognize it.
 
-The tools compare and decide (runtime/streams/recognition.py). This only finds the candidates, and
-makes sure that two tools which have seen the same list do not both begin a new source.
+A *source* is a stream or a file that is being imported, and its *origin* records its locations and
+checksums of its messages. The tools compare and decide (runtime/streams/recognition.py). This only
+finds the candidates, and makes sure that two tools which have seen the same list do not both begin
+a new source.
 """
 
 from itertools import count
@@ -90,6 +92,8 @@ class Origins:
         return Done(True)
 
     def _claimed(self, origin: Origin) -> Origin:
+        """Check an origin that a tool has sent, and return it with the current log index, which
+        shows later which source was last read at a location."""
         if len(origin.locations) != 1:
             raise Rejected("a source is read from one location")
         for text in (*origin.locations, origin.first_position, origin.stamp or "none"):

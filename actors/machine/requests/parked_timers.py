@@ -161,6 +161,7 @@ class ParkedTimers:
 
 
 def _chosen(id: int | None, ids: Collection[int]) -> list[int]:
+    """Return all ids if `id` is None, and otherwise just that id, if it is among them."""
     return [*ids] if id is None else [id] if id in ids else []
 
 

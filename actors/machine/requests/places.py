@@ -152,6 +152,7 @@ def field_refusing(value: object, path: Sequence[Place]) -> str:
     fields = [(cls, place.label) for place in path if _is_record(cls := place.holder.__class__)]
     if not is_extreme_for(value, fields):
         return ""
+    # A place that already holds an extreme number may get another.
     is_taken_back = RUNNING_ENTRY.rules.extremes_taken_back and holds_extreme(path[-1].value)
     return "" if is_taken_back else fields[-1][1]
 

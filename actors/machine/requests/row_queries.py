@@ -1,8 +1,9 @@
 """Turns the rows of a file into corrections, one for each row (`leftfold set --from`).
 
-Putting old values back is a merge with what was written since. So a place is set only if it holds
-the value that the file expects, or else its default. A place that has its new value already needs no
-change. This is a query, so nothing here is replicated.
+Commands may have changed an actor since the file was made, and a correction must not overwrite
+their work. So a *place*, which is a field or an item, is set only if it holds the value that the
+file expects. If the file expects none, the place must hold its default. A place that already has
+its new value needs no change. This is a query, so nothing here is replicated.
 """
 
 import math

@@ -1,7 +1,9 @@
 """Answers the requests that are for the machine itself (system_requests.py).
 
 Whatever bytes a client sends, the answer is a reply: a request that does not decode is refused, and
-changes nothing. Holds and keys are here; effects.py and imports.py have the rest.
+changes nothing. The tables COMMANDS and QUERIES at the end say what answers each request. This file
+itself answers the requests about events, ids, types of keys, and *holds*, which keep events until
+an exporter has read them.
 """
 
 from collections.abc import Callable, Mapping

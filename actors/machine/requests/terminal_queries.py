@@ -62,7 +62,9 @@ ROWS_MAX, TEXT_MAX = 32, 400
 SHOWN_MAX = 2_000
 """The most characters, and items, of a value that a preview shows."""
 NAMED = re.compile(r"([^\W\d]\w*)=(.*)", re.DOTALL)
+"""An argument that is typed as `name=value`."""
 BARE_LABEL = re.compile(r"\.([^.\[=]+)|\[([^\]\"\[{]*)\]")
+"""A step of a path that is not JSON: `.name`, or `[name]` without quotes."""
 
 
 @define(eq=False)
@@ -88,7 +90,7 @@ class TerminalQueries:
         routes = {_short_name(route): route for route in self._routes() if route.actor is actor}
         if request.has_key and rest and rest[0] in routes and (len(rest) == 1 or "=" in rest[1]):
             raise Rejected(f"the key is missing: write {actor.name} KEY {rest[0]}")
-        if len(rest) <= request.has_key:
+        if len(rest) <= request.has_key:  # No method follows the key, if there is one.
             return requests.PreparedCall(None, actor.name)
         key = self._key(actor, rest.pop(0)) if request.has_key else NO_KEY
         by_class = {route.message.__name__: route for route in routes.values()}
@@ -500,8 +502,11 @@ class Edits:
     instance: object
     actor: ActorType
     changes: dict[tuple[Step, ...], requests.Change]
+    """The changes by the path of the value that each replaces."""
     rows: list[requests.ChangeRow]
+    """What the operator is shown: each value before and after."""
     paths: list[list[Step]]
+    """The paths that the operator has named, none of which may lie inside another."""
 
     def assign(self, text: str) -> None:
         """Add a change that is written as PLACE=VALUE."""
@@ -519,6 +524,8 @@ class Edits:
         that whole value."""
         path, found = old.path, old.places
         self._claim(path)
+        # Find the innermost place that can be assigned. If the path goes on inside its value, the
+        # new value is spliced into that value's encoding.
         depth = max((at for at, place in enumerate(found) if place.is_writable), default=0) + 1
         outer, whole = found[depth - 1], tuple(path[:depth])
         before = self.changes[whole].value if whole in self.changes else None
@@ -568,6 +575,7 @@ class Edits:
         return [*(each for each in changes if each.value is not None), *reversed(removals)]
 
     def _claim(self, path: list[Step]) -> None:
+        """Record a path, and refuse it if it overlaps an earlier one."""
         for other in self.paths:
             if other[: len(path)] == path[: len(other)]:
                 text = places.path_text(path)

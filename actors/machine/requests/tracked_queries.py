@@ -1,5 +1,8 @@
 """Runs a live query for a web server, and reports what its answer depends on.
 
+A *live query* is one that a web server runs again for its pages whenever the answer may have
+changed. Several callers may share one run.
+
 Guarantees: the guard is checked for every caller. The body runs once, as the first caller who is
 admitted, and its answer is marked as shared only if it has not read who is calling. None of this is
 replicated state. live_queries.c does the same for one caller who is admitted.
@@ -68,6 +71,8 @@ class TrackedQueries:
         return refusals[request.caller], refusals
 
     def _note_own_actor(self, request: TrackQuery) -> None:
+        """Count the query's own actor among its reads, even if that actor is missing or has refused
+        the caller."""
         route, actors = self.app.queries.get(request.message_id), self.executor.live_reads.actors
         if route is not None and route.actor.is_keyless:
             # The keyless actor has no state, but every function touches it.

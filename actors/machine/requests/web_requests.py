@@ -1,4 +1,10 @@
-"""Answers the system requests of web servers (system_messages/web_requests.py), and runs wills."""
+"""Answers the system requests of web servers (system_messages/web_requests.py), and runs wills.
+
+A *will* is a command that runs when a page has disconnected. Its *owner* identifies that page, and
+a `Testator` holds all wills of one owner. A will is *admitted* if its guard has accepted the user
+in advance, so that it still runs after the user has lost access. A *receipt* is the stored reply
+for an idempotency key.
+"""
 
 from attrs import define, evolve
 
@@ -113,6 +119,7 @@ class WebRequests:
         return self.executor.check_access(id, command.key, caller) is None
 
     def _leaves(self, command: EncodedCommand) -> bool:
+        """Return whether the command's method is marked `leaves=True`."""
         route = self.app.commands.get(command.message_id)
         return route is not None and route.method.leaves
 
@@ -135,6 +142,8 @@ class WebRequests:
                 # A later build may have removed the method's `leaves` mark.
                 is_admitted = testator.has_admitted(command) and self._leaves(command)
                 if rules.wills_wait_for_last_page and testator.caller:
+                    # A user's pages may all have the same will. Skip it if it has just run, or if
+                    # another page still has it. `done` says whether it ran as an admitted one.
                     bequest = bequest_of(testator.caller, command)
                     if bequest in done and (done[bequest] or not is_admitted):
                         continue
@@ -224,6 +233,8 @@ class WebRequests:
 
 
 def _for_server(outcome: Outcome, with_details: bool) -> Outcome:
+    """Return an outcome as the web server has asked for it: without `with_details`, a rejection
+    loses its fields."""
     if with_details or outcome.status != REJECTED:
         return outcome
     return evolve(outcome, body=without_details(outcome.body))
