@@ -1,4 +1,8 @@
-"""The conditions and the order of a lookup, as they are defined without any index."""
+"""The conditions and the order of a lookup, as they are defined without any index.
+
+A *lookup* is a call of `find` or `count`. The *rank* of a value is a form of it that Python sorts
+in the lookup's order.
+"""
 
 import operator
 from collections import deque
@@ -25,12 +29,14 @@ from .sortable import is_nan
 IN, AMONG, CONTAINS, STARTS_WITH = "in", "among", "contains", "startswith"
 NO_PREFIX = "`__startswith` takes a str for a str, bytes for bytes, or a tuple for a tuple"
 ORDERED_AS_THEY_ARE = frozenset({int, str, bytes, bool, date, datetime, timedelta})
+"""The types whose values are their own ranks."""
 COMPARED_IN_C = ORDERED_AS_THEY_ARE | {float, Decimal, time, UUID, NoneType}
 PLAIN_KEYS = frozenset({int, str, bytes})
 OPERATIONS = {"lt": 0, "lte": 1, "": 2, "gt": 4, "gte": 5, IN: 6, CONTAINS: 7, STARTS_WITH: 8}
 """The numbers by which conditions.c knows the operators. The comparisons have those of Python's C
 API."""
 IN_PYTHON = 9
+"""The number for a condition that conditions.c leaves to `Condition.holds_for`."""
 OPERATORS: dict[str, Callable[[Any, Any], bool]] = {
     "": operator.eq,
     "gt": operator.gt,
@@ -159,6 +165,7 @@ class Order(NamedTuple):
                 )
                 return [*map(actors.__getitem__, places)]
         if after is not None:
+            # Rank the cursor along with the actors, as one more row. Its rank is then `ranks[-1]`.
             for column, value in zip(columns, (*after.values, after.key), strict=True):
                 column.append(value)
         *columns, keys = columns
@@ -170,6 +177,8 @@ class Order(NamedTuple):
             if len(set(self.descending)) == 1:
                 ranked.sort(key=operator.itemgetter(0), reverse=self.descending[0])
             else:
+                # The directions differ. Sorting is stable, so sort by one field at a time, the last
+                # first.
                 for at, is_descending in reversed([*enumerate(self.descending)]):
                     ranked.sort(key=lambda pair, at=at: pair[0][at], reverse=is_descending)
         except TypeError as error:
@@ -183,7 +192,7 @@ class Order(NamedTuple):
         for column in values:
             if not ORDERED_AS_THEY_ARE.issuperset(map(type, column)):
                 return False
-        is_uniform = (not self.descending[0]) not in self.descending
+        is_uniform = (not self.descending[0]) not in self.descending  # None is the opposite.
         return (
             is_uniform and self.rank_key is text_of_key and PLAIN_KEYS.issuperset(map(type, keys))
         )
@@ -193,6 +202,7 @@ class Order(NamedTuple):
         return bool(self.sorted([actor], cursor))
 
     def _follows(self, rank: tuple[Any, ...], last: tuple[Any, ...]) -> bool:
+        """Return whether `rank` comes after `last` in this order."""
         for ours, theirs, is_descending in zip(rank, last, self.descending, strict=True):
             if ours != theirs:
                 return ours < theirs if is_descending else ours > theirs

@@ -1,7 +1,9 @@
-"""The ranges of one index that hold every actor which meets some conditions.
+"""Finds and reads the *path* through an index: the ranges that hold every actor which meets some
+conditions.
 
-An index serves equality on its first fields, and then a range or an order on the next. A path may
-hold actors that do not meet the conditions, unless it `is_exact`.
+An index serves equality on its first fields, which are then *fixed*, and a range or an order on the
+next field. A path may also hold actors that do not meet the conditions, unless it `is_exact`. A
+*level* is the set of entries that have the same values in some leading fields.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -23,6 +25,8 @@ RANGES_MAX = 1_000
 """The most ranges in a path. Several `__in` conditions multiply, and beyond this number a later one
 is checked for each actor instead."""
 FIRST_BATCH = 256
+"""How many actors a walk reads at first, unless it is told. Each further read takes twice as
+many."""
 
 
 class Range(NamedTuple):
@@ -200,6 +204,8 @@ def _pages(
     batch: int,
     budget: list[int],
 ) -> Iterator[list[Any]]:
+    """Yield a range's actors in growing pages, and charge them to `budget[0]`. `names` are the
+    fields from which the cursor for the next page is made."""
     while True:
         wanted = min(batch, budget[0]) or 1
         actors = page(after, wanted)
@@ -220,6 +226,7 @@ def _leading(descending: tuple[bool, ...]) -> int:
 
 
 def _levels(actors: list[Any], names: tuple[str, ...]) -> list[list[Any]]:
+    """Group adjacent actors that have the same values in these fields."""
     return [[*level] for _, level in groupby(actors, attrgetter(*names))]
 
 
@@ -237,6 +244,8 @@ def path_of(
     keys: KeyOrder, declared: DeclaredIndex, index: _native.Index, conditions: list[Condition]
 ) -> Path:
     """The narrowest path through this index."""
+    # Go through the fields in order. Each equality extends the prefixes, one for each of its
+    # values. The first field without one, or else the last field, turns the prefixes into ranges.
     prefixes: list[tuple[bytes, ...]] = [()]
     used: list[tuple[IndexedField, Condition]] = []
     ranges = [] if declared.fields else [Range((), PRESENT, END)]
@@ -264,6 +273,8 @@ def path_of(
                 if max(start, low) < min(end, high):
                     ranges.append(Range(fixed, base + max(start, low), base + min(end, high)))
         break
+    # If all fields are fixed, the entries are sorted by key, so conditions on the key narrow them
+    # too.
     used_count = len(used)
     for test in conditions if fixed_count == len(declared.fields) else ():
         if test.operator == AMONG and (
@@ -285,11 +296,13 @@ def _cut(within: Range, spans: list[Span]) -> Iterator[Range]:
 
 
 def _points(field: IndexedField, values: Sequence[Any]) -> list[tuple[bytes, bytes]]:
+    """Return the span of each of these values within a field, sorted and without duplicates."""
     spans = (_bounds(field, value) for value in values if not is_nan(value))
     return sorted({start: end for start, end in spans if start < end}.items())
 
 
 def _span(field: IndexedField, conditions: list[Condition]) -> tuple[bytes, bytes]:
+    """Return the span of a field's encodings that meets all of these conditions."""
     start, end = b"", END
     for condition in conditions:
         if is_nan(condition.value):

@@ -57,6 +57,8 @@ class KeyOrder(NamedTuple):
                 raise TypeError("the key must be a tuple")
             return rank_of_parts(text.encode())
         stored = self.actor.encode_key(key)
+        # An integer is stored little-endian. Reversed and with its sign bit flipped, it sorts by
+        # value.
         return bytes([stored[-1] ^ 0x80]) + stored[-2::-1] if self.actor.key is int else stored
 
     def span(self, key: Any) -> Span:
@@ -85,6 +87,8 @@ class KeyOrder(NamedTuple):
         return KeySet(self, [spans[operator]], None)
 
     def _prefix(self, value: Any) -> bytes:
+        """Return the bytes with which the ranks of all keys with this beginning start. Raises
+        TypeError."""
         if self.parts is not None:
             if rank := _native.rank_first_parts(self.parts, value):
                 return rank

@@ -3,6 +3,11 @@
 The result of `find` is defined without indexes (criteria.py). An index only affects how many actors
 are examined. The choice depends on counts alone, so that all replicas reach the limit alike.
 Quarantined actors are never found, since replicas may disagree about them.
+
+A *path* is the part of one index that holds all actors which may match (index_paths.py). A lookup
+either reads a path that is already in the wanted order, or sorts the actors of the smallest path.
+Lookups of the same *form*, which differ only in their values, share a *plan* (plans.py), and C runs
+most plans. What it declines is left to the *general code* in this file.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -79,14 +84,20 @@ class Lookup:
     scan_max: int
     rules: Rules
     is_planned: bool = attrs.field(init=False)
+    """Whether the cluster version has `count`, `__in` and a choice of index by counts
+    (`Rules.lookups_planned`)."""
     is_paged: bool = attrs.field(init=False)
+    """Whether it also has conditions on keys, and an index for each prefix of a compound one
+    (`Rules.lookups_paged`)."""
     _declared: dict[str, DeclaredIndex] = attrs.field(init=False)
     _keys: KeyOrder = attrs.field(init=False)
     _by_key: Order = attrs.field(init=False)
+    """The order of a lookup without `order_by`."""
     _fields: frozenset[str] = attrs.field(init=False)
     _misread: frozenset[str] = attrs.field(init=False)
     """The fields whose names a plan takes for conditions, such as `x__gt`."""
     _plans: dict[Form | None, Plan | None] = attrs.field(factory=dict, init=False)
+    """The plan of each form, or None for a form that the general code serves."""
     _own_indexes: dict[str, _native.Index] = attrs.field(init=False)
     """The original value of `indexes`, for reader.c."""
     _read_ranges: list[Any] | None = attrs.field(default=None, init=False)
@@ -113,6 +124,7 @@ class Lookup:
         return self._in_service(list(instances))
 
     def _in_service(self, keys: list[bytes]) -> list[Any]:
+        """Return the actors with these keys, except the quarantined ones."""
         if quarantined := self.state.quarantined:
             keys = [key for key in keys if (self.actor.id, key) not in quarantined]
         return _native.reach_actors(self.actor.cls, keys)
@@ -205,6 +217,7 @@ class Lookup:
         return Order(tuple(fields), (*descending, descending[-1]), self._by_key.rank_key)
 
     def _cursor(self, order: Order, order_by: OrderBy, after: Any) -> Cursor | None:
+        """Parse `after`, which names the last actor of the previous page."""
         if after is None:
             return None
         if order.fields:
@@ -251,6 +264,7 @@ class Lookup:
         return domain.items if domain and operator == CONTAINS else domain
 
     def _condition(self, name: str, value: Any) -> Condition:
+        """Parse one filter, such as `cents__gte=5`."""
         if name in self._fields and self.rules.fields_before_operators:
             return Condition(name, "", value)
         if name in KEY_CONDITIONS and self.is_paged:
@@ -395,17 +409,19 @@ class Lookup:
         return self._among(paths, self._by_key)
 
     def _among(self, paths: Iterable[Path], order: Order) -> Candidates:
+        """Sort paths into candidates. An exact path that has the order needs no rival, and becomes
+        the direct one."""
         ordered = list[Path]()
         narrowed = list[Path]()
         for path in paths:
-            if path.is_exact and self._is_total(path, order):
+            if path.is_exact and self._has_whole_order(path, order):
                 return Candidates(path)
             if path.sorted_fields(order):
                 ordered.append(path)
             if path.is_narrowed:
                 narrowed.append(path)
         # An index with only a part of the order, or with further fields, must read all ties.
-        ordered.sort(key=lambda path: not self._is_total(path, order))
+        ordered.sort(key=lambda path: not self._has_whole_order(path, order))
         exact = next((path for path in ordered if path.is_exact), None)
         return Candidates(exact) if exact else Candidates(None, ordered, narrowed)
 
@@ -442,7 +458,7 @@ class Lookup:
                     path = path_through(name)
                 except TypeError, ValueError, ContextMisuse:
                     return None  # The plan decides which wrong value it reports.
-                if path.is_exact and path.is_usable(order) and self._is_total(path, order):
+                if path.is_exact and path.is_usable(order) and self._has_whole_order(path, order):
                     return path
         return None
 
@@ -485,7 +501,7 @@ class Lookup:
                 if path.is_usable(order):
                     yield path
 
-    def _is_total(self, path: Path, order: Order) -> bool:
+    def _has_whole_order(self, path: Path, order: Order) -> bool:
         return path.has_whole(order, may_mix=self.is_paged)
 
     def _smallest(self, paths: Sequence[Path]) -> tuple[int, Path | None]:
@@ -508,6 +524,8 @@ class Lookup:
         return _first(self._in_service([key for key in keys if key in instances]), search)
 
     def _by_sorting(self, path: Path | None, search: Search) -> list[Any]:
+        """Read all actors of a path, or of the class if there is none, and then filter and sort
+        them."""
         if path is None:
             return _first(self._all(search), search)
         budget = [self.scan_max]
@@ -516,12 +534,17 @@ class Lookup:
         return found
 
     def _in_order(self, path: Path, search: Search, examined_max: int) -> list[Any]:
-        """The first actors of each range, merged."""
+        """Read a path that is in the search's order: take the first actors of each of its ranges,
+        and merge them. Raises Exhausted after `examined_max` actors."""
         conditions, order, limit, after = search
-        is_total, budget, found = self._is_total(path, order), [examined_max], list[Any]()
+        has_whole_order, budget, found = (
+            self._has_whole_order(path, order),
+            [examined_max],
+            list[Any](),
+        )
         is_filtered = not (path.is_exact and self.is_planned)
         for within in path.ranges:
-            if is_total:
+            if has_whole_order:
                 actors = path.walk(within, budget, order.descending, after, limit)
                 found += islice(
                     filter(matcher(conditions), actors) if is_filtered else actors, limit
@@ -529,7 +552,7 @@ class Lookup:
             else:
                 found += _with_ties(path, within, search, budget, is_filtered)
         self._note_examined(examined_max - budget[0], search)
-        return found if is_total and len(path.ranges) == 1 else order.sorted(found)[:limit]
+        return found if has_whole_order and len(path.ranges) == 1 else order.sorted(found)[:limit]
 
     # The limit
 
@@ -580,6 +603,7 @@ def _tuple_rank(key: Any) -> Any:
 
 
 def _first(actors: Iterable[Any], search: Search) -> list[Any]:
+    """Filter and sort these actors, and return the page that the search asks for."""
     # Test the conditions first, since they may exclude values that have no order.
     conditions, order, limit, after = search
     return order.sorted([*filter(matcher(conditions), actors)], after)[:limit]

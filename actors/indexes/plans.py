@@ -1,4 +1,8 @@
-"""Plans a lookup once for each form: its order, and the names of its conditions.
+"""Plans a lookup (`find` or `count`) once for each *form*: its order, and the names of its
+conditions.
+
+A plan lists the candidate *paths*, each the part of one index that holds all actors which may match
+(index_paths.py).
 
 Which indexes can serve a lookup, and how well, depends on its values only if one of them has
 another type than its field. So a plan is made from the names alone, by the code in lookups.py that
@@ -118,7 +122,9 @@ class Plan:
             or (bounds := self.reader.ranges(filters)) is None
         ):
             return None
-        # No walk in this order tells the fixed fields apart, so one item stands for all of them.
+        # `bounds` has three items for each range: the encoding of its fixed fields, its start and
+        # its end. No walk in this order tells the fixed fields apart, so one item stands for all of
+        # them.
         ranges = [
             Range((bounds[at],), bounds[at + 1], bounds[at + 2]) for at in range(0, len(bounds), 3)
         ]

@@ -19,6 +19,8 @@ TEXT_END = b"\0\0"
 MICROSECOND = timedelta(microseconds=1)
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 INVERTED = bytes(range(255, -1, -1))
+"""A table for `bytes.translate` that inverts each byte, and so reverses the order of negative
+numbers."""
 
 
 def is_nan(value: object) -> bool:
@@ -47,6 +49,7 @@ def encode_integer(number: int) -> bytes:
 
 
 def _bytes(data: bytes) -> bytes:
+    """Encode bytes. Each zero is escaped, so that TEXT_END sorts before any continuation."""
     return PRESENT + data.replace(b"\0", b"\0\xff") + TEXT_END
 
 
@@ -58,6 +61,8 @@ def _float(number: float) -> bytes:
 
 
 def _decimal(number: Decimal) -> bytes:
+    """Encode a Decimal as its sign, its exponent and its digits without trailing zeros, so that
+    equal numbers get equal bytes."""
     if number.is_nan():
         raise ValueError("NaN has no order")
     if not number:

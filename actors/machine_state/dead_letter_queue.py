@@ -4,9 +4,11 @@ until an operator retries or discards them.
 Guarantees: the items stay in the order in which they were added, and no operation on one item or one
 actor takes longer because others have many items. Items are stored encoded, which is compact.
 
-Deleting an actor changes none of its items. Each has a serial number, and is read as orphaned if its
-actor has no entry from that number or an earlier one. The numbers are not replicated. Orphans are
-sorted by age only when a sweep asks for the oldest.
+An item is *orphaned* once its actor was deleted. Marking each item would make a deletion slow, so
+each item has a serial number instead, and the queue records the first serial of each living actor.
+A deletion only removes that record. An item is then orphaned if its actor has no such record, or if
+the record is later than the item, as it is for a new actor with the same key. The serials are not
+replicated. Orphans are sorted by age only when a sweep asks for the oldest.
 """
 
 from collections.abc import Callable, Iterator, MutableMapping
@@ -65,11 +67,11 @@ class DeadLetterQueue(MutableMapping[Name, "Dropped"]):
 
     def __setitem__(self, name: Name, item: Dropped) -> None:
         if name in self._encoded:
-            self._unlist(name)
+            self._remove_from_owner(name)
         self._serial += 1
         self._encoded[name] = msgspec.msgpack.encode((self._serial, item))
         key = _key_of(item.timer.owner)
-        self._list(name, key)
+        self._add_to_owner(name, key)
         if item.timer.deadline_ns < self._latest_ns:
             self._out_of_order[name] = item.timer.deadline_ns
         self._latest_ns = max(self._latest_ns, item.timer.deadline_ns)
@@ -79,14 +81,14 @@ class DeadLetterQueue(MutableMapping[Name, "Dropped"]):
             self._first_serials.setdefault(key, self._serial)
 
     def __delitem__(self, name: Name) -> None:
-        self._unlist(name)
+        self._remove_from_owner(name)
         del self._encoded[name]
 
     def _has_owner(self, serial: int, item: Dropped) -> bool:
         first = self._first_serials.get(_key_of(item.timer.owner))
         return not item.is_orphaned and first is not None and first <= serial
 
-    def _list(self, name: Name, key: bytes) -> None:
+    def _add_to_owner(self, name: Name, key: bytes) -> None:
         names = self._names_by_owner.get(key)
         if names is None:
             self._names_by_owner[key] = name
@@ -95,7 +97,7 @@ class DeadLetterQueue(MutableMapping[Name, "Dropped"]):
         else:
             self._names_by_owner[key] = Table({names: None, name: None})
 
-    def _unlist(self, name: Name) -> None:
+    def _remove_from_owner(self, name: Name) -> None:
         self._out_of_order.pop(name, None)
         _, item = self._decode(self._encoded[name])
         key = _key_of(item.timer.owner)

@@ -1,7 +1,8 @@
 """Finds the timers of effects, and keeps the keys of the ready effects by receiver.
 
-The groups of a class take turns, and so do the receivers of a group (effect_groups.py). No step takes
-longer with more effects or groups, and unlike dicts, Tables grow without a stall.
+Each ready effect belongs to a *receiver*, and each receiver to a *group* (effect_groups.py). The
+groups of a class take turns, and so do the receivers of a group. No step takes longer with more
+effects or groups, and unlike dicts, Tables grow without a stall.
 
 The index is not state: timers.py keeps it in sync with the timers. A replica that has restored a
 snapshot, or has answered workers, has its receivers in another order, so only queries may depend on them.
@@ -50,6 +51,7 @@ class EffectIndex:
     misfiled: dict[int, list[str]] = Factory(dict[int, list[str]])
     """The groups whose effects may belong elsewhere, until `regroup_slice` has moved them."""
     _group_fields: Mapping[int, str] = Factory(dict[int, str])
+    """The field by which each effect class groups its effects, if it declares one."""
     _receivers: Table[str, str] = Factory(Table[str, str])
     """The receiver of each effect that is ready or held, by key."""
 
@@ -90,6 +92,7 @@ class EffectIndex:
         return sorted(self.by_key[key] for id in messages for key in self.by_class.get(id, ()))
 
     def _enqueue(self, effect: PendingEffect, name: str) -> None:
+        """Append a ready effect to the queue of the receiver with this name."""
         # This and `remove_ready` run for every effect, so they make no calls in the common case:
         # the receiver without a name is its own group, and no pause moves it.
         groups, group_name = self.ready[effect.message_id], name

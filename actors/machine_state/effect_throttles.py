@@ -137,6 +137,8 @@ class Throttles:
         return now_ns - self.not_before_ns.get(id, 0) < max(interval_ns, BURST_NS // 2)
 
     def _next_turn_ns(self, id: int, interval_ns: int, now_ns: int) -> int:
+        """Return the time from which the rate of a class allows its next attempt. Unused time
+        counts only up to BURST_NS."""
         earliest_ns = now_ns - max(0, BURST_NS - interval_ns)
         return max(self.not_before_ns.get(id, 0), earliest_ns)
 

@@ -18,6 +18,7 @@ from .retained_events import Position
 
 POSITION = Struct("<QII")
 SEARCHED_MAX = 1_000
+"""The most actors that `actor_types` looks at."""
 
 
 @define

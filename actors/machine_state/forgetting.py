@@ -1,4 +1,7 @@
-"""What the log says about forgetting: the period, and how far the state has been cleared.
+"""The replicated state of `--forget-after`: the period, and how far the state has been cleared.
+
+Data that an app has deleted must be gone when the period has passed. Until then, *copies* of it may
+remain in events, stored replies and failed timers.
 
 A *sweep* is a TIME entry whose body is a `Sweep`. The leader writes one every few minutes while
 there is a period, and machine/sweeps.py applies it. Stored replies carry an index but no time, so

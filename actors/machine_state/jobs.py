@@ -326,6 +326,7 @@ class StoredJob:
 
 
 FIELDS_SINCE_9 = [each.name for each in fields(StoredJob) if "since" in each.metadata]
+"""The fields of a job that cluster version 8 lacks, including those of later versions."""
 
 _place_in_queue = attrgetter("run_ns", "id")
 
@@ -420,6 +421,8 @@ class Jobs:
         return bool(self.deleted) and self.deleted.get(pack_name(name), 0) >= job.id
 
     def _forget_old_deletions(self) -> None:
+        """Remove the records of deletions that no running job, and no retry of an ended one, can
+        still need."""
         if not self.running and not self._missed:
             self.deleted.clear()
             return
@@ -500,6 +503,8 @@ class Jobs:
             self._forget_old_deletions()
 
     def _limit_kept_keys(self, new_keys: int, counted: dict[int, StoredJob]) -> None:
+        """Discard the oldest ended jobs whose keys would exceed ENDED_KEYS_MAX together with
+        `new_keys`. Debts are kept."""
         kept = new_keys
         with_keys = [job for job in counted.values() if job.kept_keys]
         for job in reversed(with_keys):

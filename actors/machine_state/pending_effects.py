@@ -32,7 +32,7 @@ class Phase(StrEnum):
 READY = Phase.READY
 RUNNING = Phase.RUNNING
 FINISHED = Phase.FINISHED
-"""Reading a member from its enum is slow."""
+"""The common phases are also globals, since reading a member from its enum is slow."""
 
 
 @frozen

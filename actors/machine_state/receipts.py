@@ -1,9 +1,10 @@
 """Receipts: the replies to commands that came with an idempotency key.
 
-A receipt is kept for an hour of the session clock. It costs its caller one unit of a quota, and one
-more for every UNIT_BYTES of its reply. When the cluster's units run low, the quota of every caller
-shrinks, so that a few callers cannot use up the keys of all others. Guests can take any number of
-names, so the same rule applies to their half of the units.
+A receipt is kept for an hour of the *session clock*, which stops while the cluster cannot serve. It
+costs its caller one unit of a quota, and one more for every UNIT_BYTES of its reply. When the
+cluster's units run low, the quota of every caller shrinks, so that a few callers cannot use up the
+keys of all others. *Guests*, who are not logged in, can take any number of names. So together they
+get only half of the units, and their quota shrinks when that half runs low.
 """
 
 from collections import OrderedDict
@@ -36,6 +37,7 @@ class Receipt:
 
     key: bytes
     fingerprint: bytes
+    """A hash of the command, which shows whether its key is being reused for another one."""
     caller: str
     expires_ns: int
     status: int
@@ -55,6 +57,7 @@ class Receipts:
 
     by_key: OrderedDict[bytes, Receipt] = Factory(OrderedDict[bytes, Receipt])
     _units: dict[str, int] = Factory(dict[str, int])
+    """The units that each caller holds."""
     _total: int = 0
     _guests_total: int = 0
 

@@ -35,6 +35,7 @@ MayRead = Callable[[str, int, bytes, int, str | None], bool | None]
 """Whether a caller is now in the audience of the actor with this type and key; None if unknown. Then
 come the id of an event with its own guard, or else 0, and the sender if the event stores one."""
 Verdicts = dict[tuple[int, bytes, int, str | None], bool | None]
+"""The results of `MayRead` for one caller, by its other arguments."""
 Part = tuple[bytes, int, bool]
 """A run of events, their count, and whether more may follow."""
 SUBSCRIBED_TYPE = int(SlotType.SUBSCRIBED)
@@ -57,7 +58,7 @@ def _slots_of(run: bytes) -> Iterator[bytes]:
     """Split a run into its padded slots."""
     at = 0
     while at < len(run):
-        end = at + ((EVENT.unpack_from(run, at)[0] + 7) & ~7)
+        end = at + ((EVENT.unpack_from(run, at)[0] + 7) & ~7)  # The length, padded to 8 bytes.
         yield run[at:end]
         at = end
 
@@ -211,6 +212,9 @@ class RetainedEvents:
         after = (after_index, ordinal, number)
         from_now = bool(flags & SUBSCRIBE_FROM_NOW)
         run, count, has_more = b"", 0, False
+        # Three kinds of event are reported as lost: those up to `floor` are no longer retained,
+        # those up to `last_withheld` were public before their class had a guard
+        # (unguarded_events.py), and the one at `undecided` has a guard that gave no verdict.
         floor, last_withheld, owned = self.floor, self.floor, None
         undecided = floor
         if not from_now:

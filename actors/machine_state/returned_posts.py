@@ -1,5 +1,8 @@
 """What a cluster remembers so that it handles a returned post once, whichever side is restored.
 
+A *post* is a command for another cluster, which *returns* it to its sender if the command fails. A
+post's *stamp* is the log time and the position at which it was sent.
+
 A restored receiver imports posts again, and may return one a second time. It may also return a post
 that it had accepted before, so a high-water mark would not do: the sender keeps each post's stamp.
 

@@ -12,11 +12,12 @@ Age is measured in log time without the jumps at the start of a term. So no sess
 during an election or while the cluster is stopped. Old sessions are removed only at TIME entries
 and when a session is opened.
 
-When the table is full, a new session evicts the evictable session that has been idle longest. An
-evicted id must never come back, since it would be empty and run its resent commands again. So each
-OPEN of an evictable id names the same log index, `since`, which precedes the id's first OPEN. If a
-session that was opened after that index has been evicted, it may have been this one, and OPEN is
-refused. The client then takes a new id.
+A client may open its session as *evictable*. When the table is full, a new session evicts the
+evictable one that has been idle longest. An evicted id must never be opened again, since its
+session would be empty and run its resent commands a second time. The table does not remember
+evicted ids, but only the latest entry that had opened one. So each OPEN of an evictable id names a
+log index, `since`, from before that id was first opened. If a session that was opened after `since`
+has been evicted, it may have been this one, and OPEN is refused. The client then takes a new id.
 
 The table is in C (sessions.h), because every command needs it; actors/machine/command_loop.c admits
 requests and keeps replies. This file is its Python interface.

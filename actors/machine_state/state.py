@@ -152,7 +152,8 @@ class State:
 
     @property
     def clock_ns(self) -> int:
-        """The session clock."""
+        """The *session clock*: log time without the spans in which the cluster could not serve.
+        Sessions, receipts and wills age by it."""
         return self.time_ns - self.jumps_ns
 
     @property

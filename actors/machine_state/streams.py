@@ -4,9 +4,10 @@ A hold keeps the events that its exporter has not written yet, beyond the events
 anyway. An operator may give a hold of events a limit in bytes or in time. A hold that exceeds
 either limit is dropped: it no longer retains anything, and stays in the list with the reason.
 
-A source's position changes in the same step as the command that its message became
-(machine/requests/imports.py), so each message is applied exactly once. Its origin says where it was read
-and what it held, so that a copy or another file of the same name is not mistaken for it.
+A *source* is a stream or a file that is being imported. Its position changes in the same step as
+the command that its message became (machine/requests/imports.py), so each message is applied
+exactly once. Its origin says where it was read and what it held, so that a copy or another file of
+the same name is not mistaken for it.
 """
 
 from heapq import nlargest
@@ -87,6 +88,7 @@ class Hold:
     """When the hold was last renewed, on the session clock, which stops while the cluster is
     down."""
     dropped: str = ""
+    """Why the hold was dropped; empty while it is in force."""
 
     @property
     def limit_bytes(self) -> int | None:
@@ -142,10 +144,13 @@ class Source:
     checksum: int = 0
     """The checksum of that message, to detect that another stream has taken over the name."""
     taken: int = 0
+    """How many messages have been consumed."""
     returned: int = 0
+    """How many of them were posts that have failed, and were sent back."""
     repeated: int = 0
     """The number of posts that had already arrived through another stream."""
     set_aside: int = 0
+    """How many messages have become dead letters. This is also the number of the latest one."""
     dead_letters: list[DeadLetter] = Factory(list[DeadLetter])
     """The most recent dead letters."""
     origin: Origin | UnsetType = UNSET
@@ -276,6 +281,7 @@ def _exceeded_limit(hold: Hold, events: RetainedEvents, time_ns: int, clock_ns: 
         return f"more than {hold.bytes_max} bytes of events waited"
     if clock_ns - hold.renewed_ns > hold.age_max_ns:
         oldest = events.read(hold.position, 1)
+        # The last field of an event's head is its time.
         if oldest and time_ns - EVENT.unpack_from(oldest)[-1] > hold.age_max_ns:
             return f"an event waited for more than {hold.age_max_ns // SECOND_NS} s"
     return ""

@@ -5,9 +5,13 @@ Timers fire only in TIME entries. Logic reports the next deadline, and the leade
 entry when it is due, so an idle replica writes nothing, and the ordinals of an entry's commands are
 their positions. It also writes one ahead of the requests that would overtake a timer.
 
-A timer gets its id when a handler sets it, so the order is deterministic. They are kept in a table
-that never pauses (timer_table.h), and that holds nothing of the app's code, so it passes from one
-build to the next as it is.
+A timer whose method has failed is *parked*: it stays in the table, but is not due until an operator
+or a new build retries it. One whose method has rejected it is *dropped*, into a dead-letter queue.
+
+A timer gets its id when a handler sets it, so the order is deterministic. The id packs the index
+and the ordinal of that command with a counter. Timers are kept in a table that never pauses
+(timer_table.h), and that holds nothing of the app's code, so it passes from one build to the next
+as it is.
 """
 
 from collections.abc import Callable, Container, Iterator, Mapping, ValuesView
@@ -176,6 +180,7 @@ def _new_dead_letter_queue() -> DeadLetterQueue[Any]:
 
 
 def _forget_oldest_large(queue: DeadLetterQueue[Any], small_bytes_max: int) -> None:
+    """Remove the oldest of the large items, until the rest fit into LARGE_DROPPED_BYTES_MAX."""
     large_bytes = 0
     for name in reversed([*queue]):
         if (size_bytes := len(queue[name].timer.body)) > small_bytes_max:
@@ -507,8 +512,9 @@ class Timers:
         return self.by_id.next_deadline_ns()
 
     def restore(self, timer: Timer, effect: PendingEffect | None = None) -> None:
-        """Keep a timer whose id is reserved. A snapshot's timers must be added in the snapshot's
-        order. `effect` is the decoded body, if the caller has it."""
+        """Put a timer whose id is reserved into the table, or replace the one with that id. A
+        snapshot's timers must be added in the snapshot's order. `effect` is the decoded body, if
+        the caller has it."""
         self.by_id.put(timer)
         if timer.message_id == EFFECT:
             self.effects.add(timer.id, effect or decode_effect(timer.body))

@@ -1,9 +1,9 @@
-"""The public events that were emitted before an upgrade gave them, or their class, a rule that
-lists callers.
+"""Decides who gets the retained events that were public until a release restricted them.
 
-They are retained without an audience, and must not stay public. With "owner" they go to the owner. A
-function cannot say whom it would have allowed then, so they count as no longer retained. The web
-server, which subscribes to all private events, applies the same rule (runtime/web/access/policy.py).
+Such events were stored without an audience, and must not stay public. If the new rule is "owner",
+they go to the actor's owner. If it is a function, nobody can tell whom it would have allowed back
+then, so the events count as no longer retained. The web server, which subscribes to all private
+events, applies the same rule (runtime/web/access/policy.py).
 """
 
 from contextlib import suppress

@@ -8,7 +8,11 @@ A will runs only after every request that reached the leader before its deadline
 overload, those requests may include the owner's last commands, or a report that would move the
 deadline.
 
-An owner is a user or a page. Of the pages of one user that have the same will, the last one runs it.
+A will is *admitted* if its guard accepted the user when the will was set. It then runs without that
+guard, even if the user has lost access meanwhile.
+
+The *owner* of a will is a user or a page. Of the pages of one user that have the same will, the
+last one runs it.
 """
 
 from collections import Counter
@@ -30,6 +34,7 @@ STEP_NS = SECOND_NS // 4
 
 
 Bequest = tuple[str, int, bytes, bytes]
+"""The caller, the message id, the key and the body of a will."""
 
 
 def bequest_of(caller: str, command: EncodedCommand) -> Bequest:
@@ -209,6 +214,8 @@ class Wills:
         self._count(will_owner, 1)
 
     def _count(self, will_owner: WillOwner, change: int) -> None:
+        """Add an owner's wills to `_bequests` and `admitted_by_key` (1), or take them out (-1).
+        Each change of an owner's wills lies between the two."""
         for command in will_owner.commands:
             held = bequest_of(will_owner.caller, command), will_owner.has_admitted(command)
             self._bequests[held] += change
@@ -227,6 +234,7 @@ class Wills:
         self._by_deadline.setdefault(will_owner.deadline_ns, set()).add(will_owner.owner)
 
     def _others(self, owner: bytes, command: EncodedCommand) -> list[EncodedCommand]:
+        """Return the owner's wills, except any with the same message and key as this command."""
         will_owner = self.by_owner.get(owner)
         commands = [] if will_owner is None else will_owner.commands
         name = command.message_id, command.key

@@ -21,7 +21,7 @@ class ActorCodec:
 
     actor: ActorType
     heir: ActorType | None = None
-    """The class of another build that is going to read what is written."""
+    """In a release, this type's class in the new build, which is going to read what is written."""
 
     @property
     def version(self) -> int:

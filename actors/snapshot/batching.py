@@ -1,8 +1,8 @@
 """Divides many items into batches that are encoded in one call each.
 
 The size of a batch depends only on the items: it starts small, grows, and adapts to the encoded
-size of the previous batch; one that became too large is halved. So the same items in the same order
-are always divided at the same points: batching is deterministic.
+size of the previous batch; one that became too large is halved. So the same items in the
+same order are always divided at the same points: batching is deterministic.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -10,7 +10,9 @@ from itertools import islice
 from typing import Any, Protocol, TypeVar
 
 COUNT_FIRST = 256
+"""The number of items in the first batch."""
 COUNT_PROBED = 8
+"""Up to this many items of unknown size are encoded without first trying fewer."""
 COUNT_MAX = 4_096
 BYTES_TARGET = 256 << 10
 BYTES_MAX = 4 * BYTES_TARGET
@@ -27,7 +29,8 @@ Column = list[Any]
 
 
 def cut(columns: Sequence[Iterable[Any]], encode: Callable[..., P]) -> Iterator[P]:
-    """The encoded batches, in order. `encode` receives the same number of items from each column.
+    """Divide the items into batches, and yield each one encoded. The items may have several
+    *columns*, such as keys and values, and `encode` receives the same number from each.
 
     A batch is larger than BYTES_MAX only if it is a single item.
     """
@@ -43,7 +46,7 @@ def cut(columns: Sequence[Iterable[Any]], encode: Callable[..., P]) -> Iterator[
 
 
 def halved(batch: list[Column], encode: Callable[..., P]) -> Iterator[P]:
-    """One encoded batch, or several if it would be too large."""
+    """Yield a batch in one encoded piece, or halve it until each piece is small enough."""
     piece = encode(*batch)
     middle = len(batch[0]) // 2
     if len(piece.payload) <= BYTES_MAX or not middle:
@@ -55,8 +58,9 @@ def halved(batch: list[Column], encode: Callable[..., P]) -> Iterator[P]:
 
 
 def doubled(batch: list[Column], encode: Callable[..., P]) -> Iterator[P]:
-    """Yield the pieces that `halved` would, for items of unknown size. If the first few are already
-    too large, the whole batch is never encoded: that could take more memory than is left."""
+    """Yield the pieces that `halved` would, for items of unknown size. If the first few
+    are already too large, the whole batch is never encoded: that could take more memory than is
+    left."""
     count = len(batch[0])
     if count <= COUNT_PROBED or not _is_too_large(batch, count // 2, encode):
         yield from halved(batch, encode)
@@ -67,6 +71,7 @@ def doubled(batch: list[Column], encode: Callable[..., P]) -> Iterator[P]:
 
 def _is_too_large(batch: list[Column], count_max: int, encode: Callable[..., P]) -> bool:
     """Whether some of the first `count_max` items are known to exceed BYTES_MAX."""
+    # Encode ever more items, but stop once their size suggests that all of them would fit.
     count = COUNT_PROBED // 2
     while True:
         size = len(encode(*(column[:count] for column in batch)).payload)

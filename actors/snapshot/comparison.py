@@ -42,6 +42,7 @@ HASH_BITS = 60
 REST = 0
 """The index in a table of the state that belongs to no actor; the groups follow."""
 KEYS_BYTES_MAX = 32 * 1024
+"""A table lists the keys of its actors only up to this size."""
 SESSIONS_PER_BATCH = 1_000
 _GROUP = Struct("<BQ")
 
@@ -89,6 +90,7 @@ def digest(app: App, state: State, seed: int) -> bytes:
 
 def _digest(app: App, state: State, seed: int) -> bytes:
     hasher = records.Digest()
+    # Leave out the parts that are not compared, or that are hashed in another form below.
     bare = evolve(
         state,
         sessions=Sessions(1, 1),
@@ -126,6 +128,8 @@ def _table(app: App, state: State, group: Group) -> Table:
     keys_bytes = 0
 
     def add(actor_type: int, key: bytes, encoded: bytes) -> int:
+        """Add bytes to the checksum of their actor's subgroup. Returns that subgroup's index, or 0
+        if the actor is not in this group."""
         hashed = hash_of(actor_type, key)
         if hashed >> (HASH_BITS - group.bits) != group.prefix:
             return 0

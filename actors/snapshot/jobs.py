@@ -49,6 +49,8 @@ def decode_jobs(payload: bytes) -> list[JobFields]:
 
 
 def _fields_of(job: StoredJob) -> dict[str, Any]:
+    """Return a job's fields for a JOBS record: without its keys, and without the later fields that
+    have their defaults."""
     values = asdict(job, recurse=False)
     for name in KEY_FIELDS.values():
         values[name] = []

@@ -46,6 +46,7 @@ class Place(NamedTuple):
     """What a field, an item or a key may hold."""
 
     plain_kinds: int
+    """The bits of the simple classes, such as int and str, that C writes without a form."""
     forms: dict[type, Form]
 
 

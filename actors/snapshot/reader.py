@@ -163,6 +163,7 @@ class Reader:
             number = digest.records + 1
             if last == Kind.END:
                 raise SnapshotRefused("the snapshot has data after its end")
+            # The stream begins with at most one BUILD, and then exactly one HEADER.
             is_leading = kind in (Kind.BUILD, Kind.HEADER)
             if is_leading != (last < Kind.HEADER) or (is_leading and kind == last):
                 raise SnapshotRefused("the snapshot does not begin with its header")
@@ -171,7 +172,7 @@ class Reader:
                     f"record {number} of the snapshot has the unknown kind {kind}"
                 )
             is_early = last >= 0 and records.ORDER.index(kind) < records.ORDER.index(last)
-            if is_early and (last, kind) != (Kind.PART, Kind.ACTORS):
+            if is_early and (last, kind) != (Kind.PART, Kind.ACTORS):  # These two alternate.
                 raise SnapshotRefused(f"record {number} of the snapshot is out of order")
             last = kind
             if kind == Kind.END and not digest.matches(payload, by_count=is_digested):
@@ -287,6 +288,7 @@ class Reader:
     def _graphs(
         self, actor: ActorType, version: int, keys: list[bytes], payload: memoryview
     ) -> list[Any]:
+        """Decode the actors of a record that holds serialized graphs, one by one."""
         states: list[Any] = []
         names = self.former.shapes.names if self.former else None
         for key, body in zip(keys, graphs_in(payload), strict=True):
@@ -301,6 +303,8 @@ class Reader:
         return states
 
     def _part(self, payload: memoryview) -> None:
+        """Append the items of a PART record to the large dict or list of an actor that was read
+        before."""
         id, version, count, key_bytes, path_bytes, keys_bytes = records.PART.unpack_from(payload)
         codec = self._type(id)
         path_at = records.PART.size + key_bytes

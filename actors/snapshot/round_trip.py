@@ -2,9 +2,10 @@
 
 Equal bytes are not enough. A tuple in a list field, a defaultdict and a value of a subclass have
 the same bytes and come back as something else, and one mutable object in two places comes back as
-two. So live and decoded values are compared type by type, a column at a time, which costs no Python
-call for each value. A mutable object with more than one reference is remembered, in case it appears
-again. If something differs, `fault` finds the innermost value that changes.
+two. So live and decoded values are compared type by type, a *column* at a time: a list with the
+same field of many objects. That costs no Python call for each value. A mutable object with more
+than one reference is remembered, in case it appears again. If something differs, `fault` finds the
+innermost value that changes.
 """
 
 from collections import deque
@@ -41,6 +42,7 @@ def _references() -> int:
 
 
 SOLE_REFERENCES = _references()
+"""The reference count of an object that nothing shares."""
 
 
 @define(eq=False)

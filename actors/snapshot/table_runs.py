@@ -1,4 +1,5 @@
-"""Encodes the items of a Table in place (table/encoding.c).
+"""Encodes the items of a Table *in place*: without changing their reference counts, so that the
+forked process that writes a snapshot keeps sharing their memory (table/encoding.c).
 
 The batches and their bytes are those of a dict with the same items. A batch that holds anything but
 values of exactly the declared types is converted to objects and handled like a dict's.
@@ -88,5 +89,6 @@ def _decodes_unchanged(decode: Callable[[bytes], list[Any]], payload: bytes) -> 
 
 
 def _plain_kinds(hint: Any) -> int:
+    """Return the bits of the simple classes, such as int and str, that this annotation allows."""
     parts = get_args(hint) if get_origin(hint) in (Union, UnionType) else (hint,)
     return sum(kind for cls, kind in KINDS.items() if cls in parts)

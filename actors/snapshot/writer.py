@@ -6,6 +6,9 @@ restores it, encoded again and compared: the bytes, and the live values with the
 type and identity. A value that would not survive serialization is refused, with its actor, key and
 field. Most values in a Table are checked without touching them instead (table_runs.py).
 
+Most actors are written as *trees* of their declared types. An actor with shared or undeclared
+objects is written as a *serialized graph* (undeclared/serializing/).
+
 A quarantined actor that would not survive serialization is written as a new one, with or without
 `verify`: no handler will see it again, and only its quarantine matters.
 """
@@ -362,6 +365,8 @@ class Writer:
     def _encode(
         self, codec: ActorCodec, keys: list[bytes], states: list[Any], quarantined: set[bytes]
     ) -> Actors:
+        """Encode a batch of actors in Python. Their large fields are left empty, and are listed in
+        the result so that PART records can follow."""
         replaced: dict[int, Any] = {}
         split_fields: list[tuple[bytes, large_fields.LargeField, large_fields.Container]] = []
         if quarantined or codec.splittable_fields:

@@ -1,9 +1,8 @@
 """Answers the system requests of web servers (system_messages/web_requests.py), and runs wills.
 
-A *will* is a command that runs when a page has disconnected. Its *owner* identifies that page, and
-a `Testator` holds all wills of one owner. A will is *admitted* if its guard has accepted the user
-in advance, so that it still runs after the user has lost access. A *receipt* is the stored reply
-for an idempotency key.
+A *will* is a command that runs when a page has disconnected. Its *owner* is that page, or its user.
+A will is *admitted* if its guard has accepted the user in advance, so that it still runs after the
+user has lost access. A *receipt* is the stored reply for an idempotency key.
 """
 
 from attrs import define, evolve
