@@ -55,7 +55,7 @@ from .predicting.refusal_reasons import RefusalReasons
 from .predicting.skipped_hooks import skipped_hook_warnings
 from .report import ReleaseReport, counted
 from .transfer import Transfer
-from .undoing import invertible_migrations, undo
+from .undoing import check_undoing, invertible_migrations, undo
 
 ABORTED = "an operator has aborted its activation"
 REFUSAL_MAX = 4_000
@@ -329,6 +329,8 @@ class Activation:
         """Run the inverses of the migrations that a rollback withdraws, and return the state to
         convert. If any have run, that is a copy. Raises BuildRefused."""
         machine, request, stored = self.machine, self.request, self.old_state
+        if request.undoes_migrations and not goes_back(request.record, stored):
+            check_undoing(self.old_app, older, stored)
         names = invertible_migrations(self.old_app, older)
         if not (names and request.rules.conversions_inverted and request.is_rollback_of(stored)):
             return stored

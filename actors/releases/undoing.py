@@ -58,6 +58,30 @@ def invertible_migrations(active: App, incoming: App) -> list[str]:
     return [name for name in active.inverses if incoming.predates(active.migrations[name])]
 
 
+def check_undoing(active: App, incoming: App, state: State) -> None:
+    """Raise BuildRefused if an operator has asked to undo migrations for a build that is evidently
+    not older. As a rollback, the switch would skip the checks of a release, and would be final."""
+    for evidence in _signs_of_newer_code(active, incoming, state):
+        raise BuildRefused(
+            f"--undo-migrations is for older code, but this build {evidence}: run "
+            "`leftfold upgrade --now` without that option"
+        )
+
+
+def _signs_of_newer_code(active: App, incoming: App, state: State) -> Iterator[str]:
+    for id, actor in sorted(incoming.actor_types.items()):
+        if id in active.actor_types and actor.version > active.actor_types[id].version:
+            yield f"has a higher version of {actor.name}"
+    for id, version in sorted(incoming.versions.items()):
+        if id in active.messages and version > active.versions.get(id, 0):
+            yield f"has a higher version of {incoming.messages[id].__name__}"
+    for name in incoming.migrations_after(state.ids):
+        if active.predates(incoming.migrations[name]):
+            yield f"has the new migration {name}"
+    if not invertible_migrations(active, incoming):
+        yield "lacks no migration that has an inverse"
+
+
 def undo(
     names: list[str], active: App, older: App, stored: State, copy: State, run: RunTransaction
 ) -> UndoneMigrations:
@@ -75,7 +99,7 @@ def undo(
     kept = map(FormerTimers(copy).with_details, timers_with(copy, older.timers))
     for pending in (*kept, *timers):
         pending.put_into(returned.timers)
-    round_trip = _RoundTrip(active, stored, copy, [each.timer for each in timers])
+    round_trip = _RoundTrip(active, stored, copy, timers)
     rerun = _Rerun(*_arguments(older, active, returned), fields=inverses.fields)
     with serving_former_state(rerun):
         failure = run([active.migrations[name] for name in names], round_trip.review)
@@ -191,7 +215,7 @@ class _Rerun(FormerState):
 class _RoundTrip:
     """Compares what the migrations make of the copy with the stored state."""
 
-    def __init__(self, app: App, stored: State, copy: State, restored: list[Timer]) -> None:
+    def __init__(self, app: App, stored: State, copy: State, restored: list[PendingTimer]) -> None:
         """`restored` has the timers that the older build gets besides those of the copy."""
         self._app = app
         self._copy = copy
@@ -201,8 +225,8 @@ class _RoundTrip:
                 id: as_written(actor, stored.actors[id], stored)
                 for id, actor in sorted(app.actor_types.items())
             }
-        self._stored_timers = {each.id: each for each in stored.timers.by_id.values()}
-        self._returned_timers = [*copy.timers.by_id.values(), *restored]
+        self._stored_timers = FormerTimers(stored).all_with_details()
+        self._returned_timers = [*FormerTimers(copy).all_with_details().values(), *restored]
         self.losses: list[str] = []
         self.is_complete = False
 
@@ -222,7 +246,7 @@ class _RoundTrip:
     def review(self, outputs: Iterable[Output]) -> None:
         """Find the losses, and have the transaction rolled back."""
         timers = self._timers_after(outputs)
-        replaced_ids = self._stored_timers.keys() - {timer.id for timer in timers}
+        replaced_ids = self._stored_timers.keys() - {each.timer.id for each in timers}
         self.losses = [*self._lost_values(replaced_ids), *self._lost_timers(timers)]
         self.is_complete = True
         raise BuildRefused("it was only a trial")
@@ -250,21 +274,22 @@ class _RoundTrip:
             holders = counted(count, f"{name} actor")
             yield f"{subject} {IRREVERSIBLE} in {holders}, as {examples[subject, name]}"
 
-    def _timers_after(self, outputs: Iterable[Output]) -> list[Timer]:
+    def _timers_after(self, outputs: Iterable[Output]) -> list[PendingTimer]:
         """Return the timers that would be pending if the migrations committed these outputs."""
-        timers = {(each.id, each.owner): each for each in self._returned_timers}
+        timers = {(each.timer.id, each.timer.owner): each for each in self._returned_timers}
         for output in outputs:
             if type(output) in (Timer, SetTimer):
                 timer = _timer_of(output)
-                timers[timer.id, timer.owner] = timer
+                schedule = output.schedule if type(output) is SetTimer else None
+                timers[timer.id, timer.owner] = PendingTimer(timer, None, schedule)
             elif type(output) is CancelTimer and type(output.id) is int:
                 timers.pop((output.id, (output.actor_type, output.key)), None)
         return [*timers.values()]
 
-    def _lost_timers(self, timers: list[Timer]) -> Iterator[str]:
-        lost = Counter(map(_call_of, self._stored_timers.values()))
-        lost -= Counter(map(_call_of, timers))
-        for id, count in Counter(id for id, _, _ in lost.elements()).items():
+    def _lost_timers(self, timers: list[PendingTimer]) -> Iterator[str]:
+        lost = Counter(each.meaning for each in self._stored_timers.values())
+        lost -= Counter(each.meaning for each in timers)
+        for id, count in Counter(each.message_id for each in lost.elements()).items():
             if id == EFFECT:
                 yield f"{counted(count, 'pending effect')} would be gone"
             else:
@@ -281,7 +306,3 @@ def _have_same_bytes(actor: ActorType, one: object, other: object) -> bool:
 
 def _timer_of(output: Any) -> Timer:
     return output.as_timer() if type(output) is SetTimer else output
-
-
-def _call_of(timer: Timer) -> tuple[int, Owner, bytes]:
-    return timer.message_id, timer.owner, timer.body

@@ -5,13 +5,26 @@ refusal must leave it pending. So such timers are set aside, with their schedule
 """
 
 from collections.abc import Collection, Iterable
+from typing import NamedTuple
 
-from attrs import Factory, define, frozen
+from attrs import Factory, define, evolve, frozen
 
 from ...machine_state.state import State
 from ...machine_state.timer_causes import cause_of
 from ...machine_state.timers import Parked, Schedule, Timer, Timers
 from .stored_messages import timers_with
+
+
+class TimerMeaning(NamedTuple):
+    """What a timer will do, and when. A timer that a migration replaces can keep all of this."""
+
+    message_id: int
+    actor_type: int
+    key: bytes
+    body: bytes
+    when: int | Schedule
+    """The due time in microseconds, since `take_timers` shows no more. A recurring timer has its
+    schedule instead, since a new schedule cannot be given a first run."""
 
 
 @frozen
@@ -27,6 +40,13 @@ class PendingTimer:
         """When the timer is due, or was due before it was parked."""
         deadline_ns = (self.parked or self.timer).deadline_ns
         return deadline_ns - cause_of(self.timer).turn_delay_ns
+
+    @property
+    def meaning(self) -> TimerMeaning:
+        """What a round trip through a release and its rollback must keep of the timer."""
+        timer, schedule = self.timer, self.schedule
+        when = evolve(schedule, timer_id=0, failed_runs=()) if schedule else self.due_ns // 1_000
+        return TimerMeaning(timer.message_id, *timer.owner, timer.body, when)
 
     def put_into(self, timers: Timers) -> None:
         """Add the timer to a table, with its parking and its schedule."""
@@ -48,6 +68,10 @@ class FormerTimers:
         """The timers with these messages, including those that were set aside."""
         aside = (each.timer for each in self._aside.values() if each.timer.message_id in messages)
         return [*timers_with(self._state, messages), *aside]
+
+    def all_with_details(self) -> dict[int, PendingTimer]:
+        """Return the timers and effects that are in the state, by id."""
+        return {each.id: self.with_details(each) for each in self._state.timers.by_id.values()}
 
     def with_details(self, timer: Timer) -> PendingTimer:
         """Return a timer of the previous build with its schedule and its parking."""

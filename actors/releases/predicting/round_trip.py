@@ -12,11 +12,11 @@ from attrs import frozen
 from ...app import App
 from ...machine_state.pending_effects import EFFECT
 from ...machine_state.state import State
-from ...machine_state.timers import Timer
 from ...message import message_versions
 from ...snapshot.writer import named
 from ...undeclared.converting.differences import differences
 from ..converting.build_change import as_written
+from ..converting.former_timers import FormerTimers, TimerMeaning
 from ..report import counted
 
 
@@ -39,7 +39,7 @@ class StoredValues:
     """The actors and the timers of a state, in a form that no release changes."""
 
     actors: dict[int, dict[bytes, bytes]]
-    timers: dict[int, Timer]
+    timers: dict[int, TimerMeaning]
 
     @classmethod
     def of(cls, app: App, state: State) -> StoredValues:
@@ -52,8 +52,11 @@ class StoredValues:
             for id, actor in app.actor_types.items()
             if not actor.is_keyless
         }
-        timers = (timer for timer in state.timers.by_id.values() if timer.message_id != EFFECT)
-        return cls(actors, {timer.id: timer for timer in timers})
+        pending = FormerTimers(state).all_with_details()
+        timers = {
+            id: each.meaning for id, each in pending.items() if each.timer.message_id != EFFECT
+        }
+        return cls(actors, timers)
 
     def not_returned(self, app: App, state: State) -> list[str]:
         """Return a sentence for each kind of value that differs in the state after the rollback."""
@@ -90,14 +93,11 @@ class StoredValues:
                             holder,
                             f"{was} became {became} in {named(actor, key)}",
                         )
-        for id, actor_type, key, _ in (_calls(self.timers) - _calls(now.timers)).elements():
-            owner = named(app.actor_types[actor_type], key)
-            yield app.timers[id].method.name, "pending timer", f"one of {owner} differs or is gone"
+        for timer in (Counter(self.timers.values()) - Counter(now.timers.values())).elements():
+            owner = named(app.actor_types[timer.actor_type], timer.key)
+            method = app.timers[timer.message_id].method.name
+            yield method, "pending timer", f"one of {owner} differs or is gone"
 
     def _is_timer_id(self, value: object) -> bool:
         """Tell whether an actor keeps a timer's id here, which a migration may have renewed."""
         return type(value) is int and value in self.timers
-
-
-def _calls(timers: dict[int, Timer]) -> Counter[tuple[int, int, bytes, bytes]]:
-    return Counter((each.message_id, *each.owner, each.body) for each in timers.values())

@@ -133,6 +133,42 @@ def test_an_inverse_that_was_added_afterwards_runs_when_the_operator_asks(build)
     fold.check_replay()
 
 
+LATER_MIGRATION = """
+    @migration
+    def fill_streets() -> None: ...
+"""
+LATER_VERSION = """@upcast(from_version=0)
+        @staticmethod
+        def keep(fields):
+            return fields"""
+
+
+@pytest.mark.parametrize(
+    ("changes", "reason"),
+    [
+        ({"PAST": 'past_migrations=["split_addresses"]'}, "lacks no migration that has an inverse"),
+        ({"MORE": LATER_MIGRATION}, "has the new migration fill_streets"),
+        (
+            {"EXTRA": LATER_VERSION, "removed=": "version=1, removed="},
+            "has a higher version of User",
+        ),
+    ],
+)
+def test_migrations_are_not_undone_for_a_newer_build(build, changes, reason):
+    fold, old, new = released(build)
+    source = f"{SPLIT}MORE\n    app = App(actors=[User, Address], PAST)"
+    for mark, text in (dict.fromkeys(("EXTRA", "MORE", "PAST"), "") | changes).items():
+        source = source.replace(mark, text)
+    fold.offered.append(build(source).app)
+    record = BuildRecord(str(len(fold.offered) - 1), NEWEST)
+    with pytest.raises(UpgradeRefused, match=f"--undo-migrations .* {reason}"):
+        fold._activate(undoing_migrations(record.encode()), "upgrade")
+    assert cities(fold, new.Address) == ["Oslo", "Rome"]
+    fold.roll_back()
+    assert cities(fold, old.User) == ["Oslo", "Rome"]
+    fold.check_replay()
+
+
 def test_deleting_a_migration_does_not_run_its_inverse(build):
     fold, _, new = released(build)
     app = 'app = App(actors=[User, Address], past_migrations=["split_addresses"])'
@@ -233,12 +269,12 @@ AMOUNTS = """
         def refund(self, amount: int) -> None: ...
 """
 SCALING = """
-    def scale(account, convert, amounts=True, timers=True):
+    def scale(account, convert, amounts=True, timers=True, delay_s=0):
         if amounts:
             account.amount = convert(account.amount)
         for taken in take_timers(account, "refund") if timers else ():
             refund = Account.refund(convert(taken.arguments["amount"]))
-            account.context.set_timer(refund, at=taken.due)
+            account.context.set_timer(refund, at=taken.due + timedelta(seconds=delay_s))
 
     @migration
     def to_cents() -> None:
@@ -259,6 +295,7 @@ def scaled(build, options):
     fold.at(old.Account, "a").promise(3)
     new = build(AMOUNTS, SCALING.replace("OPTIONS", options), app)
     fold.upgrade(new.app)
+    fold.time_ns += 123  # A timer's `due` has only microseconds.
     fold.at(new.Account, "b").promise(400)
     return fold, old
 
@@ -282,3 +319,35 @@ def test_what_an_inverse_skips_needs_consent(build, options, loss):
     with pytest.raises(UpgradeRefused, match=loss):
         fold.roll_back()
     fold.check_replay()
+
+
+def test_an_inverse_that_moves_a_deadline_is_reported_and_needs_consent(build):
+    with pytest.warns(ReleaseWarning) as caught:
+        fold, _ = scaled(build, "delay_s=1")
+    assert any("does not return Account.refund" in str(each.message) for each in caught)
+    with pytest.raises(UpgradeRefused, match=r"Account\.refund would not .* 2 pending timers"):
+        fold.roll_back()
+
+
+@pytest.mark.filterwarnings("ignore::leftfold.testing.ReleaseWarning")
+@pytest.mark.parametrize("factor", [1, 2])
+def test_a_schedule_comes_back_if_it_keeps_its_interval(build, factor):
+    def recurring(source):
+        source = source.replace(
+            "at=taken.due + timedelta(seconds=delay_s)", "every=taken.every * n"
+        )
+        source = source.replace("delay_s=0", "n=1").replace("OPTIONS", f"n={factor}")
+        return source.replace("set_timer", "schedule").replace("after=", "every=")
+
+    app = "app = App(actors=[Account])"
+    old = build(recurring(AMOUNTS), app)
+    fold = Folded(old.app)
+    fold.at(old.Account, "a").promise(3)
+    fold.upgrade(build(recurring(AMOUNTS), recurring(SCALING), app).app)
+    fold.advance(seconds=60)
+    if factor == 1:
+        fold.roll_back()
+        assert fold.actor(old.Account, "a").amount == 3
+    else:
+        with pytest.raises(UpgradeRefused, match=r"Account\.refund would not .* 1 pending timer"):
+            fold.roll_back()
