@@ -214,6 +214,11 @@ class Versions:
     inverses: dict[int, tuple[str, Lift]] = Factory(dict[int, tuple[str, Lift]])
     """The inverses of the upcasters that have one, by the version that each returns."""
 
+    @property
+    def dropped(self) -> set[str]:
+        """All that the upcasters list in `drops`."""
+        return {name for _, upcaster in self.steps.values() for name in vars(upcaster)["__drops__"]}
+
     def refusal(self, version: int) -> str | None:
         """Return why data of this version cannot be read, or None if it can."""
         if self.oldest <= version <= self.current:

@@ -69,7 +69,7 @@ class BuildPair:
 
     def converting(self) -> AbstractContextManager[None]:
         """Return the block within which the new build's upcasters and decoders must run."""
-        prepare_modules(self.new, self.rules, is_rollback=self.is_rollback)
+        prepare_modules(self.new, self.rules, is_rollback=self.is_older)
         makes_utc = self.new.makes_utc(self.rules)
         return converting(
             self.old_classes.schema, self.rules, sorts_sets=self._sorts_sets, makes_utc=makes_utc

@@ -6,13 +6,17 @@
 The judge sees only the attributes that a class names. This file observes real objects instead: those
 that the actors' default factories build, and those that a check's replay of commands builds. These are
 samples, so only screening and the checks use them.
+
+Conversely, the judge keeps an attribute that the new methods no longer assign by name. A trial of the
+new constructor shows whether the attribute is really gone.
 """
 
 import inspect
 import sys
 from collections import defaultdict
-from collections.abc import Generator, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import contextmanager, suppress
+from functools import cache, partial
 from types import CodeType
 from typing import Any
 
@@ -20,8 +24,10 @@ from ...app import App
 from ...machine_state.state import State
 from ...module_watch.watch import ModuleWatch
 from ...schema.routes import ActorType
+from ...undeclared.converting.adaptation import unnamed_attributes
 from ...undeclared.converting.differences import NOTHING, differences
 from ...undeclared.converting.object_graph import Anatomy
+from ...undeclared.naming.renames import Renames
 from ...undeclared.storable import kinds
 from ..converting.build_change import rules_of
 from ..judging.build_pair import BuildPair
@@ -31,6 +37,8 @@ Attributes = dict[str, set[str]]
 SAMPLES_MAX = 1_000
 """How many calls of one constructor are watched."""
 DIFFERENCES_SHOWN_MAX = 10
+TRIAL_ARGUMENTS: tuple[object, ...] = (1, "1", (), None)
+"""A constructor is tried with each of these values for all of its required arguments."""
 
 
 def holds_objects(app: App) -> bool:
@@ -100,17 +108,31 @@ def stored_attributes(app: App, state: State) -> Attributes:
     """Return each class that has stored objects, with the attributes that any of those has."""
     stored: Attributes = defaultdict(set)
     anatomy, own = Anatomy(app.shapes), {*app.shapes.names.classes.values()}
+    for each in _stored_objects(app, state):
+        if type(each) in own:
+            stored[type(each).__qualname__].update(dict(anatomy.attributes(each)))
+    return stored
+
+
+def _stored_objects(app: App, state: State) -> Iterator[object]:
     for id, actor in app.actor_types.items():
         if id not in state.actors or not actor.graph_codec.may_hold_undeclared:
             continue
         for key, instance in state.actors[id].items():
-            entries = (
-                () if (id, key) in state.quarantined else actor.graph_codec.entries_of(instance)
-            )
-            for each in entries:
-                if type(each) in own:
-                    stored[type(each).__qualname__].update(dict(anatomy.attributes(each)))
-    return stored
+            if (id, key) not in state.quarantined:
+                yield from actor.graph_codec.entries_of(instance)
+
+
+def _held_attributes(app: App, state: State, cls: type, names: set[str]) -> set[str]:
+    """Return which of these attributes a stored object of this class has. Clients wait meanwhile, so
+    the search ends as soon as it has found them all."""
+    held, anatomy = set[str](), Anatomy(app.shapes)
+    for each in _stored_objects(app, state):
+        if type(each) is cls:
+            held |= names.intersection(dict(anatomy.attributes(each)))
+            if held == names:
+                break
+    return held
 
 
 def merged(first: Attributes, second: Attributes) -> Attributes:
@@ -142,7 +164,7 @@ def unconverted_attributes(builds: BuildPair, state: State, has_migrations: bool
     old, new = builds.old, builds.new
     shared = old.actor_types.keys() & new.actor_types.keys()
     has_upcasters = any(old.actor_types[id].version != new.actor_types[id].version for id in shared)
-    has_renames = old.shapes.names.renames != new.shapes.names.renames
+    has_renames = new.shapes.names.renames not in (old.shapes.names.renames, Renames())
     if builds.is_older or has_migrations or has_upcasters or has_renames or not holds_objects(old):
         return []
     watch = new.watch_modules(builds.rules)
@@ -152,6 +174,76 @@ def unconverted_attributes(builds: BuildPair, state: State, has_migrations: bool
             watch = old.watch_modules(rules_of(state.build))
             suspects = added(built_by_factories(old, watch), suspects)
     return lacking_attributes(suspects, stored_attributes(old, state)) if suspects else []
+
+
+def abandoned_attributes(builds: BuildPair, state: State) -> list[str]:
+    """Return a sentence for each stored attribute that the new code neither sets nor discards. The new
+    build must be loaded."""
+    old, new = builds.old, builds.new
+    if builds.is_older or not (holds_objects(old) and builds.rules.unnamed_attributes_kept):
+        return []
+    former_names, names = old.shapes.names, new.shapes.names
+    watch = new.watch_modules(builds.rules)
+    by_factories = cache(partial(built_by_factories, new, watch))
+    sentences: list[str] = []
+    for name, former in sorted(former_names.classes.items()):
+        # A class gets a shape with its first stored object.
+        if former not in old.shapes.undeclared:
+            continue
+        cls = names.heir_of(name, former_names)
+        if not isinstance(cls, type) or cls in new.shapes.classes:
+            continue
+        new_names = names.renames.attribute_names(cls, former, former_names.renames, is_older=False)
+        suspects = unnamed_attributes(cls, former, new_names, names.renames)
+        if suspects:
+            suspects -= _built_in_trials(cls, suspects, watch)
+            suspects -= by_factories().get(cls.__qualname__, set())
+        if suspects:
+            old_names = {new_name: old_name for old_name, new_name in new_names.items()}
+            held = _held_attributes(old, state, former, {old_names.get(n, n) for n in suspects})
+            sentences += (_abandoned(cls.__name__, new_names.get(n, n)) for n in sorted(held))
+    return sentences
+
+
+def _abandoned(owner: str, name: str) -> str:
+    return (
+        f"{owner}.{name} is gone, but stored objects have it: to drop its values, write "
+        f'App(..., removed=["{owner}.{name}"]); if it was renamed, write '
+        f'App(..., renamed={{"{owner}.{name}": "its_new_name"}}); if the code still sets it, annotate '
+        "it in the body of the class"
+    )
+
+
+def _built_in_trials(cls: Any, suspects: Iterable[str], watch: ModuleWatch | None) -> set[str]:
+    """Return the attributes that a constructor sets, before it returns or fails on made-up arguments.
+    It gets no stored values, since it might change them."""
+    built = set[str]()
+    for value in TRIAL_ARGUMENTS:
+        with suppress(Exception):
+            instance = (dict if issubclass(cls, dict) else object).__new__(cls)
+            constructor = _with_arguments(instance.__init__, value, suspects)
+            with suppress(Exception):
+                constructor() if watch is None else watch.run(constructor)
+            built.update(vars(instance))
+    return built
+
+
+def _with_arguments(
+    function: Callable[..., object], value: object, keywords: Iterable[str]
+) -> Callable[[], object]:
+    """Bind a value to each required parameter, and to these keywords if the function takes any."""
+    arguments: list[object] = []
+    named: dict[str, object] = {}
+    for name, parameter in inspect.signature(function).parameters.items():
+        if parameter.kind is parameter.VAR_KEYWORD:
+            named |= dict.fromkeys(keywords, value)
+        elif parameter.default is not parameter.empty or parameter.kind is parameter.VAR_POSITIONAL:
+            continue
+        elif parameter.kind is parameter.KEYWORD_ONLY:
+            named[name] = value
+        else:
+            arguments.append(value)
+    return partial(function, *arguments, **named)
 
 
 def _named_attributes(app: App) -> Attributes:

@@ -31,7 +31,7 @@ from ..judging.declarations import Declarations
 from ..judging.migration_rules import MigrationRules
 from ..undoing import invertible_migrations
 from .attribute_types import retyped_attributes
-from .constructors import unconverted_attributes
+from .constructors import abandoned_attributes, unconverted_attributes
 from .conversion_check import reordered_conversions
 from .refusal_reasons import RefusalReasons
 from .skipped_hooks import skipped_hook_mistakes
@@ -79,6 +79,7 @@ def mistakes_in(machine: Upgradable, record: BuildRecord, saved: Schema | None =
             mistakes += retyped_attributes(builds, state)
             has_migrations = bool(MigrationRules(builds, state).pending)
             mistakes += unconverted_attributes(builds, state, has_migrations)
+            mistakes += abandoned_attributes(builds, state)
     return mistakes
 
 

@@ -24,6 +24,7 @@ from ... import _native
 from ...fields.hooks import Hook, hook_of
 from ...versions import Fields
 from ..naming.names import MISSING
+from ..naming.renames import Renames
 from ..storable import kinds
 from .field_defaults import FieldDefault, default_of
 
@@ -77,6 +78,9 @@ class Adaptation:
     is_declared: bool
     new_names: dict[str, str] = Factory(dict[str, str])
     """The attributes that `App(renamed=...)` gives another name, by their stored names."""
+    unnamed: frozenset[str] = frozenset()
+    """The attributes that the objects keep, although the class no longer names them
+    (`unnamed_attributes`)."""
     objects: dict[int, tuple[object, Fields]] = Factory(dict[int, tuple[object, Fields]])
     """Maps the `id` of each object to the object and its attributes."""
     slots: dict[str, type] = Factory(lambda self: kinds.slot_owners(self.cls), takes_self=True)
@@ -181,7 +185,7 @@ class Adaptation:
         outside of its class, and is kept."""
         if self.is_declared:
             return name in self.fields
-        is_gone = name in self.formerly_known and name not in self.known
+        is_gone = name in self.formerly_known and name not in self.known | self.unnamed
         is_gone |= name in self.new_properties
         return not is_gone and (name in self.slots or self.cls.__dictoffset__ != 0)
 
@@ -316,6 +320,25 @@ class Adaptation:
                     has_remedy=True,
                     renaming=f'"{owner}.its_old_name": "{name}"',
                 )
+
+
+def unnamed_attributes(
+    cls: type, former: type, new_names: dict[str, str], declared: Renames
+) -> frozenset[str]:
+    """Return the attributes that only the methods of the former class assign, and that the new build
+    neither names in its class nor discards. Their code may just be spelled differently:
+
+        self.size = size              # The compiler lists `size` as an attribute.
+        vars(self).update(size=size)  # It does not.
+
+    So the objects keep them. Whether the new code still sets them takes a trial to find out, which is
+    left to screening (releases/predicting/constructors.py)."""
+    assigned = kinds.attributes_named_by(former) - kinds.attributes_declared_by(former)
+    names = {new_names.get(name, name) for name in assigned} - kinds.attributes_named_by(cls)
+    if not (names and cls.__dictoffset__):
+        return frozenset()
+    names -= _properties_of(cls)
+    return frozenset(name for name in names if not declared.is_discarded(cls, name))
 
 
 def _slot_value(instance: object, name: str) -> object:

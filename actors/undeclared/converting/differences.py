@@ -1,13 +1,13 @@
 """Compares two object graphs of one build, and names the attributes in which they differ.
 
 It follows both graphs side by side, so it handles cycles, and notices when a shared object has become
-two. The order of attributes does not count, nor that of plain keys except in an OrderedDict.
+two. The order of a dict's keys counts, but not the order of attributes.
 """
 
 # pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
 # pyright: reportUnknownVariableType=false
 
-from collections import OrderedDict, deque
+from collections import defaultdict, deque
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from datetime import datetime
@@ -93,8 +93,10 @@ class _Comparison:
             pair = parts.get(label, MISSING), other_parts.get(label, MISSING)
             if not (is_named and self._is_supplied_by_class(type(one), name, *pair)):
                 yield *pair, inner
-        if isinstance(one, OrderedDict) and _has_other_order(parts, other_parts):
-            self._found.setdefault(where, Difference("an OrderedDict", "one in another order"))
+        if isinstance(one, dict | Table) and _has_other_order(parts, other_parts):
+            self._found.setdefault(where, Difference(self._described(one), "one in another order"))
+        if isinstance(one, defaultdict) and isinstance(other, defaultdict):
+            yield one.default_factory, other.default_factory, where
 
     def _is_supplied_by_class(self, cls: type, name: str, one: object, other: object) -> bool:
         """Tell whether one object lacks an attribute in which the other has the default of their class."""
@@ -123,7 +125,11 @@ class _Comparison:
         if not self._anatomy.has_parts(value):
             return shown(value)
         name = value.__class__.__name__
-        return f"a {name} of {len(value):,}" if isinstance(value, CONTAINERS) else f"a {name}"
+        if not isinstance(value, CONTAINERS):
+            return f"a {name}"
+        has_limit = isinstance(value, deque) and value.maxlen is not None
+        limit = f" with maxlen={value.maxlen}" if has_limit else ""
+        return f"a {name} of {len(value):,}{limit}"
 
 
 def _outline(value: Any) -> object:
@@ -132,7 +138,8 @@ def _outline(value: Any) -> object:
         return value.__func__
     for container in CONTAINERS:
         if isinstance(value, container):
-            return container, container.__len__(value)
+            maxlen = value.maxlen if container is deque else None
+            return value.__class__, container.__len__(value), maxlen
     return type(value)
 
 

@@ -67,18 +67,26 @@ static PyObject *has_met(PyObject *object, PyObject *value)
 
 static PyObject *list_entries(PyObject *self, PyObject *Py_UNUSED(unused)) { return PySequence_List(((struct census *)self)->writer.entries); }
 
-static PyObject *is_sharing_kept_in(PyObject *object, PyObject *arguments)
+static PyObject *displaced_in(PyObject *object, PyObject *arguments)
 {
     const struct census *self = (struct census *)object;
     PyObject *later;
     if (!PyArg_ParseTuple(arguments, "O!", census_type, &later))
         return NULL;
-    for (size_t number = 0; number < self->count; number++) {
+    PyObject *new_list = PyList_New(0);
+    for (size_t number = 0; new_list && number < self->count; number++) {
+        if (self->locations[number] < 2)
+            continue;
         PyObject *entry = PyList_GET_ITEM(self->writer.entries, (Py_ssize_t)number);
-        if (self->locations[number] > 1 && locations_of((struct census *)later, entry) < self->locations[number])
-            Py_RETURN_FALSE;
+        size_t left = locations_of((struct census *)later, entry);
+        if (left >= self->locations[number])
+            continue;
+        PyObject *new_pair = Py_BuildValue("On", entry, (Py_ssize_t)(self->locations[number] - left));
+        if (!new_pair || PyList_Append(new_list, new_pair) < 0)
+            Py_CLEAR(new_list);
+        Py_XDECREF(new_pair);
     }
-    Py_RETURN_TRUE;
+    return new_list;
 }
 
 static PyObject *new_census(PyTypeObject *class, PyObject *arguments, PyObject *Py_UNUSED(names))
@@ -106,7 +114,7 @@ int add_reference_census(PyObject *module)
     static PyMethodDef methods[] = {
         {"has", has_met, METH_O, "(value that is no leaf): whether the root leads to it."},
         {"entries", list_entries, METH_NOARGS, "In the order of a heap."},
-        {"is_sharing_kept_in", is_sharing_kept_in, METH_VARARGS, "(later census): whether no entry with several places has lost one."},
+        {"displaced_in", displaced_in, METH_VARARGS, "(later census): the shared entries that have lost references, each with how many."},
         {NULL, NULL, 0, NULL},
     };
     static PyType_Slot slots[] = {

@@ -7,14 +7,21 @@ longer show in the other. A *successor* of an object is what one of its referenc
 the upcasters. Successors that are alike become one object. If they differ, or cannot be told from
 other new objects, only the author knows what is meant. The release is then refused, unless an
 upcaster names one of the attributes in `reinterprets`.
+
+`Sharing` handles every case, by taking all objects apart before and after the upcasters. `Replacements`
+handles the usual case at a fraction of that cost, and declines the rest.
 """
 
-from collections import defaultdict, deque
-from collections.abc import Callable, Collection
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterable
+from functools import cached_property
+from itertools import filterfalse
 from typing import Any, NamedTuple
 
+from ... import _native
 from ...errors import UpcastFailed
-from .object_graph import Anatomy, Label, ObjectGraph, Role
+from ...versions import Fields
+from .object_graph import Anatomy, Label, ObjectGraph, Parts, Role
 
 Attribute = tuple[str, str]
 """The name of a class, and the name of the attribute that leads to a shared object."""
@@ -101,28 +108,8 @@ class Sharing:
         is_settable = role is Role.ATTRIBUTE or (
             role is Role.ITEM and not isinstance(holder, tuple)
         )
-        return successor is united or (is_settable and self._are_alike(successor, united))
-
-    def _are_alike(self, first: object, second: object) -> bool:
-        anatomy = self._anatomy
-        seen = set[tuple[int, int]]()
-        waiting = deque[tuple[Any, Any]]([(first, second)])
-        while waiting:
-            one, other = waiting.popleft()
-            if one is other or (id(one), id(other)) in seen:
-                continue
-            if type(one) is not type(other):
-                return False
-            if not anatomy.has_parts(one) or isinstance(one, set | frozenset):
-                if one != other:
-                    return False
-                continue
-            seen.add((id(one), id(other)))
-            parts, other_parts = anatomy.parts_of(one), anatomy.parts_of(other)
-            if [*parts] != [*other_parts]:
-                return False
-            waiting += zip(parts.values(), other_parts.values(), strict=True)
-        return True
+        likeness = Likeness(united, self._anatomy)
+        return successor is united or (is_settable and likeness.holds_for(successor))
 
     def _refuse_unless_named(self, original: object, reinterpreted: Collection[str]) -> None:
         attributes = self._attributes_leading_to(original)
@@ -148,3 +135,103 @@ class Sharing:
                 if part is original:
                     found[attribute] = None
         return [*found]
+
+
+class Change(NamedTuple):
+    """An attribute that held a shared object before the upcasters."""
+
+    holder: object
+    name: str
+    value: object
+    """The new value; None if the attribute or its holder is gone."""
+
+
+class Replacements:
+    """The shared objects that upcasters have replaced or dropped in the attributes that they return.
+
+    It needs only the counts of references, and each upcast object's attributes from before and after.
+    If those explain every reference that a shared object has lost, no other object needs a look."""
+
+    def __init__(self, before: _native.Census, after: _native.Census, anatomy: Anatomy) -> None:
+        self._before = before
+        self._after = after
+        self._anatomy = anatomy
+        self._displaced = [
+            each for each in before.displaced_in(after) if anatomy.can_change(each[0])
+        ]
+
+    def unite(
+        self,
+        upcast: Iterable[tuple[object, Fields, Fields]],
+        set_attribute: Callable[[Any, str, Any], None],
+    ) -> bool:
+        """Unite the successors of each shared object, or return False if that takes `Sharing`. `upcast`
+        has each object that an upcaster got, with its attributes from before and after."""
+        changes = self._changes_in(upcast)
+        for original, lost in self._displaced:
+            found = [each for each in changes[id(original)] if self._is_successor(each.value)]
+            is_doubtful = len(found) < lost and type(original) in self._new_classes
+            if is_doubtful or len(changes[id(original)]) != lost:
+                return False
+            united = original if self._after.has(original) or not found else found[0].value
+            likeness = Likeness(united, self._anatomy)
+            for holder, name, successor in found:
+                if not likeness.holds_for(successor):
+                    return False
+                set_attribute(holder, name, united)
+        return True
+
+    def _changes_in(
+        self, upcast: Iterable[tuple[object, Fields, Fields]]
+    ) -> dict[int, list[Change]]:
+        """Return the attributes that have lost a displaced object, by its `id`."""
+        changes: dict[int, list[Change]] = {id(original): [] for original, _ in self._displaced}
+        for holder, stored, returned in upcast:
+            is_held = self._after.has(holder)
+            for name, value in stored.items():
+                if id(value) in changes:
+                    now = returned.get(name) if is_held else None
+                    if now is not value:
+                        changes[id(value)].append(Change(holder, name, now))
+        return changes
+
+    def _is_successor(self, value: object) -> bool:
+        is_new = self._after.has(value) and not self._before.has(value)
+        return is_new and self._anatomy.can_change(value)
+
+    @cached_property
+    def _new_classes(self) -> set[type]:
+        _root, *entries = self._after.entries()
+        return {*map(type, filterfalse(self._before.has, entries))}
+
+
+class Likeness:
+    """Tells which objects are alike to one model, which is taken apart only once."""
+
+    def __init__(self, model: object, anatomy: Anatomy) -> None:
+        self._model = model
+        self._anatomy = anatomy
+        self._model_parts: dict[int, Parts] = {}
+
+    def holds_for(self, candidate: object) -> bool:
+        """Tell whether an object has the same classes and values as the model, at every depth."""
+        anatomy = self._anatomy
+        seen: set[tuple[int, int]] = set()
+        waiting: list[tuple[Any, Any]] = [(candidate, self._model)]
+        for one, other in waiting:  # The list grows during the loop.
+            if one is other or (id(one), id(other)) in seen:
+                continue
+            if type(one) is not type(other):
+                return False
+            if not anatomy.has_parts(one) or isinstance(one, set | frozenset):
+                if one != other:
+                    return False
+                continue
+            seen.add((id(one), id(other)))
+            if id(other) not in self._model_parts:
+                self._model_parts[id(other)] = anatomy.parts_of(other)
+            parts, other_parts = anatomy.parts_of(one), self._model_parts[id(other)]
+            if [*parts] != [*other_parts]:
+                return False
+            waiting += zip(parts.values(), other_parts.values(), strict=True)
+        return True

@@ -5,11 +5,13 @@ declared fields as plain values (plain_fields.py). Either way, shared objects st
 (sharing.py).
 
 Following each shared object takes ten times as long as all else, and few upcasters replace one. So
-a first attempt only counts references, in C. If a shared object has lost a reference, the caller
-reads the graph again for a second attempt, which follows each object.
+a first attempt only counts references, in C. If a shared object has lost a reference that the
+upcasters' results do not explain, the caller reads the graph again for a second attempt, which
+follows each object.
 """
 
 import decimal
+from collections.abc import Iterator
 from functools import cached_property
 from typing import Any
 
@@ -17,6 +19,7 @@ from attrs import Factory, define
 
 from ... import _native
 from ...errors import UpcastFailed
+from ...protocol.entry_rules import RUNNING_ENTRY
 from ...versions import Fields, Versions
 from ..serializing.graph_format import Forms
 from ..serializing.loading import Loading, renamed
@@ -24,7 +27,7 @@ from ..storable import kinds
 from .adaptation import Adaptation
 from .object_graph import Anatomy, ObjectGraph
 from .plain_fields import IsStored, PlainFields
-from .sharing import Sharing
+from .sharing import Replacements, Sharing
 
 
 class SharingAtRisk(Exception):
@@ -64,9 +67,20 @@ class Upcasting:
         homeless = (value for each in self.loading.adaptations for value in each.homeless_values())
         before = self._census_of([self.instance, *homeless])
         self._upcast(before.has)
-        if not before.is_sharing_kept_in(self._census_of([self.instance])):
-            raise SharingAtRisk
+        after = self._census_of([self.instance])
+        if before.displaced_in(after):
+            replacements = Replacements(before, after, self._anatomy)
+            may_count = RUNNING_ENTRY.rules.replacements_counted
+            if not (may_count and replacements.unite(self._results(), self._set_attribute)):
+                raise SharingAtRisk
         self._finish()
+
+    def _results(self) -> Iterator[tuple[object, Fields, Fields]]:
+        """Yield each object that an upcaster got, with its attributes from before and after."""
+        for adaptation in self.loading.adaptations:
+            for identity, (instance, attributes) in adaptation.objects.items():
+                if identity in self._stored:
+                    yield instance, self._stored[identity], attributes
 
     def run_following_sharing(self) -> None:
         """Run the upcasters, reunite shared objects, and finish the loading. Raises UpcastFailed or

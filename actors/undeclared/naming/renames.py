@@ -3,13 +3,14 @@
     App(..., renamed={"Order": "Ticket", "Player.gold": "coins"})
 
 A rename is applied when a build reads objects that another build has stored. It is undone when the
-build that declares it hands its objects to an older build.
+build that declares it hands its objects to an older build, or to a build whose class has returned to
+the former name, as after `git revert`. Merely deleting the declaration undoes nothing.
 """
 
 from collections.abc import Collection, Iterable, Mapping
 from typing import Any, cast
 
-from attrs import Factory, frozen
+from attrs import Factory, field, frozen
 
 from ...codec.former_names import Renamer
 from ...errors import DefinitionError
@@ -25,6 +26,8 @@ class Renames:
     classes: dict[str, str] = Factory(dict[str, str])
     attributes: dict[str, dict[str, str]] = Factory(dict[str, dict[str, str]])
     """The renamed attributes of each class, under the current name of that class."""
+    discarded: frozenset[str] = field(default=frozenset(), eq=False)
+    """What the App lists in `removed`, and its actors' upcasters in `drops`."""
 
     @classmethod
     def parse(cls, declared: Mapping[str, str]) -> Renames:
@@ -82,9 +85,13 @@ class Renames:
         earlier = (old for old, new in leaving.classes.items() if new == stored and old in present)
         return self.classes.get(stored) or next(earlier, stored)
 
-    def attribute_names(self, cls: type, former: type | None, leaving: Renames) -> dict[str, str]:
+    def attribute_names(
+        self, cls: type, former: type | None, leaving: Renames, *, is_older: bool
+    ) -> dict[str, str]:
         """Map the attributes that the `leaving` build has stored for its class `former` to their
-        names in this build's class `cls`. Attributes that keep their names are left out."""
+        names in this build's class `cls`. Attributes that keep their names are left out.
+
+        `is_older` tells whether this build is known to be the older one."""
         own = self._of_class(cls)
         applied = leaving._of_class(former) if former else {}
         names = {old: new for old, new in own.items() if old not in applied}
@@ -94,11 +101,18 @@ class Renames:
             known = _attributes_of(cls)
             if old in own or new in own or new in known:
                 continue
-            if old in known:
+            was_named = new in _attributes_of(former)
+            is_reverted = was_named and not self.is_discarded(cls, new)
+            if old in known and (is_older or is_reverted):
                 names[new] = old
-            elif new not in _attributes_of(former):
+            elif is_older and not was_named:
                 names.setdefault(new, old)
         return names
+
+    def is_discarded(self, cls: type, attribute: str) -> bool:
+        """Tell whether the App declares that the values of an attribute may be dropped."""
+        full_names = (f"{base.__name__}.{attribute}" for base in cls.__mro__)
+        return not self.discarded.isdisjoint((attribute, *full_names))
 
     def _of_class(self, cls: type) -> dict[str, str]:
         names: dict[str, str] = {}

@@ -31,7 +31,7 @@ from ...fields.hooks import DataOrigin, Decoding
 from ...protocol.entry_rules import RUNNING_ENTRY
 from ...table import Table
 from ...versions import Fields
-from ..converting.adaptation import Adaptation, Loss, Unreadable
+from ..converting.adaptation import Adaptation, Loss, Unreadable, unnamed_attributes
 from ..converting.constant_copies import read_copy, refusal_of_changed
 from ..naming.names import CODE, MISSING, SENTINELS, Names
 from ..naming.renames import Renames
@@ -292,6 +292,10 @@ class Loading:
             if stored in layout.attributes and names.count(name) > 1:
                 raise Unreadable(f"a {cls.__name__} has both {stored} and {name}, its new name")
         adaptation = Adaptation(cls, former, names, layout.attributes, is_declared, new_names)
+        if former and not is_declared and RUNNING_ENTRY.rules.unnamed_attributes_kept:
+            adaptation.unnamed = unnamed_attributes(
+                cls, former, new_names, self.shapes.names.renames
+            )
         return self._attribute_reading(kind, adaptation)
 
     def _attribute_reading(self, kind: Kind, adaptation: Adaptation) -> Reading:
@@ -319,8 +323,9 @@ class Loading:
         """Return the attributes that declared renames affect. A build's own objects have none."""
         if self.former_names is None and Decoding.source is not DataOrigin.OTHER_BUILD:
             return {}
+        names = self.shapes.names
         leaving = self.former_names.renames if self.former_names else Renames()
-        return self.shapes.names.renames.attribute_names(cls, former, leaving)
+        return names.renames.attribute_names(cls, former, leaving, is_older=names.is_restored)
 
     def _former_class(self, name: str) -> type | None:
         if name == graph_format.ACTOR or self.former is None:

@@ -169,15 +169,24 @@ def attributes_named_by(cls: type) -> frozenset[str]:
 
 
 def _find_named_attributes(cls: type) -> frozenset[str]:
+    names = attributes_declared_by(cls)
+    for base in _bases_outside_pydantic(cls):
+        names.update(_mangled(base, name) for name in vars(base).get("__static_attributes__", ()))
+    return frozenset(name for name in names if not isinstance(_member(cls, name), property))
+
+
+def attributes_declared_by(cls: type) -> set[str]:
+    """Return the fields, slots, annotations and defaults in the bodies of a class and its bases."""
     names = {*slot_owners(cls), *stored_fields(cls)}
-    for base in cls.__mro__:
-        if base.__module__.startswith("pydantic"):
-            continue
+    for base in _bases_outside_pydantic(cls):
         annotations = {} if is_model(cls) else own_annotations(base)
         names.update(name for name, hint in annotations.items() if not _is_for_class(hint))
-        names.update(_mangled(base, name) for name in vars(base).get("__static_attributes__", ()))
         names.update(name for name, member in vars(base).items() if _is_default(name, member))
-    return frozenset(name for name in names if not isinstance(_member(cls, name), property))
+    return names
+
+
+def _bases_outside_pydantic(cls: type) -> list[type]:
+    return [base for base in cls.__mro__ if not base.__module__.startswith("pydantic")]
 
 
 def stored_fields(cls: Any) -> list[str]:

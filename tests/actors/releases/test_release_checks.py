@@ -4,6 +4,7 @@ import re
 
 import pytest
 from samples.builds import build_from
+from samples.object_worlds import restart
 
 from leftfold import Folded
 from leftfold.actors.protocol.build_record import BuildRecord
@@ -114,6 +115,70 @@ def test_an_attribute_that_old_code_sets_and_deletes_is_no_mistake(plant):
     assert fold.app.written is new.app
 
 
+SPELLINGS = ["vars(self).update(unit='C')", "setattr(self, 'unit', 'C')", "configure(self)"]
+
+
+@pytest.mark.parametrize("spelling", SPELLINGS)
+@pytest.mark.parametrize("is_reversed", [False, True])
+def test_an_attribute_is_kept_however_the_constructor_sets_it(plant, spelling, is_reversed):
+    spellings = ["self.unit = 'C'", spelling][:: -1 if is_reversed else 1]
+    old, new = (plant(sensor=each, plant=each) for each in spellings)
+    fold = started(old)
+    fold.upgrade(new.app)
+    fold.at(new.Site, "a").add()
+    fold.roll_back()
+    stored = fold.actor(old.Site, "a").plant
+    assert [each.unit for each in (stored, *stored.sensors)] == ["C"] * 3
+    fold.check_replay()
+
+
+def test_under_version_17_an_attribute_that_no_method_assigns_is_gone(plant):
+    old = plant(sensor="self.unit = 'C'")
+    fold = Folded(old.app, rules=17)
+    fold.at(old.Site, "a").add()
+    fold.offered.append(plant(sensor=SPELLINGS[0]).app)
+    with pytest.raises(UpgradeRefused, match=r"drop stored values: Sensor\.unit is gone"):
+        fold._activate(BuildRecord("1", 17).encode(), "upgrade")
+    fold.check_replay()
+
+
+METER = """
+    class Meter:
+        def __init__({}):
+            {}
+
+    class Site(Actor[str]):
+        meters: list = field(default_factory=list)
+
+        @command
+        def add(self) -> None:
+            self.meters.append(Meter(unit="kwh", value=7))
+
+    app = App(actors=[Site])
+"""
+
+
+@pytest.mark.parametrize(
+    ("parameters", "body"),
+    [
+        ("self, unit, *, value", "vars(self).update(unit=unit.upper(), value=value)"),
+        ("self, **fields", "vars(self).update(fields)"),
+    ],
+)
+def test_a_constructor_with_arguments_is_tried_too(monkeypatch, parameters, body):
+    old = METER.format("self, unit, value", "self.unit, self.value = unit, value")
+    fold = started(build_from(monkeypatch, old))
+    restart(fold)
+    gone = build_from(
+        monkeypatch, METER.format("self, unit, value", "vars(self).update(unit=unit)")
+    )
+    with pytest.raises(UpgradeRefused, match=r'refused: Meter\.value is gone.*removed=\["Meter'):
+        fold.upgrade(gone.app)
+    new = build_from(monkeypatch, METER.format(parameters, body))
+    fold.upgrade(new.app)
+    assert vars(fold.actor(new.Site, "a").meters[0]) == {"unit": "kwh", "value": 7}
+
+
 def test_the_leader_objects_to_what_the_default_factories_show(plant):
     fold = started(plant())
     fold.offered.append(plant(plant="configure(self)").app)
@@ -186,6 +251,56 @@ def test_an_upgrade_reports_the_values_that_would_not_return(account, cents, res
     assert re.search(warning, " ".join(str(each.message) for each in caught))
     assert fold.actor(new.Account, "a").euros == 10
     fold.check_replay()
+
+
+CONTAINER = """
+    from collections import Counter, defaultdict, deque
+
+    class Box:
+        def __init__(self):
+            self.items = {stored}
+
+    class Account(Actor[str], version={version}):
+        box: Box = field(default_factory=Box)
+
+        @command
+        def open(self) -> None: ...
+"""
+REBUILDING = """
+        @upcast(from_version=0, of=Box)
+        @staticmethod
+        def keep(old):
+            return old
+
+        @inverse(keep)
+        @staticmethod
+        def rebuild(new):
+            items = new["items"]
+            return {{"items": {}}}
+    """
+
+
+@pytest.mark.parametrize(
+    ("stored", "returned", "loss"),
+    [
+        ("{'b': 1, 'a': 2}", "dict(sorted(items.items()))", "a dict of 2 .* one in another order"),
+        ("deque([1], maxlen=3)", "deque(items)", "a deque of 1 with maxlen=3 .* a deque of 1"),
+        ("defaultdict(int)", "defaultdict(list, items)", "int .* list"),
+        ("Counter(a=1)", "dict(items)", "a Counter of 1 .* a dict of 1"),
+    ],
+)
+def test_a_container_must_return_with_all_its_traits(monkeypatch, stored, returned, loss):
+    def build(version, conversions=""):
+        source = CONTAINER.format(stored=stored, version=version) + conversions
+        return build_from(monkeypatch, source, "app = App(actors=[Account])")
+
+    old = build(0)
+    fold = Folded(old.app)
+    fold.at(old.Account, "a").open()
+    with pytest.warns(ReleaseWarning, match=loss):
+        fold.upgrade(build(1, REBUILDING.format(returned)).app)
+    with pytest.raises(UpgradeRefused, match=loss):
+        fold.roll_back()
 
 
 @pytest.mark.parametrize(

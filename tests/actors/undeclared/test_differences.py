@@ -49,7 +49,7 @@ def compiled():
     [
         (Decimal("1.50"), Decimal("1.5")),
         (float("nan"), float("nan")),
-        ({"a": 1, "b": 2}, {"b": 2, "a": 1}),
+        ({"a": 1, "b": 2}, {"a": 1, "b": 2}),
         (cycle(), cycle()),
         (compiled(), compiled()),
         (np.zeros(3), np.zeros(3)),
@@ -68,6 +68,7 @@ def test_equal_values_do_not_differ(first, second):
         (NOON.astimezone(ZoneInfo("Europe/London")), NOON),
         (np.zeros(3), np.ones(3)),
         (OrderedDict(a=1, b=2), OrderedDict(b=2, a=1)),
+        ({"a": 1, "b": 2}, {"b": 2, "a": 1}),
         ([1, 2], [2, 1]),
         ({"a": 1}, {"b": 1}),
         ({1}, {2}),

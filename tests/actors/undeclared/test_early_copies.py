@@ -55,6 +55,7 @@ class Point(NamedTuple):
 def rank(order): ...
 
 class Order:
+    note: Note
     def __init__(self, book):
         self.book, self.price, self.side, self.note = book, Decimal(1), Side.BUY, Note(1)
     # order
@@ -130,7 +131,7 @@ NEW_FIELDS = (
     *("# quote", "sizes: deque = attrs.Factory(deque)"),
     *("# terms", "names: dict = {}"),
 )
-WITHOUT_NOTES = ("self.side, self.note = book", "self.side, _ = book")
+WITHOUT_NOTES = ("self.side, self.note = book", "self.side, _ = book", "    note: Note\n", "")
 HARMLESS = {
     "new fields in the model": NEW_FIELDS,
     "nothing": ("# order", ""),

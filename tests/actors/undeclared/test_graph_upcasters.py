@@ -284,6 +284,37 @@ def test_objects_are_not_taken_apart_unless_a_shared_one_loses_a_place(build, up
     assert shop.b is shop.a[0] is shop.a[1].n[0]
 
 
+@pytest.mark.parametrize(
+    ("result", "kept", "values"),
+    [
+        ("[2 * old['n'][0]]", "None", [[2], [2]]),
+        ("[*old['n']]", "shared", [[1], [1]]),
+        ("old['n'][0]", "None", [1, 1]),
+    ],
+)
+def test_replacing_a_shared_attribute_takes_no_second_attempt(build, result, kept, values):
+    item = plain("self.n = n")
+    fill = f"shared = [1]; self.a = Item(shared), Item(shared); self.b = {kept}"
+    fold = filled(build(item, OPEN_LISTS, fill=fill))
+
+    with mock.patch.object(upcasting, "Sharing", side_effect=AssertionError):
+        shop = released(fold, build(item, OPEN_LISTS, f"of=Item -> {{'n': {result}}}"))
+
+    first, second = (each.n for each in shop.a)
+    assert [first, second] == values
+    assert first is second
+    assert shop.b is None or shop.b is first
+
+
+def test_different_replacements_of_a_shared_attribute_are_refused(build):
+    item = plain("self.n, self.m = n")
+    fold = filled(
+        build(item, OPEN, fill="both = [1]; self.item = Item((both, 1)), Item((both, 2))")
+    )
+    new = build(item, OPEN, "of=Item -> old | {'n': [old['m']]}")
+    assert "several places, in Item.n" in refusal(fold, new)
+
+
 def test_a_shared_object_that_an_upcaster_replaces_in_place_stays_one(build):
     item = plain("self.n = n")
     fill = "shared = [1]; self.item = Item([shared]), Item([shared])"

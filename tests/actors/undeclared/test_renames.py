@@ -93,14 +93,25 @@ def test_a_chain_of_renames_serves_a_cluster_at_any_earlier_name(build, first):
     assert fold.at(old.Shard, "a").amounts() == [5]
 
 
-def test_a_later_build_without_the_declaration_undoes_nothing(build):
-    fold = started(build())
-    fold.upgrade(
-        build(cls="Hero", name="coins", renamed={"Player": "Hero", "Hero.gold": "coins"}).app
-    )
-    tidy = build(cls="Hero", name="coins")
+@pytest.mark.parametrize("model", ["plain", "setattr"])
+def test_a_later_build_without_the_declaration_undoes_nothing(build, model):
+    fold = started(build(model))
+    new = build(model, "Hero", "coins", renamed={"Player": "Hero", "Hero.gold": "coins"})
+    fold.upgrade(new.app)
+    tidy = build(model, "Hero", "coins")
     fold.upgrade(tidy.app)
     assert fold.at(tidy.Shard, "a").amounts() == [5]
+    fold.roll_back()
+    assert fold.at(new.Shard, "a").amounts() == [5]
+
+
+@pytest.mark.parametrize(("removed", "amounts"), [([], [5]), (["Player.coins"], [0])])
+def test_a_former_name_gets_the_values_back_unless_they_are_removed(build, removed, amounts):
+    fold = started(build())
+    fold.upgrade(build(name="coins", renamed={"Player.gold": "coins"}).app)
+    later = build(MODELS["plain"] + "        gold = 0", removed=removed)
+    fold.upgrade(later.app)
+    assert fold.at(later.Shard, "a").amounts() == amounts
 
 
 def test_a_restart_does_not_rename_what_the_same_build_has_stored(build):
