@@ -11,37 +11,19 @@ instead. A client sends a command every 2 ms, and its longest wait is reported f
 median of five) and for a release that changes one line.
 """
 
-import json
-import subprocess
-import sys
-import tempfile
-from pathlib import Path
 from typing import Annotated, Any
 
 from rich.console import Console
 from rich.table import Table
 
-from ...runtime.errors import OperatorError
 from .measure.report import Directory, Flag, machine, program
+from .measure.workers import measured_by
 
 WORKER = f"{__package__}.load.books_worker"
 SMALL_ORDERS, ACTOR_ORDERS = 1_000, 100
 KINDS = "declared", "undeclared"
 PAUSES = "snapshot", "release"
 STEPS = {"snapshot": "a snapshot", "checked_snapshot": "with its check", "restore": "a restore"}
-
-
-def _measured(parent: Path | None, name: str, *numbers: int) -> Any:
-    with tempfile.TemporaryDirectory(dir=parent) as directory:
-        worker = subprocess.run(
-            [sys.executable, "-P", "-m", WORKER, name, *map(str, numbers)],
-            cwd=directory,
-            stdout=subprocess.PIPE,
-            check=False,
-        )
-    if worker.returncode:
-        raise OperatorError(f"The measurement `{name}` has failed.")
-    return json.loads(worker.stdout)
 
 
 def run(
@@ -55,10 +37,12 @@ def run(
         "machine": machine(),
         "orders": orders,
         "crowd": crowd,
-        "command_us": {size: _measured(parent, "command", size) for size in (SMALL_ORDERS, orders)},
-        "storage_ms": _measured(parent, "storage", orders),
+        "command_us": {
+            size: measured_by(WORKER, parent, "command", size) for size in (SMALL_ORDERS, orders)
+        },
+        "storage_ms": measured_by(WORKER, parent, "storage", orders),
         "waits_ms": {
-            actors: {kind: _measured(parent, kind, crowd, actors) for kind in KINDS}
+            actors: {kind: measured_by(WORKER, parent, kind, crowd, actors) for kind in KINDS}
             for actors in spreads
         },
     }

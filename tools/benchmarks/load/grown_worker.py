@@ -120,7 +120,8 @@ BATCH, PROBE_S, SETTLE_PROBES, PATIENCE_S = 500, 0.002, 200, 900
 class Probed:
     """The replicas of an app with the actor `Probe`, and a client that notes when it is answered."""
 
-    def __init__(self, source: str, replicas: int) -> None:
+    def __init__(self, source: str, replicas: int, probe_s: float = PROBE_S) -> None:
+        self.probe_s = probe_s
         self.source = source
         Path("grown_app.py").write_text(self.source)
         sys.path.insert(0, "")
@@ -167,7 +168,7 @@ class Probed:
             while True:
                 self.build, self.reminded = client.at(self.app.Probe, "p").look()
                 self.answers.append(time.monotonic())
-                time.sleep(PROBE_S)
+                time.sleep(self.probe_s)
 
     def send(self, command: Any, keys: range) -> None:
         """Send a command to these actors."""
@@ -181,7 +182,11 @@ class Probed:
         first = len(self.answers) - 1
         action()
         self.settle()
-        self.waits_ms[name] = round(1e3 * max(b - a for a, b in pairwise(self.answers[first:])))
+        self.waits_ms[name] = self.longest_wait_ms(first)
+
+    def longest_wait_ms(self, first: int) -> int:
+        """Return the longest time without an answer, since the answer with this number."""
+        return round(1e3 * max(b - a for a, b in pairwise(self.answers[first:])))
 
     def settle(self) -> None:
         """Wait for the work that follows an action, such as collecting its garbage."""
@@ -215,8 +220,13 @@ class Probed:
         self.until(lambda: self.build == build)
 
     def release(self, changes: list[tuple[str, str]]) -> None:
-        """A rolling restart, in which the leader comes last and hands over first."""
+        """Restart the replicas with these changes, and wait until the new build answers."""
         build = self.build + 1
+        self.restart_with(changes, build)
+        self.until(lambda: self.build == build)
+
+    def restart_with(self, changes: list[tuple[str, str]], build: int) -> None:
+        """Make a rolling restart, in which the leader comes last and hands over first."""
         for old, new in [*changes, (f"return {build - 1}, self", f"return {build}, self")]:
             self.source = self.source.replace(old, new)
         self.source += "\n"  # With the same size and time, Python would use the old bytecode.
@@ -237,7 +247,6 @@ class Probed:
                     consensus_counters(replica)["applied_index"] >= goal["applied_index"]
                 )
             )
-        self.until(lambda: self.build == build)
 
 
 class Run(Probed):

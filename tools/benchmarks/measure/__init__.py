@@ -1,6 +1,7 @@
 """Measurements that several benchmarks share.
 
 report.py           a benchmark's options and output
+workers.py          runs a measurement in a process of its own
 missing_packages.py says what to install
 memory_use.py       the memory of a process
 cpu_time.py         the CPU time of a process and its children
