@@ -1,7 +1,12 @@
-/* A bytearray or a memoryview in an indexed field, under the rule `indexed_buffers_frozen`.
+/* Replaces a bytearray or a memoryview in an indexed field by bytes, under the rule `indexed_buffers_frozen`.
  *
- * An index learns of a change only when the field is assigned. So the field becomes bytes as soon as an index reads it, and
- * not just at the commit. A later write to the buffer would be lost, and fails the command.
+ *     self.code = buffer = bytearray(b"a")
+ *     Item.find(code=b"a")  # The index reads the field.
+ *     buffer[0] = 98        # No assignment tells the index.
+ *
+ * An index learns of a change only when the field is assigned. So the field becomes bytes as soon as an index reads
+ * it, and not just at the commit. A later write to the buffer would then be lost, so the commit compares the two,
+ * and fails the command if they differ.
  */
 #include "index_reads.h"
 #include "tracked.h"

@@ -1,7 +1,16 @@
-/* Encodes an actor's value and key as an entry of an index, and reads the key back. See index.h. */
+/* Encodes an actor's value and key as an entry of an index, and reads the key back. index.h gives the overview.
+ *
+ * An entry is the value's bytes followed by the key's bytes. Both are encoded so that comparing bytes gives the
+ * order of the originals, and so the tree needs no Python to compare entries.
+ *
+ * sortable.py defines the encoding. This file repeats it for the common types: integers, booleans, short strings,
+ * and constants such as enum members. Any other value takes a call of its field's *reducer*, or of `encode` in
+ * Python. Invariant: all these ways give the same bytes for the same value.
+ */
 #include "index.h"
 
-/* An integer key is little-endian and signed. This turns it into bytes that sort, and back. */
+/* Convert an integer key between its stored form, which is signed and little-endian, and a form whose bytes sort:
+ * big-endian, with the sign bit inverted. `is_sortable` says which form it has now. */
 static void flip_key(const struct index *self, uint8_t *key, size_t length, int is_sortable)
 {
     uint64_t word;
@@ -12,6 +21,8 @@ static void flip_key(const struct index *self, uint8_t *key, size_t length, int 
     memcpy(key, &word, sizeof word);
 }
 
+/* Look up the bytes of a value such as None or an enum member, by its identity. Returns their length, or 0 if it is
+ * not listed. */
 static size_t encode_constant(PyObject *constants, PyObject *value, uint8_t bytes[SHORT_BYTES])
 {
     PyObject *new_id = PyLong_FromVoidPtr(value);
@@ -27,6 +38,8 @@ static size_t encode_constant(PyObject *constants, PyObject *value, uint8_t byte
     return (size_t)Py_SIZE(encoded);
 }
 
+/* Encode a value by its reducer, which returns either its bytes or an integer that sorts as the value does. Returns
+ * the length, or 0. */
 static size_t encode_reduced(PyObject *reducer, PyObject *value, uint8_t bytes[SHORT_BYTES])
 {
     PyObject *new_reduced = PyObject_Vectorcall(reducer, &value, 1, NULL);
@@ -45,7 +58,8 @@ static size_t encode_reduced(PyObject *reducer, PyObject *value, uint8_t bytes[S
     return length;
 }
 
-/* The length of a value's bytes. 0: it needs `encode`, unless an exception is set. */
+/* Encode the value of one field, and return the length. Returns 0 if that takes `encode` in Python, or with an
+ * exception. */
 static inline size_t encode_field(const struct index *self, Py_ssize_t field, PyObject *value, uint8_t bytes[SHORT_BYTES])
 {
     unsigned int kind = kind_of(value) & self->holds[field];
@@ -61,6 +75,7 @@ static inline size_t encode_field(const struct index *self, Py_ssize_t field, Py
     return encode_constant(self->constants[field], value, bytes);
 }
 
+/* Like `encode_field`, for all fields of the index. With several, `value` is a tuple of them. */
 static size_t encode_value(const struct index *self, PyObject *value, uint8_t bytes[2 * SHORT_BYTES])
 {
     if (self->fields_count == 1)
@@ -119,7 +134,8 @@ static int join_entry(const struct index *self, PyObject *value, const uint8_t *
     return done;
 }
 
-/* Have Python rank a tuple key. The caller frees the result, which has room for the rest of the key's form. */
+/* Have Python compute the *rank* of a tuple key, which is a form of it whose bytes sort. The caller frees the
+ * result, which has room for what `entry_of_tuple` appends. */
 static uint8_t *rank_in_python(const struct index *self, const uint8_t *key, size_t key_length, Py_ssize_t *length)
 {
     PyObject *new_rank = PyObject_CallFunction(self->rank, "y#", key, (Py_ssize_t)key_length);
@@ -138,7 +154,8 @@ static uint8_t *rank_in_python(const struct index *self, const uint8_t *key, siz
     return bytes;
 }
 
-/* A tuple key takes this form in an entry: its rank, a zero, the key as it is stored, and that length in two bytes. */
+/* Make the entry for an actor with a tuple key. Such a key is stored as JSON, which does not sort. So the entry has
+ * its rank, a zero byte, the JSON, and the length of the JSON in two bytes. */
 static int entry_of_tuple(const struct index *self, PyObject *value, const uint8_t *key, size_t key_length, struct entry *entry)
 {
     uint8_t buffer[2 * SHORT_BYTES + 3], *bytes = buffer;

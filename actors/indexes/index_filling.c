@@ -1,7 +1,15 @@
-/* Indexes a whole table of actors, or removes them, outside of any transaction. See index.h. */
+/* Indexes a whole Table of actors, or removes them from an index. index.h gives the overview.
+ *
+ * Indexes are not stored, so they are filled after each restore and each release. That happens outside of any
+ * transaction, and nothing is logged.
+ *
+ * `index_fill` makes all entries, sorts them, and appends them to an empty tree, which is much faster than inserting
+ * each. `index_update` adds or removes a batch of actors in a tree that has others. Neither fails for a duplicate in
+ * a unique index. Both return the pairs of keys, and leave the verdict to the caller.
+ */
 #include "index.h"
 
-/* Whether the actor of an entry may share its value. */
+/* Return whether an entry's value may occur twice even in a unique index, because it is or contains None. */
 static int is_exempt(const struct index *self, PyObject *instances, const struct entry *entry)
 {
     uint8_t buffer[ENTRY_INLINE_BYTES];
@@ -44,7 +52,8 @@ static int collect_entry(struct index *self, PyObject *row, void *argument)
     return 1;
 }
 
-/* A tuple may hold an item twice. Returns how many of the sorted entries are left. */
+/* Remove the duplicates from sorted entries, and return how many are left. An actor has duplicates if its indexed
+ * tuple holds an item twice. */
 static size_t drop_repeated(struct entry *entries, size_t count)
 {
     size_t kept = 0;
@@ -87,7 +96,7 @@ static int append_pair(const struct index *self, PyObject *pairs, const struct e
     return status == 0;
 }
 
-/* A list of the pairs of keys that break the index's uniqueness. */
+/* Return a new list of the pairs of keys that break the index's uniqueness. */
 static PyObject *list_duplicates(const struct index *self, PyObject *instances, const struct filling *filling)
 {
     PyObject *new_pairs = PyList_New(0);
@@ -139,6 +148,7 @@ static int note_duplicate(struct index *self, const struct entry *entry, PyObjec
     return append_pair(self, pairs, other, entry);
 }
 
+/* The context of `add_row` and `remove_row`. */
 struct update {
     const struct record *record; /* of the actor whose turn it is */
     PyObject *pairs;             /* of keys that break the index's uniqueness */

@@ -1,6 +1,19 @@
-/* Moves an actor's entries within an index, at once or through a queue. A rollback undoes both. See index.h. */
+/* Moves an actor's entries within an index. index.h gives the overview.
+ *
+ * A *move* has two halves: it removes the entry for the old value, and adds the entry for the new one. Throughout
+ * this file, the index `adds` is 0 for the first half and 1 for the second. There are two ways to apply a move:
+ *
+ * - An immediate move changes the tree at once, and logs each half, so that a rollback reverses it.
+ * - A deferred move only enters a queue. In a large index, finding a leaf takes several cache misses. So each queued
+ *   move prefetches its leaves in steps, over the next few commits, and is applied when its memory has arrived. A
+ *   rollback just drops the moves that are not committed.
+ *
+ * Invariant: `catch_up` applies all committed moves before anything reads the tree, so no lookup can tell that a
+ * move was deferred.
+ */
 #include "index.h"
 
+/* Return whether one of a new actor's indexed fields has no value yet. */
 static int has_placeholder(const struct index *self, PyObject *value)
 {
     for (Py_ssize_t at = 0; self->fields_count > 1 && at < self->fields_count; at++)
@@ -9,8 +22,8 @@ static int has_placeholder(const struct index *self, PyObject *value)
     return is_placeholder(value);
 }
 
-/* Remove the move's first entry from the tree, or add its second. 1: done; 0: nothing had to change; -1: an exception
- * is set, and it can be tried again. */
+/* Apply one half of a move to the tree. Returns 1 if the tree has changed, 0 if nothing had to change, and -1 with
+ * an exception, after which it can be tried again. */
 static int apply_half(struct index *self, struct move *move, int adds)
 {
     struct entry *entry = &move->entries[adds];
@@ -35,7 +48,8 @@ static void free_move(struct move *move)
             free_entry(&move->entries[adds]);
 }
 
-/* Collect the entries of a move. They stay collected after a rollback, which at worst reruns a live query. */
+/* Add a move's entries to `changes`, which tells live queries what to run again. They stay there after a rollback,
+ * which at worst runs a query needlessly. */
 static int collect_move(const struct index *self, const struct move *move)
 {
     for (int adds = 0; adds < 2; adds++) {
@@ -84,6 +98,7 @@ static int make_move(struct undo_log *log, const struct index *self, PyObject *k
 
 static struct move *deferred_move(struct index *self, size_t number) { return &self->deferred[number % DEFERRED_MAX]; }
 
+/* Apply the queued moves up to the number `end`. */
 static int apply_deferred(struct index *self, size_t end)
 {
     for (; self->applied < end; self->applied++) {
@@ -101,8 +116,9 @@ int catch_up(struct index *self)
     return apply_deferred(self, self->committed);
 }
 
-/* Each new batch takes the earlier ones a step further, so the memory for the next step arrives while handlers run.
- * Within a batch, the TLB misses overlap. */
+/* Mark the queued moves as committed. Whenever they complete a batch, the oldest batch is applied, and each other
+ * one takes its next step of prefetching. The memory for a step thus arrives while handlers run, and the TLB misses
+ * within a batch overlap. */
 static int commit_deferred(struct change *change)
 {
     struct index *self = (struct index *)change->owner;
@@ -189,6 +205,7 @@ static inline int apply_and_log_half(struct undo_log *log, struct index *self, P
     return 1;
 }
 
+/* Apply and log the move from one row to another. Either may be NULL. */
 static int move_row(struct undo_log *log, struct index *self, PyObject *key, PyObject *const values[2])
 {
     if (!catch_up(self))

@@ -1,17 +1,35 @@
-/* Brings the indexes up to date with a transaction's writes, and checks them before its commit. See index.h. */
+/* Brings the indexes up to date with a transaction's writes, and checks them before its commit. index.h gives the
+ * overview.
+ *
+ *     self.status = "paid"
+ *     Order.find(status="paid")  # This must find the running actor too.
+ *
+ * A write to an indexed field only adds its usual change to the undo log. The log's `indexed` says how far the
+ * indexes have read it. Before each lookup and before the commit, `update_indexes` reads the rest, and moves each
+ * written actor from the entry for its old value to the entry for its current one.
+ *
+ * Uniqueness is checked only at the commit, so a command may swap the values of two actors.
+ *
+ * Invariant: after an update, each index has exactly the entries for the current values of the actors in the state.
+ * The exception is a value that the index cannot encode, which sets `has_unindexed`, and fails the commit if it
+ * stays.
+ */
 #include "index.h"
 
-/* Whether an update moves an actor once, and not for each write. */
+/* Return whether an update first collects all writes to an actor, and then moves it once. The old entry of a
+ * compound index depends on several fields, and a collection has many entries. */
 static inline int collects_writes(const struct index *self) { return self->fields_count > 1 || has_collection(self); }
 
+/* Undo an update's mark: the indexes have to read the log again from where that update began. */
 static int undo_update(struct change *change)
 {
     ((struct undo_log *)change->at)->indexed = (size_t)change->removed;
     return 1;
 }
 
-/* The next index, from `*number` on, with the field that a change has written. There is none unless its actor is in the
- * state. `*field` is the field's position in that index. */
+/* Return the next index that covers the field which a change has written, or NULL. There is none unless the change
+ * is to an actor in the state. `*number` is the state of the iteration, and begins as 0. `*field` receives the
+ * field's position in the index. */
 static inline struct index *next_index(struct transaction *transaction, const struct change *change, Py_ssize_t *number,
                                        Py_ssize_t *field)
 {
@@ -54,7 +72,7 @@ static inline int move_actor(struct transaction *transaction, struct index *inde
     return done;
 }
 
-/* `earlier[name]`, borrowed. If it is missing, it is added as for an actor none of whose fields was written. */
+/* Return `earlier[name]`, borrowed. If it is missing, it is added as for an actor none of whose fields was written. */
 static PyObject *noted_values(PyObject *earlier, PyObject *name, const struct index *index, PyObject *instance)
 {
     PyObject *noted = PyDict_GetItem(earlier, name);
@@ -71,9 +89,12 @@ static PyObject *noted_values(PyObject *earlier, PyObject *name, const struct in
     return noted;
 }
 
-/* The old entry of a compound index needs all of its fields as they were, so those are collected first. `*new_earlier` maps
- * (index, key) to a list: the actor, and the oldest value of each field. The actor stands for one that was not written,
- * and the index for one that had no value. */
+/* Record the value that a field had before the first write to it.
+ *
+ * `*new_earlier` maps (index, key) to a list: the actor, followed by one item for each field of the index. That item
+ * is the field's oldest value, or one of two markers. The actor itself means that the field was not written, and the
+ * index means that it had no value.
+ */
 static int note_old_value(struct transaction *transaction, PyObject **new_earlier, struct index *index, Py_ssize_t field,
                           const struct change *change)
 {
@@ -160,7 +181,8 @@ int update_indexes(struct transaction *transaction, int is_final)
     if (first == end)
         return 1;
     if (!is_final) {
-        /* A rollback to a savepoint undoes this update, also for the writes before that savepoint. */
+        /* A rollback to a savepoint undoes all of this update, even its moves for writes before that savepoint. The
+         * mark makes the next update repeat those. */
         struct change *mark = log_change(log, &updated, Py_None);
         if (!mark)
             return 0;
@@ -182,7 +204,8 @@ int update_indexes(struct transaction *transaction, int is_final)
     return done;
 }
 
-/* Raise if the actor has a value that the index cannot hold, or that another actor has too. */
+/* Fail if the index cannot hold this value, or if it is unique and another actor has the value too. This is a
+ * `row_visitor`. */
 static int check_entry(struct index *self, PyObject *value, void *key)
 {
     struct entry entry;
@@ -217,7 +240,8 @@ uint64_t indexed_slots(PyObject *indexes)
     return slots;
 }
 
-/* A shortcut for a common case: no index has changed, and the only fields written are unindexed ones of the current type. */
+/* Return whether the transaction has plainly left all indexes alone: it has moved no entry, and has written only
+ * unindexed fields of the running actor's class. */
 static int wrote_only_unindexed(const struct transaction *transaction)
 {
     const struct actors *actors = transaction->current;
@@ -280,7 +304,8 @@ int index_actor(struct transaction *transaction, PyObject *instance, int adds)
     const struct actors *actors = actors_of(transaction, instance);
     for (Py_ssize_t at = 0; actors && at < Py_SIZE(actors->indexes); at++) {
         struct index *index = (struct index *)PyTuple_GetItem(actors->indexes, at);
-        /* The writes of its constructor must not later pass for the values that it was indexed by. */
+        /* Read past the constructor's writes now. Later, their old values would be taken for those that the actor is
+         * indexed by. */
         if (adds && collects_writes(index) && !update_indexes(transaction, 0))
             return 0;
         PyObject *values[2] = {NULL, NULL};

@@ -1,9 +1,14 @@
-/* In an index with a collection, an actor has a row for each item: its indexed value, with that item in the place of the
- * collection. The index makes an entry of each row. Rows come in no particular order, and those of a tuple may repeat.
+/* Gives an actor one entry in an index for each item of a collection.
+ *
+ *     tags: frozenset[str] = index()  # `find(tags="red")` finds each actor that has this tag.
+ *
+ * An entry is made from a *row*: the indexed value, with one item in place of the collection. In a compound index, a
+ * row is a tuple with the other fields too. The rows come in no particular order, and those of a tuple may repeat.
  */
 #include "index_reads.h"
 
-/* Iterating over a set in a handler sorts it, which is slower, and may fail for members of the wrong type. */
+/* Return a set's members as a new list, in any order. A loop would sort them, as it does in a handler, which is
+ * slower and may fail for members of the wrong type. */
 static PyObject *list_members(PyObject *set)
 {
     PyObject *new_copy = PySet_New(set), *new_members = new_copy ? PyList_New(PySet_Size(new_copy)) : NULL;

@@ -1,5 +1,10 @@
-/* The rank of a tuple key, from its JSON. It repeats `rank_of_parts` in keys.py for integers of up to 18 digits and for
- * strings without escapes, and a test compares the two.
+/* Computes the *rank* of a tuple key: bytes that sort as the tuples do.
+ *
+ * A tuple key is stored as JSON, whose bytes do not sort: `[10]` comes before `[9]`. In the rank, an integer has its
+ * sortable encoding, and a string is TEXT_PART, its text, and two zero bytes.
+ *
+ * This repeats `rank_of_parts` in keys.py for integers of up to 18 digits and for strings without escapes. A test
+ * compares the two.
  */
 #include "sorted_entries.h"
 

@@ -1,14 +1,21 @@
-/* The three steps of an effect that goes well: a handler starts it, a worker leases it, and its result arrives.
+/* The fast path for an effect that goes well.
  *
- * Only the effects of simple_effects.py are done here. Each step first checks that nothing is unusual, and otherwise
- * leaves everything to context.py and requests/effects.py, which define the behavior and every error. A test compares
- * the two.
+ * An *effect* is work outside of the state, such as charging a card. It takes three steps, each in its own command:
+ *
+ * 1. A handler starts it. The effect is stored as a `PendingEffect`, which is the body of a special timer.
+ * 2. A worker *leases* it: the effect counts as running, and the timer's deadline becomes the end of the lease.
+ * 3. The worker reports the result. The timer is removed, and the actor's method for that result runs.
+ *
+ * Only the *simple* effects of simple_effects.py are handled here. Each step first checks that nothing is unusual.
+ * If anything is, it changes nothing, and leaves the step to context.py and requests/effects.py, which define the
+ * behavior and every error. A test compares the two.
  */
 #include "command_loop.h"
 #include "timer_table.h"
 #include "tracked.h"
 
-/* The largest effect or result, which is too small for any warning; and what a new `PendingEffect` adds, at most. */
+/* BODY_BYTES limits the effects and results that C handles, and is too small for any warning. ENVELOPE_BYTES is the
+ * most that a new `PendingEffect` adds to its effect. */
 enum { BODY_BYTES = 4096, ENVELOPE_BYTES = 256, PENDING_BYTES = BODY_BYTES + ENVELOPE_BYTES };
 
 /* The fields of a `PendingEffect`, and then the other names that this file uses. */
@@ -23,16 +30,16 @@ static PyObject *names[NAMES];
 
 /* One class of effects, as one actor type starts it. */
 struct simple_effect {
-    const struct route *route; /* of its result; its codec is that of the effect */
-    PyObject *declared;        /* the same as a `Route` */
+    const struct route *route; /* the route of its result, whose codec is that of the effect */
+    PyObject *declared;        /* that route as a Python `Route` */
     unsigned short actor_type, id, version;
-    long long patience_ns;     /* negative: it is never given up */
-    long long lease_ns;        /* negative: its leases are left to Python */
+    long long patience_ns;     /* how long it is retried; negative if it is never given up */
+    long long lease_ns;        /* how long a lease lasts; negative if its leases are left to Python */
     PyObject *result_codecs;   /* by message id and version */
     int is_boxed, may_return_none;
 };
 
-/* A field of one of our own records, which is always set. It is borrowed from its slot. */
+/* Return a field of one of our own records, borrowed. Such a field is always set, and is kept in a slot. */
 static PyObject *field_of(PyObject *record, int name)
 {
     PyObject *new_value = PyObject_GetAttr(record, names[name]);
@@ -42,7 +49,7 @@ static PyObject *field_of(PyObject *record, int name)
     return new_value;
 }
 
-/* Steals the reference that a call has returned. */
+/* Release the result of a call, and return whether the call has succeeded. */
 static int has_succeeded(PyObject *new_result)
 {
     Py_XDECREF(new_result);
@@ -56,7 +63,8 @@ static PyObject *decode_bytes(const struct message_codec *codec, PyObject *body)
 
 /* Starting */
 
-/* NULL unless the current actor exists, and has a method for the result of this class. */
+/* Return the description of this class of effect, or NULL unless the running actor exists and has a method for its
+ * result. */
 static const struct simple_effect *startable(const struct transaction *self, PyTypeObject *class)
 {
     PyObject *key = *context_slot(self, self->key_at);
@@ -70,14 +78,14 @@ static const struct simple_effect *startable(const struct transaction *self, PyT
     return NULL;
 }
 
-/* Negative: it is left to Python. */
+/* Add a span to a time. Returns a negative number, which leaves the step to Python, if the sum overflows. */
 static int64_t later_by(int64_t time_ns, int64_t span_ns)
 {
     int64_t later_ns;
     return time_ns < 0 || __builtin_add_overflow(time_ns, span_ns, &later_ns) ? -1 : later_ns;
 }
 
-/* `Context._put_timer` for a new effect. */
+/* Add the timer that stores a new effect to the outputs, as `Context._put_timer` does. */
 static int add_effect_output(struct transaction *self, PyObject *pending)
 {
     uint8_t body[PENDING_BYTES];
@@ -97,7 +105,8 @@ static int add_effect_output(struct transaction *self, PyObject *pending)
     return add_output(self, &self->timers.setting, new_values);
 }
 
-/* Returns the effect's key. NULL, without an exception: it is left to Python. */
+/* Start an effect, and return its key. `name` is the handler's `key=`, or None. Returns NULL without an exception to
+ * leave it to Python. */
 static PyObject *start_simple(struct transaction *self, const struct simple_effect *simple, PyObject *effect,
                               PyObject *name)
 {
@@ -110,7 +119,7 @@ static PyObject *start_simple(struct transaction *self, const struct simple_effe
     size_t length = codec_encode_within(simple->route->codec, effect, body, sizeof body, self->output_integers);
     if (!length || (Py_ssize_t)length + ENVELOPE_BYTES > self->message_bytes_max)
         return NULL;
-    if (!has_succeeded(codec_decode(simple->route->codec, body, length))) /* it finds the values of a wrong type */
+    if (!has_succeeded(codec_decode(simple->route->codec, body, length))) /* decoding finds any value of a wrong type */
         return NULL;
     PyObject *new_key = PyObject_CallMethodObjArgs(self->context, names[KEY_OF_EFFECT], simple->declared, name, NULL);
     if (!new_key)
@@ -144,12 +153,13 @@ PyObject *start_effect(PyObject *context, PyObject *const *arguments, Py_ssize_t
 
 /* A worker's requests */
 
-/* A request, and the effect that it is about. */
+/* A worker's request, and the effect that it is about. */
 struct step {
     struct command_loop *loop;
     struct transaction *transaction;
     const struct execution *execution;
     const struct simple_effect *simple;
+    /* references: the request, the effect's `Timer`, its `PendingEffect`, and the effect itself */
     PyObject *new_request, *new_timer, *new_pending, *new_message;
 };
 
@@ -169,7 +179,8 @@ static PyObject *of_pending(const struct step *step, int field)
     return *(PyObject **)((char *)step->new_pending + offset);
 }
 
-/* NULL if the effect's class is not simple, or has had a new version since it was started. */
+/* Return the description of the step's effect, or NULL if its class is not simple, or has had a new version since it
+ * was started. */
 static const struct simple_effect *class_of_pending(const struct step *step)
 {
     const struct effect_calls *effects = &step->transaction->effects;
@@ -183,7 +194,7 @@ static const struct simple_effect *class_of_pending(const struct step *step)
     return NULL;
 }
 
-/* Fill in the rest of a step. 0: something is unusual, or an exception is set. */
+/* Decode a request, and find and decode its effect. Returns 0 if something is unusual, or with an exception. */
 static int read_step(struct step *step, const struct message_codec *request_codec)
 {
     const struct transaction *transaction = step->transaction;
@@ -227,7 +238,8 @@ static int answer_step(const struct step *step, const struct message_codec *code
     return length && answer(step->loop, step->execution, STATUS_OK, 0, text, length);
 }
 
-/* A worker must get the effect as the active build writes it, and an earlier build may have had other fields. */
+/* Return whether the stored effect has the bytes that the active build would write. A worker must get those, and an
+ * earlier build may have had other fields. */
 static int is_up_to_date(const struct step *step)
 {
     uint8_t body[BODY_BYTES];
@@ -236,6 +248,7 @@ static int is_up_to_date(const struct step *step)
     return (Py_ssize_t)length == Py_SIZE(stored) && memcmp(body, PyBytes_AsString(stored), length) == 0;
 }
 
+/* Tell the `EffectIndex` that the effect has been leased. */
 static int index_lease(const struct step *step)
 {
     PyObject *index = step->transaction->effects.index, *pending = step->new_pending;
@@ -244,7 +257,7 @@ static int index_lease(const struct step *step)
     return has_succeeded(PyObject_CallMethodObjArgs(index, names[ADD], of_timer(step, TIMER_ID), pending, NULL));
 }
 
-/* `Effects._keep` */
+/* Store the changed `PendingEffect` with a new deadline, as `Effects._keep` does. */
 static int keep_effect(const struct step *step, int64_t deadline_ns, const uint8_t *body, size_t length)
 {
     PyObject *id = of_timer(step, TIMER_ID);
@@ -258,7 +271,7 @@ static int keep_effect(const struct step *step, int64_t deadline_ns, const uint8
     return done;
 }
 
-/* `Effects.lease` */
+/* Lease an effect to a worker, as `Effects.lease` does. Returns 1, 0 with an exception, or LEFT_TO_PYTHON. */
 static int lease(const struct step *step)
 {
     const struct effect_calls *effects = &step->transaction->effects;
@@ -278,12 +291,12 @@ static int lease(const struct step *step)
     uint8_t body[PENDING_BYTES];
     size_t length = codec_encode_within(effects->pending, pending, body, sizeof body, AS_GIVEN);
     if (!length)
-        return LEFT_TO_PYTHON; /* only a copy has changed */
+        return LEFT_TO_PYTHON; /* only our decoded copy has changed, and not the state */
     return begin_step(step, 0) && keep_effect(step, deadline_ns, body, length) &&
            answer_step(step, effects->lease, pending);
 }
 
-/* NULL: it is unusual, or an exception is set. */
+/* Return a new reference to the result in a worker's `Outcome`. Returns NULL if it is unusual, or with an exception. */
 static PyObject *decode_result(const struct simple_effect *simple, PyObject *outcome)
 {
     PyObject *id = field_of(outcome, MESSAGE_ID), *body = field_of(outcome, BODY);
@@ -318,7 +331,7 @@ static int transact(const struct step *step, PyObject *message_and_result)
     return done;
 }
 
-/* `Executor.run_result` */
+/* Run the actor's method for a result, with the effect as its cause, as `Executor.run_result` does. */
 static int run_result(const struct step *step, PyObject *result)
 {
     struct transaction *transaction = step->transaction;
@@ -337,7 +350,7 @@ static int run_result(const struct step *step, PyObject *result)
     return done;
 }
 
-/* An earlier effect with the same named key may have been given up. Its work is done after all. */
+/* Drop the dead letter of an earlier effect with the same key, if there is one. Its work has been done after all. */
 static int forget_given_up(const struct step *step)
 {
     PyObject *timers = step->transaction->timers.all, *key = field_of(step->new_request, KEY);
@@ -345,7 +358,7 @@ static int forget_given_up(const struct step *step)
            has_succeeded(PyObject_CallMethodObjArgs(timers, names[FORGET_GIVEN_UP], key, NULL));
 }
 
-/* `Effects.finish` */
+/* End an effect and deliver its result, as `Effects.finish` does. Returns what `lease` returns. */
 static int finish(const struct step *step)
 {
     const struct effect_calls *effects = &step->transaction->effects;

@@ -1,13 +1,20 @@
-/* Consumes an imported command, as `Imports.take` does, if it is next in a source that has an origin and no unstored dead
- * letters. Python gets any other request, with nothing changed.
+/* The fast path for a command that an importer has read from an external stream.
  *
- * It does not call `note_actor`: the request itself names the actor, which is where runtime/logic/culprits.py finds it.
+ * An importer wraps each command in an ImportMessage, with its *source*, its position there, and the position before
+ * it. The state keeps each source's last position. A message is applied only if it follows that position, and the
+ * position then advances with the command, so each message is applied exactly once.
+ *
+ * This file repeats `Imports.take` for a message that is next in its source, if that source has an origin and all
+ * its dead letters are stored. Python gets any other request, with nothing changed.
+ *
+ * It does not call `note_actor`, since the request itself names the actor. That is where runtime/logic/culprits.py
+ * looks after a crash.
  */
 #include "command_loop.h"
 #include "for_callers.h"
 
 enum { POSITION_BYTES_MAX = 48 };
-/* `next_digest` of machine_state/streams.py; test_imports.py compares the results. */
+/* The factor of `next_digest` in machine_state/streams.py. test_imports.py compares the results. */
 static const uint64_t DIGEST_FACTOR = 0x5851F42D4C957F2D;
 
 /* An ImportMessage. */
@@ -17,7 +24,7 @@ struct import {
     uint64_t checksum, ordinal;
 };
 
-/* What the state has about its source. The state holds the references. */
+/* The state's objects about one source (machine_state/streams.py). They are borrowed. */
 struct progress {
     PyObject *streams, *source, *origin, *tracking;
 };
@@ -27,7 +34,8 @@ enum attribute {
     OF_SET_ASIDE, OF_STORED, OF_SKIPPED, OF_FAIL_IMPORT, ATTRIBUTES
 };
 
-/* Reading the request, in the layout that msgspec writes */
+/* Reading the request. Only the exact layout that msgspec writes is accepted. `before` is the msgpack that must
+ * precede a value: the name of its field, after any fields with fixed values. */
 
 static int read_text(struct reader *reader, const char *before, struct byte_run *text)
 {
@@ -47,6 +55,7 @@ static int read_number(struct reader *reader, const char *before, uint64_t *numb
     return head_after(reader, before, &head) && next_int(reader, head, number) && *number <= number_max;
 }
 
+/* Return whether a position is short, and has only digits and hyphens. */
 static int is_stream_position(struct byte_run text)
 {
     for (uint64_t at = 0; at < text.length; at++)
@@ -89,7 +98,8 @@ static PyObject *name_of(enum attribute attribute)
     return names[attribute];
 }
 
-/* A stored attribute, which its holder keeps alive. NULL if the holder is NULL. */
+/* Return a stored attribute, borrowed from its holder. Returns NULL if the holder is NULL, so that calls can be
+ * chained. */
 static PyObject *attribute_of(PyObject *holder, enum attribute attribute)
 {
     PyObject *name = holder ? name_of(attribute) : NULL;
@@ -124,7 +134,8 @@ static int has_text(PyObject *string, struct byte_run text)
     return bytes && (uint64_t)length == text.length && memcmp(bytes, text.bytes, text.length) == 0;
 }
 
-/* Whether this file can consume the message. If not, an exception may be set. */
+/* Find the objects of the message's source, and return whether this file can apply the message. If it cannot, an
+ * exception may be set. */
 static int find_progress(struct command_loop *self, const struct import *import, PyObject *name, struct progress *progress)
 {
     progress->streams = attribute_of(attribute_of(self->executor, OF_STATE), OF_STREAMS);
@@ -142,7 +153,8 @@ static int find_progress(struct command_loop *self, const struct import *import,
            number_of(progress->source, OF_SET_ASIDE) == number_of(progress->tracking, OF_STORED);
 }
 
-/* `Imports._cause_of`. NULL, without an exception: the request is left to Python. */
+/* Return the cause that the command's context is to have, as `Imports._cause_of` does. Returns NULL without an
+ * exception to leave the request to Python. */
 static PyObject *cause_if_next(struct command_loop *self, const struct import *import, struct progress *progress)
 {
     PyObject *new_name = PyUnicode_DecodeUTF8((const char *)import->source.bytes, (Py_ssize_t)import->source.length, NULL);
@@ -156,6 +168,7 @@ static PyObject *cause_if_next(struct command_loop *self, const struct import *i
     return new_cause;
 }
 
+/* Advance the source past this message. If its command has not succeeded, Python records a dead letter. */
 static int consume(PyObject *executor, const struct progress *progress, const struct import *import, PyObject *cause, PyObject *outcome)
 {
     uint64_t taken = number_of(progress->source, OF_TAKEN) + 1;

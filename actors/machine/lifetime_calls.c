@@ -1,7 +1,11 @@
 /* Creates and deletes actors within a transaction.
  *
- * Every actor is created here. The context (transaction_context.py) is called wherever a creation may be refused, or has to
- * be recorded. It also defines `delete`, of which this file has the common case.
+ * An actor is created when a message first reaches its key. It enters its Table at once, so that later calls of the
+ * same command find it. The Table, the count of actors and the indexes all log their writes, so a rollback removes
+ * the actor again, and brings back a deleted one.
+ *
+ * Every actor is created here. The context (transaction_context.py) is called wherever a creation may be refused, or
+ * has to be recorded. It also defines `delete`, of which this file has only the common case.
  */
 #include "plain.h"
 #include "tracked.h"
@@ -24,6 +28,7 @@ static PyObject *find_actor(const struct actors *actors, PyObject *key)
 
 /* Creation */
 
+/* Adopt a new actor's default values. Meanwhile, `creation` tells conversion.py which class is being created. */
 static int adopt_defaults(struct transaction *self, const struct actors *actors, PyObject *shape, PyObject *instance)
 {
     if (PyObject_SetAttr(self->lifetimes.creation, names[ACTOR], actors->class) < 0)
@@ -37,6 +42,8 @@ static int adopt_defaults(struct transaction *self, const struct actors *actors,
     return done;
 }
 
+/* Record who has created an actor. The first actor of a transaction is its message's target, which `note_new_target`
+ * records after the commit. */
 static int note_creation(struct transaction *self, const struct actors *actors, PyObject *key)
 {
     self->has_new_target |= !self->touched.count;
@@ -47,7 +54,7 @@ static int note_creation(struct transaction *self, const struct actors *actors, 
     return done;
 }
 
-/* The attribute `second` of the attribute `first`. */
+/* Return a new reference to `object.first.second`, where both are indexes into `names`. */
 static PyObject *nested_attribute(PyObject *object, int first, int second)
 {
     PyObject *new_first = PyObject_GetAttr(object, names[first]);
@@ -56,7 +63,8 @@ static PyObject *nested_attribute(PyObject *object, int first, int second)
     return new_second;
 }
 
-/* `Context.caller`, which is called only for a command that no client has sent. */
+/* Return a new reference to what `Context.caller` would give. That property is only called for a command that no
+ * client has sent. */
 static PyObject *running_caller(const struct transaction *self)
 {
     PyObject *cause = *context_slot(self, self->timers.cause_at);
@@ -70,6 +78,7 @@ static PyObject *running_caller(const struct transaction *self)
     return new_caller;
 }
 
+/* Record in the context's log of creations that this caller's command has created its target. */
 static int append_target(const struct transaction *self, PyObject *caller)
 {
     const uint64_t *position = self->timers.position.buf;
@@ -91,8 +100,9 @@ int note_new_target(const struct transaction *self)
     return done;
 }
 
-/* A default is wrong or missing. The handler may still replace it, so each field is written again, which makes the commit
- * check it. That includes the valid ones, because the number of a command's changes is replicated state. */
+/* Make the commit check all fields of a new actor, by writing each again. This is for an actor with a wrong or
+ * missing default, which the handler may still replace. The valid fields are written too, because the number of a
+ * command's changes is replicated state. */
 static int recheck_fields(const struct actors *actors, PyObject *instance)
 {
     PyObject *new_placeholder = PyType_GenericAlloc(&PyBaseObject_Type, 0);
@@ -118,6 +128,7 @@ static int check_defaults(const struct actors *actors, const struct shape *shape
     return recheck_fields(actors, instance);
 }
 
+/* Return whether a key that is stored as JSON may fail to decode. */
 static int may_be_malformed(const struct actors *actors, PyObject *key)
 {
     if (!actors->has_text_keys)
@@ -187,7 +198,8 @@ PyObject *create_from_python(PyObject *module, PyObject *arguments)
 
 /* Deletion */
 
-/* Whether the running command may have started an effect: whether the last one was started at its ordinal. */
+/* Return whether the running command may have started an effect. The context keeps the (index, ordinal) of the last
+ * command that did. */
 static int may_have_started(const struct transaction *self)
 {
     PyObject *position = *context_slot(self, self->lifetimes.starts_position_at);
@@ -195,6 +207,8 @@ static int may_have_started(const struct transaction *self)
            PyObject_RichCompareBool(PyTuple_GetItem(position, 0), *context_slot(self, self->timers.index_at), Py_EQ);
 }
 
+/* Return whether the running actor may have a pending effect, in which case Python decides whether it may be
+ * deleted. */
 static int may_have_effects(const struct transaction *self, PyObject *key)
 {
     if (!self->fails_lost_calls || !PyObject_Size(self->effects.by_key))

@@ -1,7 +1,12 @@
-/* Answers a TrackQuery for one caller who is admitted, and reports what the query has read.
+/* The fast path for a *live query*, which a page shows and keeps up to date.
  *
- * It does the same as `track` in requests/tracked_queries.py, and a test compares the two. Python has the queries for
- * several callers, every refusal, and whatever is unusual about the query itself.
+ * A web server sends the query inside a TrackQuery. The answer comes with a report of what the query has read: which
+ * actors, which ranges of indexes, and whether it used the time or the caller. The server runs the query again only
+ * when one of those changes.
+ *
+ * This file handles a request for one caller who is admitted. It does the same as `track` in
+ * requests/tracked_queries.py, and a test compares the two. Python has the requests for several callers, every
+ * refusal, and whatever is unusual about the query itself.
  */
 #include "guards.h"
 #include "reply_slots.h"
@@ -38,7 +43,8 @@ static int append_new(PyObject *list, PyObject *new_item)
 
 static PyObject *type_in(PyObject *read) { return PyTuple_GetItem(read, 0); }
 
-/* A list of the types of which the query may have read any actor. */
+/* Return a new list of the actor types of which the query may have read any actor. A read without a key makes its
+ * type one of those, and so do too many reads. */
 static PyObject *whole_types_of(const struct live_calls *live, PyObject *actors)
 {
     int has_any = Py_SIZE(actors) + Py_SIZE(live->ranges) > live->reads_max;
@@ -47,7 +53,7 @@ static PyObject *whole_types_of(const struct live_calls *live, PyObject *actors)
     return has_any ? PyObject_CallNoArgs(live->whole_types) : PyList_New(0);
 }
 
-/* `actor_hash` of web_requests.py. */
+/* Return the hash by which a report names an actor, as `actor_hash` in web_requests.py does. */
 static PyObject *hash_of_actor(const struct live_calls *live, PyObject *read)
 {
     return PyObject_Vectorcall(live->crc32, (PyObject *[]){PyTuple_GetItem(read, 1), type_in(read)}, 2, NULL);
@@ -57,7 +63,8 @@ static PyObject *followed_range(const struct live_calls *live, PyObject *read) {
 
 typedef PyObject *describe_read(const struct live_calls *live, PyObject *read);
 
-/* A list that describes each of the reads that is not of a whole type. Their types are added to `types`. */
+/* Return a new list that describes each read, except those of `whole_types`. The types of the described reads are
+ * added to `types`. */
 static PyObject *describe_reads(const struct live_calls *live, PyObject *reads, describe_read *describe, PyObject *whole_types,
                                 PyObject *types)
 {
@@ -72,7 +79,7 @@ static PyObject *describe_reads(const struct live_calls *live, PyObject *reads, 
     return new_described;
 }
 
-/* An `Outcome` from (status, id, text). */
+/* Make an `Outcome` from (status, id, text). */
 static PyObject *outcome_of(const struct command_loop *self, PyObject *request, PyObject *parts)
 {
     PyObject *status = PyTuple_GetItem(parts, 0), *id = PyTuple_GetItem(parts, 1), *text = PyTuple_GetItem(parts, 2);
@@ -82,7 +89,7 @@ static PyObject *outcome_of(const struct command_loop *self, PyObject *request, 
     return make_output(&self->live.outcome, (PyObject *[]){Py_NewRef(status), Py_NewRef(id), new_version, new_text});
 }
 
-/* A `Tracked`. Steals the outcome. */
+/* Make the `Tracked` that reports the query's outcome and its reads. This steals the outcome, which may be NULL. */
 static PyObject *report(const struct live_calls *live, PyObject *new_outcome)
 {
     PyObject *new_reads = new_outcome ? PySequence_List(live->actors) : NULL;
@@ -99,7 +106,7 @@ static PyObject *report(const struct live_calls *live, PyObject *new_outcome)
     return new_tracked;
 }
 
-/* Steals the report, which may be NULL. */
+/* Return the ANSWER slot with a report. This steals the report, which may be NULL. */
 static PyObject *answer_with_report(const struct command_loop *self, const struct execution *execution, PyObject *new_tracked)
 {
     if (!new_tracked)
@@ -118,7 +125,8 @@ static PyObject *answer_with_report(const struct command_loop *self, const struc
 
 /* The query */
 
-/* The actor of the functions has no state, but each of them touches it. */
+/* Add the query's own actor to its reads. The actor of the app's plain functions is taken out instead, since it has
+ * no state. */
 static int note_own_actor(const struct command_loop *self, const struct target *target, PyObject *request)
 {
     PyObject *new_read = PyTuple_Pack(2, target->route->actors->id, asked(&self->live, request, KEY));
@@ -139,11 +147,11 @@ static PyObject *run_if_admitted(struct command_loop *self, struct target *targe
         if (is_refused)
             Py_RETURN_NONE;
     }
-    forget_read(&self->live, HAS_READ_CALLER); /* a guard may read it, and then runs for each caller */
+    forget_read(&self->live, HAS_READ_CALLER); /* the guard runs for each caller anyway, so only the query's read counts */
     return run_query(self, target, query, instance);
 }
 
-/* Describe the query within a request. 0: it is left to Python. */
+/* Describe the query inside a request. Returns 0 to leave the request to Python. */
 static int unwrap_query(const struct live_calls *live, PyObject *request, struct execution *query, struct command *command)
 {
     int64_t id = natural_number(asked(live, request, MESSAGE_ID)), version = natural_number(asked(live, request, VERSION));
@@ -164,7 +172,8 @@ static int unwrap_query(const struct live_calls *live, PyObject *request, struct
     return caller != NULL;
 }
 
-/* None: it is left to Python. */
+/* Run a request's query while its reads are recorded, and return the ANSWER slot. Returns None to leave the request
+ * to Python. */
 static PyObject *track(struct command_loop *self, const struct execution *execution, PyObject *request)
 {
     const struct live_calls *live = &self->live;

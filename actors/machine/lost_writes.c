@@ -1,15 +1,24 @@
-/* Finds the writes in the undo log that no commit would keep: those of a query, and those to an actor that was deleted.
+/* Finds the writes that no commit would keep, so that the handler fails instead of silently losing them.
  *
- * The log also has writes to objects outside the state. This file sorts out what it can without a search, and
- * lost_writes.py decides the rest. No verdict depends on reference counts, or on whether equal values are one object.
+ *     @query
+ *     def next_number(self):
+ *         self.counter += 1  # A query is always rolled back.
+ *
+ * The same goes for a write to an actor after its deletion. Both kinds are in the undo log. But the log also has
+ * harmless writes to objects outside of the state, such as a record that a query builds for its answer, since writes
+ * to fields are logged by class. This file sorts out what it can without searching the actors, and lost_writes.py
+ * decides the rest.
+ *
+ * Invariant: the outcome is replicated state. It never depends on reference counts, which only save a search, nor on
+ * whether two equal values are one object.
  */
 #include "transaction_steps.h"
 
 #include "plain.h"
 #include "tracked.h"
 
-/* The marks of an actor's creation and deletion. Each follows the changes that have created or
- * deleted its owner, and `at` is the first of those changes. */
+/* These changes only mark that their owner, an actor, was created or deleted. Each follows the changes that did so,
+ * and has the position of the first of those in `at`. */
 const struct change_kind actor_created = {.undo = undo_nothing}, actor_deleted = {.undo = undo_nothing};
 
 int mark_lifetime(struct transaction *self, const struct change_kind *kind, PyObject *instance, size_t first)
@@ -21,7 +30,7 @@ int mark_lifetime(struct transaction *self, const struct change_kind *kind, PyOb
     return change != NULL;
 }
 
-/* The position of the next change of this kind, or the end of the log. */
+/* Return the position of the first change of this kind from `at` on, or the end of the log. */
 static size_t find_change(const struct transaction *self, size_t at, const struct change_kind *kind)
 {
     while (at < self->log.count && self->log.changes[at].kind != kind)
@@ -31,6 +40,7 @@ static size_t find_change(const struct transaction *self, size_t at, const struc
 
 /* Writes */
 
+/* Return whether a change records a write by a handler, as opposed to a read or the machine's own bookkeeping. */
 static int is_write(const struct transaction *self, const struct change *change)
 {
     const struct change_kind *kind = change->kind;
@@ -44,7 +54,8 @@ static int is_write(const struct transaction *self, const struct change *change)
     return kind->check && !is_range && kind != &field_read && kind != &dict_exposed;
 }
 
-/* What is now in the place of the one value that a change has replaced. NULL, perhaps without an exception: nothing. */
+/* Return a new reference to what the location of a change holds now. Returns NULL if it holds nothing, if the change
+ * is not about a single location, or with an exception. */
 static PyObject *present_value(const struct change *change)
 {
     PyObject *owner = change->owner;
@@ -59,8 +70,8 @@ static PyObject *present_value(const struct change *change)
     return NULL;
 }
 
-/* Writing the same object is not logged, and which objects are the same differs after a snapshot. So an equal value counts
- * as no write either. Negative: an exception is set. */
+/* Return whether a write has left another value than it found, or -1 with an exception. An equal value counts as no
+ * change. Writing the identical object is not even logged, and which objects are identical differs after a restart. */
 static int has_changed(const struct change *change)
 {
     PyObject *new_value = change->old ? present_value(change) : NULL;
@@ -82,7 +93,8 @@ static int add_write(struct transaction *self, PyObject **new_writes, size_t at)
     return *new_writes != NULL;
 }
 
-/* The position of the change before this one, leaving out the steps of a creation or a deletion. */
+/* Return the position from which a backward scan goes on. That skips the changes which have created or deleted an
+ * actor. */
 static size_t skip_steps(const struct transaction *self, size_t at)
 {
     const struct change *change = &self->log.changes[at];
@@ -98,6 +110,7 @@ static int is_living_actor(struct transaction *self, PyObject *object)
     return key && table_object(actors->instances, (uint8_t *)PyBytes_AsString(key), (uint32_t)Py_SIZE(key)) == object;
 }
 
+/* Have the context judge a list of suspect writes, given the deletions from the position `first` on. */
 static int report_deletions(struct transaction *self, size_t first, PyObject *writes)
 {
     PyObject *new_deletions = PyList_New(0);
@@ -129,9 +142,12 @@ int check_deletions(struct transaction *self)
 
 /* A query's own objects
  *
- * An object to which only the log and the answer refer is not in the state. That spares the usual query, which adds up
- * its answer in new objects, a search through its actors. The table has the log's references, by address. */
+ * An object to which only the log and the answer refer is not in the state, so writes to it are harmless. That
+ * spares the usual query, which adds up its answer in new objects, a search through its actors.
+ */
 
+/* A value in `references` is REFERENCE times the log's references to the object, plus IS_OWN once the object is
+ * marked. */
 enum { IS_OWN = 1, REFERENCE = 2, OWN_DEPTH_MAX = 16 };
 
 struct ownership {
@@ -161,7 +177,8 @@ static void count_reference(struct ownership *ownership, PyObject *object)
 
 static int visit_part(PyObject *part, void *ownership);
 
-/* Mark the object, and then its parts, if it has only this many references besides those of the log. */
+/* Mark an object as the query's own if it has exactly `holders` references besides those of the log, and then try
+ * its parts. */
 static void mark_if_own(struct ownership *ownership, PyObject *object, Py_ssize_t holders)
 {
     struct key key;
@@ -221,8 +238,8 @@ static void key_of_field(struct key *key, const struct change *change)
     make_key(key, KEY_BYTES, place, sizeof place);
 }
 
-/* Note where each field was first written, as its position plus one. Only that change has the value from before the query,
- * which a hook that checks the answer may replace and then put back. */
+/* Map each written field to the position of its first change, plus 1. Only that change has the value from before the
+ * query. It matters because a hook that checks the answer may replace a value and then put it back. */
 static int find_first_writes(const struct transaction *self, size_t mark, struct hash_table *firsts)
 {
     for (size_t at = self->log.count; at-- > mark; at = skip_steps(self, at)) {
@@ -246,7 +263,8 @@ static int is_later_write(const struct hash_table *firsts, const struct change *
     return change->kind == &field_written && hash_table_find(firsts, &key)->value != at + 1;
 }
 
-/* A query may write there, to move an iterator or to fill a cache. The rollback undoes that. */
+/* Return whether a write went to an undeclared object. A query may write to one, to move an iterator or to fill a
+ * cache, and the rollback undoes that. */
 static int is_in_plain_object(struct undo_log *log, PyObject *owner)
 {
     if (!log->undeclared_dict)
@@ -295,7 +313,8 @@ enum query_ending end_nested_query(struct transaction *self, size_t mark, PyObje
 {
     if (!check_query_writes(self, mark, answer))
         return QUERY_FAILED;
-    if (find_change(self, mark, &dict_exposed) < self->log.count) /* nothing says what was written there */
+    /* the log does not say what was written to an exposed __dict__ */
+    if (find_change(self, mark, &dict_exposed) < self->log.count)
         return QUERY_COPIED;
     size_t at = find_change(self, mark, &actor_created);
     int has_own_writes = has_writes(self, mark);
@@ -325,6 +344,9 @@ PyObject *store_defaults(struct transaction *self, PyObject *new_answer)
     return new_answer;
 }
 
+/* Handle a missing key of a stored defaultdict. Returns False if the default is to be stored now, and True in a
+ * query, which stores nothing. If a command has called that query, it may go on to change the default, so a mutable
+ * one is stored when the query ends. */
 static PyObject *defer_default(PyObject *module, PyObject *entry)
 {
     (void)module;

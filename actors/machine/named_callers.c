@@ -1,12 +1,15 @@
-/* Runs the commands and queries for which a client names a caller, as requests/operator_commands.py does.
+/* Dispatches system requests to their fast paths, and runs the commands and queries for which a client names a
+ * caller.
  *
- * The message is taken out of its system request, and then runs like any other. If anything about it is unusual, Python
- * gets the whole request instead.
+ * A trusted client, such as a web server, acts for many users over one session. So it wraps each message in an AskAs
+ * or a QueryAs, which adds the user's name. This file takes the message out without making a Python object, and then
+ * runs it like any other, with that name as its caller. It repeats requests/operator_commands.py. If anything about
+ * the message is unusual, Python gets the whole request instead.
  */
 #include "command_loop.h"
 #include "for_callers.h"
 
-/* 0: the log has no id for this name. */
+/* Return the message id for a message's name, or 0 if the log has assigned it none. */
 static uint16_t id_named(const struct command_loop *self, struct byte_run name)
 {
     struct key key;
@@ -52,7 +55,8 @@ struct target *unwrap(struct command_loop *self, const struct execution *wrapper
     return target;
 }
 
-/* NULL, without an exception: it is not UTF-8, so Python refuses the request. */
+/* Return the caller's name as a new str. Returns NULL without an exception if it is not UTF-8, which Python then
+ * refuses. */
 static PyObject *decode_caller(const struct execution *execution)
 {
     PyObject *new_caller = PyUnicode_DecodeUTF8(execution->caller.text, (Py_ssize_t)execution->caller.length, NULL);
@@ -61,8 +65,9 @@ static PyObject *decode_caller(const struct execution *execution)
     return new_caller;
 }
 
-/* Python has to run the command within a request if it is skipped or witnessed, and under the rules by which its result can
- * depend on its path (see `run_creation`). */
+/* Return whether C may run the command inside the system request with this number. Python has to run it if commands
+ * of this entry are skipped, if a tool observes it, and under the old rules by which its result can depend on its
+ * path (see `run_creation` in execution.c). */
 static int may_run_inner(const struct command_loop *self, uint16_t number, int has_skips)
 {
     if (has_skips || self->transaction == Py_None)
@@ -72,6 +77,7 @@ static int may_run_inner(const struct command_loop *self, uint16_t number, int h
     return transaction->log.covers_all_writes && !is_witnessed;
 }
 
+/* Pass a system request to Python. `enclosing` lets Python call back into web_calls.c for the command inside it. */
 static int run_in_python(struct command_loop *self, const struct execution *execution, int has_skips)
 {
     self->ran_system_request = 1;

@@ -1,14 +1,20 @@
 /* Prefetches into the CPU cache what the next commands of an entry will most likely read.
  *
- * With a million keys a handler spends most of its time waiting for memory, one cache line at a time: the cell
- * of the index, the record, the object that it refers to, the values of its fields. Here each step asks for the cells of
- * four commands, for the records of the four before them, and so on. The lines arrive while handlers run.
+ * With a million keys, a handler spends most of its time waiting for memory. It follows a chain of four cache
+ * misses: the cell of the hash table, the record, the object that the record refers to, and the values of its
+ * fields. Each address is known only when the previous line has arrived.
  *
- * The guess is simple: a command reads its actor, and its fields are keys, either of other actors of that type or in the
- * actor's tables. Nothing is changed and no Python runs, so a wrong guess only costs time.
+ * So `prefetch` runs a pipeline ahead of the command loop. Each step asks for the cells of four commands, for the
+ * records of the four before them, and so on. The lines arrive while handlers run.
  *
- * A thousand actors fit in the cache, but leave it whenever the core does something else. Their table may move while a
- * handler runs, so a block of commands takes all steps at once, and waits for its lines in parallel.
+ * The guess is simple: a command reads its actor, and its fields are keys, either of other actors of that type or in
+ * the actor's Tables.
+ *
+ * `prefetch_block` serves tables of medium size. A thousand actors fit in the cache, but leave it whenever the core
+ * does something else. A table of that size may move while a handler runs, so no pointer into it can be kept.
+ * Instead, a block of commands takes all steps at once, and waits for its lines in parallel.
+ *
+ * Invariant: nothing is changed and no Python runs, so a wrong guess only costs time.
  */
 #include "command_loop.h"
 #include "plain.h"
@@ -32,6 +38,8 @@ struct coming {
     size_t body_bytes, slot_bytes;
 };
 
+/* Follow a path of fields from an actor to a Table. Returns NULL if the actor does not have the expected classes
+ * along it. */
 static const struct hash_table *table_at(PyObject *object, const struct table_path *path)
 {
     for (size_t at = 0; object && at < path->depth; at++)
@@ -66,7 +74,7 @@ static inline void add_actor(struct lookups *lookups, const struct coming *comma
     add_lookup(lookups, items_of(target->instances), actor_key.hash, target->route ? target->route->actors : NULL);
 }
 
-/* The command's actor, and the actors that it may call or send to. */
+/* Add lookups for the command's actor, and for the actors that its fields may name. */
 static void add_actors(struct lookups *lookups, const struct coming *command)
 {
     const struct target *target = command->target;
@@ -80,6 +88,7 @@ static void add_actors(struct lookups *lookups, const struct coming *command)
         add_lookup(lookups, items_of(target->instances), hashes[number], actors);
 }
 
+/* Add the lookups that a command will probably make in large tables. */
 static void add_lookups(struct lookups *lookups, struct actor_tables *tables, const struct coming *command)
 {
     const struct target *target = command->target;
@@ -100,7 +109,8 @@ static void add_lookups(struct lookups *lookups, struct actor_tables *tables, co
     }
 }
 
-/* Describe the slot at `at`, or the message that it holds for a caller. 0: there is no whole slot. */
+/* Describe the slot at `at`, or the message inside it if it is wrapped for a named caller. Returns 0 if there is no
+ * whole slot. */
 static inline int read_command(struct command_loop *self, const uint8_t *slots, size_t at, size_t bytes, struct coming *coming)
 {
     struct command head;
@@ -132,14 +142,15 @@ static inline int read_command(struct command_loop *self, const uint8_t *slots, 
     return 1;
 }
 
-/* Prefetch for the commands starting at `at`; returns where it stopped. */
+/* Take the first step for the next few commands from `at` on: guess their lookups, and ask for the cells. Returns
+ * the offset after those commands. */
 static size_t fetch_cells(struct command_loop *self, struct lookups *lookups, const uint8_t *slots, size_t at,
                           size_t bytes)
 {
     struct actor_tables tables = {0};
     lookups->count = 0;
     for (int number = 0; number < PREFETCH_COMMANDS; number++) {
-        if (at + SLOTS_AHEAD_BYTES + LINE_BYTES < bytes) { /* another core has written them */
+        if (at + SLOTS_AHEAD_BYTES + LINE_BYTES < bytes) { /* the slots themselves were written by another core */
             __builtin_prefetch(slots + at + SLOTS_AHEAD_BYTES);
             __builtin_prefetch(slots + at + SLOTS_AHEAD_BYTES + LINE_BYTES);
         }
@@ -170,7 +181,7 @@ static inline void fetch_records(struct lookups *lookups)
     }
 }
 
-/* GCC removes the call of a function that only prefetches. */
+/* This must be inlined, since GCC removes the call of a function that only prefetches. */
 static inline __attribute__((always_inline)) void fetch_objects(const struct lookups *lookups)
 {
     for (size_t number = 0; number < lookups->count; number++) {
@@ -184,7 +195,8 @@ static inline __attribute__((always_inline)) void fetch_objects(const struct loo
     }
 }
 
-/* The values in an actor's first slots, and its key if the command will use that (key_for in execution.c). */
+/* Ask for the values in each actor's first slots. `with_keys` includes the actor's key, which `key_for` in
+ * execution.c uses. */
 static inline __attribute__((always_inline)) void fetch_fields(const struct lookups *lookups, int with_keys)
 {
     for (const struct lookup *lookup = lookups->all; lookup < lookups->all + lookups->count; lookup++) {
@@ -241,9 +253,11 @@ Py_ssize_t prefetch_actors(const struct actors *actors, PyObject *keys, Py_ssize
 void prefetch(struct command_loop *self, struct prefetch *ahead, const uint8_t *slots, size_t bytes)
 {
     struct lookups *stages = ahead->stages;
+    /* A large table has freed its memory since the last step, so the pointers in the pipeline may dangle. */
     for (size_t at = 0; ahead->released != large_tables_released && at < PREFETCH_STAGES; at++)
         stages[at].count = 0;
     ahead->released = large_tables_released;
+    /* The first call takes enough steps to fill the pipeline, and each later call takes one. */
     do {
         size_t step = ahead->steps++;
         fetch_fields(&stages[(step + 1) % PREFETCH_STAGES], 0);

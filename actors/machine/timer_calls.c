@@ -1,7 +1,17 @@
-/* `set_timer` and `cancel_timer` of a handler's context, their commit, and the firing of timers.
+/* The fast path for timers: `set_timer` and `cancel_timer` of a handler's context, their commit, and the firing of
+ * due timers.
  *
- * As in context_calls.c, the common case is done here: a timer that needs no cause of its own. Everything else goes to
- * context.py, execution.py and due_timers.py, which define the behavior and every error.
+ *     self.context.set_timer(Order.expire(), after=timedelta(minutes=5))
+ *
+ * A new timer gets its id at once, since the handler may store that. But it is only an output of the transaction,
+ * and enters the table of timers (machine_state/timer_table.h) at the commit. So a rollback only has to drop the
+ * output and to restore the counter of ids. Usually the output is a record in the transaction's buffer, and no
+ * Python object is made for it.
+ *
+ * A timer's *cause* is the caller or the request on whose behalf its handler will run. C sets only timers that need
+ * none of their own. As in context_calls.c, everything else goes to context.py, execution.py and due_timers.py,
+ * which define the behavior and every error. Most helpers here return a negative number, or NULL without an
+ * exception, to leave a call to Python.
  */
 #include "tracked.h"
 #include "transaction.h"
@@ -13,12 +23,13 @@ static PyObject *names[NAMES];
 
 enum { DAYS, SECONDS, MICROSECONDS, DELAY_PARTS };
 
+/* Read the days, the seconds or the microseconds of a timedelta. */
 static int64_t part_of_delay(const struct transaction *self, PyObject *delay, int part)
 {
     return *(int *)((char *)delay + self->timers.delay_at[part]);
 }
 
-/* Negative: it is left to Python. */
+/* Return the deadline for `after=` or `after_ns=`, or a negative number to leave the call to Python. */
 static int64_t deadline_after(const struct transaction *self, PyObject *name, PyObject *delay)
 {
     enum { DAYS_MAX = 100000 }; /* so that nanoseconds do not overflow */
@@ -32,8 +43,8 @@ static int64_t deadline_after(const struct transaction *self, PyObject *name, Py
     return time_ns < 0 || __builtin_add_overflow(time_ns, delay_ns, &deadline_ns) ? -1 : deadline_ns;
 }
 
-/* The deadline for a point in time. It is negative if the call is left to Python, or if an
- * exception is set. Only Python passes on a cause, or shows a migration's timers to its judge. */
+/* Return the deadline for `at=` or `at_ns=`. The result is negative if the call is left to Python, or if an
+ * exception is set. Python is needed to pass on a cause, and to show a migration's timers to the release's judge. */
 static int64_t deadline_at(const struct transaction *self, PyObject *name, PyObject *time)
 {
     PyObject *cause = *context_slot(self, self->timers.cause_at);
@@ -50,7 +61,9 @@ static int64_t deadline_of(const struct transaction *self, PyObject *name, PyObj
     return (name == names[AT] || name == names[AT_NS] ? deadline_at : deadline_after)(self, name, value);
 }
 
-/* `tick_after` of ticks.py. Only Python sets a timer for a point in time while another one runs. */
+/* Return whether a new timer is a *tick*: one by which a timer's handler soon runs itself again. This repeats
+ * `tick_after` in ticks.py, but only for delays, since a timer's handler that sets a point in time is left to
+ * Python. */
 static int tick_of(const struct transaction *self, PyObject *message_id, int64_t deadline_ns)
 {
     const struct timer_table *table = (struct timer_table *)self->timers.by_id;
@@ -64,7 +77,8 @@ static int tick_of(const struct transaction *self, PyObject *message_id, int64_t
     return is_same_method && is_same_actor ? TICK_SKIPS : NO_TICK;
 }
 
-/* The running command reserves no lower id. Negative: it is left to Python. */
+/* Return the lowest id that the running command may give a timer, or a negative number to leave that to Python. An
+ * id consists of the entry's index, the command's ordinal and a counter, as timers.py explains. */
 static int64_t first_timer_id(const struct transaction *self)
 {
     const struct timer_calls *timers = &self->timers;
@@ -92,10 +106,12 @@ int64_t next_timer_id(const struct transaction *self)
     return next_id > first_id ? next_id : first_id;
 }
 
-/* At the limit, context.py looks through the outputs for a cancellation that makes room. */
+/* Return whether there is room for another timer. At the limit, context.py looks through the outputs for a
+ * cancellation that makes room. */
 static int is_below_limit(const struct transaction *self) { return count_timers(self->timers.by_id) < self->timers.timers_max; }
 
-/* Add a timer of the current actor, or a cancellation, to the outputs. It is buffered, unless it follows one that is not. */
+/* Add a timer of the running actor, or a cancellation, to the outputs. It is written into the buffer's free room,
+ * and stays there unless Python has to see it, or an earlier output is not buffered. */
 static int add_timer_output(struct transaction *self, struct buffered_timer timer, const uint8_t *body, size_t body_bytes)
 {
     PyObject *key = *context_slot(self, self->key_at);
@@ -135,7 +151,8 @@ PyObject *unbuffered_timer(const struct transaction *self, const struct buffered
                                                            Py_NewRef(table->unset), tick_object(table, (int)timer->tick)});
 }
 
-/* Returns the timer's id. NULL, without an exception: it is left to Python. */
+/* Give a timer the next id, add it to the outputs, and return that id. Returns NULL without an exception to leave it
+ * to Python. */
 static PyObject *add_new_timer(struct transaction *self, PyObject *message_id, int64_t deadline_ns, const uint8_t *body, size_t length)
 {
     int64_t id = next_timer_id(self);
@@ -184,6 +201,7 @@ static int belongs_to(const struct timer *timer, long actor_type, const uint8_t 
     return timer->actor_type == actor_type && timer->key_bytes == key_bytes && are_equal(timer->bytes, key, key_bytes);
 }
 
+/* Return whether an id may be that of a running job. */
 static int may_be_job(const struct transaction *self, PyObject *id)
 {
     PyObject *new_jobs = PyObject_GetAttr(self->lifetimes.state, names[JOBS]);
@@ -196,7 +214,7 @@ static int may_be_job(const struct transaction *self, PyObject *id)
     return is_job != 0;
 }
 
-/* Whether `check_timer` of cancellations.py would pass. It may say no to any id. */
+/* Return whether `check_timer` in cancellations.py is certain to accept this id. A result of 0 proves nothing. */
 static int can_surely_cancel(const struct transaction *self, int64_t id, PyObject *id_object)
 {
     if (!id || !self->fails_lost_calls)
@@ -236,6 +254,7 @@ PyObject *buffered_timer(PyObject *module, PyObject *id)
 
 enum { CANCELLED_ID, CANCELLED_ACTOR_TYPE, CANCELLED_KEY };
 
+/* Read one field of a `CancelTimer`. */
 static PyObject *cancelled(const struct transaction *self, PyObject *output, int field)
 {
     return *(PyObject **)((char *)output + self->timers.cancellation.offsets[field]);
@@ -267,7 +286,7 @@ int take_timer(struct transaction *self, struct timer *timer)
     return done;
 }
 
-/* `Timers.cancel`. The timer may be NULL. */
+/* Remove a timer if it belongs to this actor and is not an effect's, as `Timers.cancel` does. The timer may be NULL. */
 static int cancel(struct transaction *self, struct timer *timer, long actor_type, const uint8_t *key, size_t key_bytes)
 {
     int is_own = timer && belongs_to(timer, actor_type, key, key_bytes);
@@ -312,7 +331,8 @@ int commit_buffered_timer(struct transaction *self)
 {
     const struct buffered_timer *first = (const struct buffered_timer *)fifo_first(&self->buffered);
     fifo_drop_first(&self->buffered);
-    /* For a restart, the new timer comes first. Its actor then keeps its place in the table. */
+    /* A handler often cancels a timer and sets another. The new one is then added first, so that the actor's entry
+     * in the table is not removed and made again. */
     const struct buffered_timer *next = (const struct buffered_timer *)fifo_first(&self->buffered);
     if (self->buffered.count && first->head.kind == BUFFERED_CANCELLATION && next->head.kind == BUFFERED_TIMER && next->id != first->id) {
         fifo_drop_first(&self->buffered);
@@ -339,6 +359,7 @@ static void set_cause(struct transaction *self, PyObject *cause)
     Py_XDECREF(before);
 }
 
+/* Apply the outputs of a timer's handler. C applies timers, and calls `commit` for anything else. */
 static int commit_outputs(struct transaction *self, PyObject *commit)
 {
     /* From the first event on, the outputs are left to Python. */
@@ -386,7 +407,8 @@ static PyObject *run_timer(struct transaction *self, const struct route *route, 
     return commit_transaction(self) && commit_outputs(self, commit) ? Py_NewRef(Py_None) : NULL;
 }
 
-/* The route of a timer whose handler C may run, and its decoded message. NULL: it is left to Python. */
+/* Return the route of a due timer whose handler C may run, and set its decoded message. Returns NULL to leave it to
+ * Python. */
 static const struct route *plain_route(struct transaction *self, PyObject *routes, PyObject *fired, const struct timer *timer,
                                        PyObject **new_message)
 {
@@ -416,6 +438,9 @@ static PyObject *fire_timer(struct transaction *self, const struct route *route,
     return new_error;
 }
 
+/* Fire due timers until one needs Python, one fails, or the entry's budget is used up. Each is appended to the list
+ * `fired`, and takes its size from `room`. A timer that was set in this entry for this very moment waits for the
+ * next one. Returns (the room that is left, the exception of the last timer or None). */
 PyObject *fire_timers_in_order(PyObject *object, PyObject *arguments)
 {
     struct transaction *self = (struct transaction *)object;

@@ -1,16 +1,21 @@
-/* Visits a job's actors, for as long as each exists, was never deleted, and its command succeeds.
+/* The fast path for a job, which sends one command to many actors.
  *
- * It does the same as `Visits._step` in visits.py, and a test compares the two. That file has every other case.
+ * Each actor's turn is a *visit*, and is a transaction of its own. This loop goes through a list of keys for as long
+ * as each actor exists, has not been deleted since the job began, and its command succeeds. It then returns the
+ * position that it has reached, and visits.py handles that key.
+ *
+ * It does the same as `Visits._step` in visits.py, and a test compares the two.
  */
 #include "command_loop.h"
 #include "timer_table.h"
 
 enum { PREFETCH_VISITS = 16 };
 
+/* The arguments and the state of one call of `visit_actors`. */
 struct visits_of_job {
     const struct route *route;
     unsigned short message_id;
-    PyObject *body, *decode, *keys;
+    PyObject *body, *decode, *keys; /* the encoded message, the function that decodes it, and the list of keys */
     PyObject *shared_message; /* owned; NULL if each visit decodes its own */
     PyObject *waiting; /* a list, which a cancellation empties */
     PyObject *deleted; /* `Jobs.deleted` */
@@ -24,7 +29,8 @@ static const uint8_t *key_at(const struct visits_of_job *job, Py_ssize_t at, uin
     return (const uint8_t *)PyBytes_AsString(key);
 }
 
-/* Among very many actors, each lookup misses the cache three times. A block of them waits for its lines in parallel. */
+/* Prefetch the actors of the next few visits. Among very many actors, each lookup misses the cache three times.
+ * Taking each step for a whole block lets the misses overlap. */
 static void prefetch_visits(const struct visits_of_job *job, Py_ssize_t first)
 {
     const struct hash_table *table = items_of(job->route->actors->instances);
@@ -46,7 +52,8 @@ static void prefetch_visits(const struct visits_of_job *job, Py_ssize_t first)
             __builtin_prefetch(object_in(records[at]->value), 1);
 }
 
-/* NULL, perhaps without an exception: the message is left to Python. */
+/* Return a new message from the job's body. Returns NULL with an exception that concerns the process, or without one
+ * to leave the visit to Python. */
 static PyObject *decode_message(const struct visits_of_job *job)
 {
     const uint8_t *body = (const uint8_t *)PyBytes_AsString(job->body);
@@ -58,8 +65,8 @@ static PyObject *decode_message(const struct visits_of_job *job)
     return new_message;
 }
 
-/* A handler may keep or change its arguments, so visits share a message only if they get nothing but immutable values from
- * it. Floats do not count, since a list finds a NaN by its identity. */
+/* Return whether all visits can share one decoded message. A handler may keep or change its arguments, so each must
+ * be an immutable scalar. Floats do not count, since a list finds a NaN by its identity. */
 static int is_shareable(const struct route *route, PyObject *message)
 {
     const struct message_codec *codec = route->codec;
@@ -84,7 +91,8 @@ static PyObject *next_message(struct visits_of_job *job)
     return new_message;
 }
 
-/* Returns None, or the exception with which it was rolled back. Steals the message. */
+/* Run one visit as a transaction. Returns None, or the exception with which it was rolled back. This steals the
+ * message. */
 static PyObject *visit(struct command_loop *self, const struct execution *execution, const struct route *route, PyObject *key,
                        PyObject *instance, PyObject *new_message)
 {
@@ -110,7 +118,8 @@ static int may_visit(const struct command_loop *self, const struct visits_of_job
     return Py_SIZE(job->waiting) && count_timers(transaction->timers.by_id) <= job->timers_ceiling;
 }
 
-/* `pack_name` of creations.py gives the keys of that table. After an error it says yes, with the exception set. */
+/* Return whether this key's actor may have been deleted since the job began. The keys of that Table are as
+ * `pack_name` in creations.py makes them. After an error, this returns 1 with the exception set. */
 static int may_be_deleted(const struct visits_of_job *job, PyObject *key)
 {
     if (!items_of(job->deleted)->count)
