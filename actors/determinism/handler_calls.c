@@ -1,17 +1,22 @@
 /* Diverts some calls of a handler to Python (handler_calls.py), which refuses them or computes their result.
  *
- * A built-in function is intercepted in its PyMethodDef, and `**` in the slot of `float`. The
- * objects keep their identity, so it does not matter when or under which name a module imported
- * them. Outside of handlers, and in other threads, the call goes straight to the original. A
- * handler that makes no such call only pays for setting `running`.
+ * A handler must give the same results on every replica, and functions such as `time.time` or `math.exp` do not.
+ * While a handler runs, its thread has a *mode*, whose bits say which kinds of calls are intercepted
+ * (handler_calls.h). An intercepted call goes to a *substitute*, a Python function that gets the original as its
+ * first argument.
  *
- * Both places are private to CPython (type_object.h).
+ * A built-in function is intercepted by replacing the C function in its PyMethodDef, and `**` by replacing the slot
+ * of `float`. Both places are private to CPython (type_object.h). The function objects keep their identity, so it
+ * does not matter when or under which name a module imported them. Outside of handlers, and in other threads, the
+ * call goes straight to the original. A handler that makes no such call only pays for setting `running`.
  */
 #include "handler_calls.h"
 #include "logged_sources.h"
 #include "nearest_float.h"
 #include "type_object.h"
 
+/* One intercepted function. `definition` is CPython's own, which now points to an entry point of this file, and
+ * `original` is a copy of it from before. The function is intercepted if the thread's mode has a bit of `mode`. */
 struct intercepted {
     PyMethodDef *definition, original;
     int mode;
@@ -75,7 +80,8 @@ PyObject *call_unintercepted(PyObject *function, PyObject *new_arguments, PyObje
         return NULL;
     int mode = running.mode;
     running.mode = 0;
-    /* It may import a module on first use, which the handler must not notice. */
+    /* The function may import a module on its first use. That must not depend on how much stack the handler has
+     * left. */
     struct stack_limits limits = allow_stack(STACK_CALLS_MIN);
     PyObject *new_result = PyObject_Call(function, new_arguments, named);
     restore_stack(limits);
@@ -103,6 +109,7 @@ static PyObject *substitute(struct intercepted *function, PyObject *self, PyObje
     return new_result;
 }
 
+/* Call the original, with a list of the members in place of a set. */
 static PyObject *call_with_members(const struct intercepted *function, PyObject *self, PyObject *items)
 {
     PyObject *new_items = in_reading_order(items), *new_result = new_items ? function->original.ml_meth(self, new_items) : NULL;
@@ -110,8 +117,8 @@ static PyObject *call_with_members(const struct intercepted *function, PyObject 
     return new_result;
 }
 
-/* Takes what a `math` function has returned, and keeps it if it is the portable result. Otherwise returns NULL without
- * an exception: the substitute repeats the call. */
+/* Return the result of a `math` function, if it is provably the one that all machines must give (nearest_float.c).
+ * Otherwise release it and return NULL without an exception, so that the caller computes it with the substitute. */
 static PyObject *if_nearest(const struct intercepted *function, const double *floats, Py_ssize_t count, PyObject *new_result)
 {
     if (new_result && is_nearest(function->float_function, floats, count, PyFloat_AsDouble(new_result)))
@@ -137,12 +144,13 @@ static PyObject *try_simple_math(const struct intercepted *function, PyObject *s
 
 /* The clock and randomness */
 
-/* What becomes of a call that the log could answer. */
+/* What becomes of a call of the clock or of randomness: deciding has raised an exception, the original runs, the
+ * substitute runs, or the function's `answer` derives a value from the log. */
 enum source_use { SOURCE_FAILED, SOURCE_ORIGINAL, SOURCE_SUBSTITUTED, SOURCE_ANSWERED };
 
 static int is_logged(const struct intercepted *function) { return function->answer && running.mode & LOGGED_SOURCES; }
 
-/* For `gmtime` and the like, which read the clock only if their last argument is missing or None. */
+/* Whether a function such as `gmtime` is given a time. It reads the clock only if that argument is missing or None. */
 static int is_given_time(const struct intercepted *function, PyObject *arguments)
 {
     Py_ssize_t place = strcmp(function->original.ml_name, "strftime") == 0;
@@ -183,7 +191,7 @@ static PyObject *call_answer(struct intercepted *function, PyObject *self, PyObj
     return substitute(function, self, arguments, count, names);
 }
 
-/* `use` is anything but SOURCE_ORIGINAL. */
+/* Make the call in the way that `use` says, which is anything but SOURCE_ORIGINAL. */
 static PyObject *divert_source(enum source_use use, struct intercepted *function, PyObject *self, PyObject *const *arguments,
                                Py_ssize_t count, PyObject *names)
 {
@@ -194,7 +202,7 @@ static PyObject *divert_source(enum source_use use, struct intercepted *function
     return substitute(function, self, arguments, count, names);
 }
 
-/* METH_NOARGS, METH_O and METH_VARARGS */
+/* Handle a call of an intercepted function whose convention is METH_NOARGS, METH_O or METH_VARARGS. */
 __attribute__((noinline)) static PyObject *call_simple(struct intercepted *function, PyObject *self, PyObject *argument)
 {
     int is_packed = function->original.ml_flags & METH_VARARGS;
@@ -206,7 +214,8 @@ __attribute__((noinline)) static PyObject *call_simple(struct intercepted *funct
             return divert_source(use, function, self, &PyTuple_GET_ITEM(argument, 0), Py_SIZE(argument), NULL);
         return divert_source(use, function, self, &argument, argument != NULL, NULL);
     }
-    /* The methods with an argument that are intercepted for sets are list.extend, and `join`, which has no substitute. */
+    /* For SORTED_SETS, a method with an argument is diverted only if that argument is a set. These methods are
+     * `list.extend`, and `join`, whose substitute is None. */
     if (!applies(function, self) || (function->mode == SORTED_SETS && argument && !PyAnySet_Check(argument)))
         return function->original.ml_meth(self, argument);
     PyObject *new_nearest = function->float_function ? try_simple_math(function, self, argument) : NULL;
@@ -242,7 +251,8 @@ static int choose_sum_version(void)
     return version;
 }
 
-/* Interception stays on, since a generator is the handler's own code. The original refuses wrong arguments. */
+/* Compute `sum` as the chosen version of Python does. Interception stays on, since the iterable may be a generator
+ * with the handler's own code. Wrong arguments go to the original, which raises the usual error. */
 static PyObject *call_sum(const struct intercepted *function, PyObject *self, PyObject *const *arguments, Py_ssize_t count,
                           PyObject *names)
 {
@@ -255,7 +265,8 @@ static PyObject *call_sum(const struct intercepted *function, PyObject *self, Py
     return portable_sum(arguments[0], start, choose_sum_version);
 }
 
-/* The substitute only says whether to stop. A debugger stops in the frame that calls it, which has to be the handler's. */
+/* Handle `breakpoint()`. The substitute only says whether to stop, and the original is called from here: a debugger
+ * stops in the Python frame that calls it, which has to be the handler's. */
 static PyObject *call_breakpoint(struct intercepted *function, PyObject *self, PyObject *const *arguments, Py_ssize_t count,
                                  PyObject *names)
 {
@@ -274,7 +285,7 @@ static PyObject *call_breakpoint(struct intercepted *function, PyObject *self, P
     return new_result;
 }
 
-/* METH_FASTCALL, with and without METH_KEYWORDS */
+/* Handle a call of an intercepted function whose convention is METH_FASTCALL, with or without METH_KEYWORDS. */
 __attribute__((noinline)) static PyObject *call_fast(struct intercepted *function, PyObject *self,
                                                      PyObject *const *arguments, Py_ssize_t count, PyObject *names)
 {
@@ -332,7 +343,7 @@ static const struct {
     PyCFunction simple, fast, named;
 } entry_points[INTERCEPTED_MAX] = {HUNDRED(LIST)};
 
-/* NULL: there is none for these flags. */
+/* Return the entry point for `functions[number]` with this calling convention, or NULL if the convention has none. */
 static PyCFunction entry_point(size_t number, int flags)
 {
     switch (flags & ~METH_CLASS) {
@@ -357,8 +368,8 @@ static struct intercepted *find(const PyMethodDef *definition)
     return NULL;
 }
 
-/* A function's hash derives from its code's address and must not change: sets such as
- * os.supports_fd hold functions. */
+/* Hash a built-in function as if it were not intercepted. Its hash derives from the address of its C function, and
+ * must not change, because sets such as os.supports_fd already hold functions. */
 static Py_hash_t hash_as_before(PyObject *object)
 {
     struct function_object *function = (struct function_object *)object;

@@ -35,10 +35,11 @@ enum {
 /* The mode of this thread's handler; 0 without one. */
 int running_mode(void);
 void set_running_mode(int mode);
-/* Call Python with interception off. Steals the reference to the arguments, which is NULL after an error. */
+/* Call a Python function with interception off. This steals the reference to the tuple of arguments. That may be
+ * NULL with an exception set, and the result is then NULL too. */
 PyObject *call_unintercepted(PyObject *function, PyObject *new_arguments, PyObject *named);
-/* Like PyObject_Vectorcall: a new reference, or NULL with the handler's exception or the
- * refusal. */
+/* Call a handler in this mode. Like PyObject_Vectorcall, it returns a new reference, or NULL with an exception. If
+ * one of the handler's calls was refused, that refusal is the exception, even if the handler has caught it. */
 PyObject *call_in_mode(int mode, PyObject *call, PyObject *const *arguments, size_t count, PyObject *names);
 int add_handler_calls(PyObject *module);
 /* The parts of call_in_mode, for many calls in a row. Garbage collection is off from begin to
@@ -62,20 +63,21 @@ static inline PyObject *call_in_thread(struct running_handler *running, int mode
 
 /* sorted_sets.c */
 
-/* In an order that depends on the process. */
+/* The members of a set as a new list, in the order of its hash table, which depends on the process. */
 PyObject *members_in_table_order(PyObject *set);
 /* The members of a set or a frozenset, as a new list; sorted if any app declares a set. */
 PyObject *sorted_members(PyObject *set);
 /* PySequence_List, which keeps the order that a handler sees in a set. */
 PyObject *list_of_items(PyObject *items);
-/* A new reference to the items, or to a list in place of a set, for `repr`, `join`, a slice or `*`. Up to cluster
- * version 6, these read the table if Python 3.13 or later wrote the entry: TABLE_ORDER repeats that. */
+/* Return a new reference to the items or, in place of a set, to a list of its members. This is for `repr`, `join`,
+ * assignment to a slice and `*`. Up to cluster version 6, these used the order of the hash table if Python 3.13 or
+ * later wrote the entry, and the mode TABLE_ORDER repeats that. */
 PyObject *in_reading_order(PyObject *items);
 int add_sorted_sets(PyObject *module);
 int add_random_bits(PyObject *module);
 
 /* portable_sum.c */
 
-/* `start` may be NULL. `choose_version` is called only if the versions may differ, and returns one bit of ANY_SUM, or 0
- * with an exception set. */
+/* Compute `sum(iterable, start)`, where `start` may be NULL. `choose_version` is called only if the versions of
+ * Python may differ in the result. It returns one bit of ANY_SUM, or 0 with an exception set. */
 PyObject *portable_sum(PyObject *iterable, PyObject *start, int (*choose_version)(void));

@@ -1,7 +1,10 @@
 /* Decides whether the log answers a call of the clock or of randomness, and keeps the clock's last reading.
  *
- * logged_sources.py gives each function on the stack a role, once. This file walks the stack with those roles, since
- * a walk in Python would cost several times as much as a whole command.
+ * Such a call may be answered only if every replica makes it equally often. That holds for the app's own code, but
+ * not for a library that fills a cache, for example. So the decision depends on all functions on the stack, between
+ * the machine and the call. logged_sources.py gives each function a *role*, once, which is cached in its code
+ * object. This file walks the stack with those roles, since a walk in Python would cost several times as much as a
+ * whole command.
  */
 #include "logged_sources.h"
 
@@ -13,7 +16,7 @@
 
 /* As `Role` in logged_sources.py. */
 enum role { ROLE_UNKNOWN, ROLE_APP, ROLE_TRACED_APP, ROLE_SOURCE, ROLE_GLUE, ROLE_TRACER, ROLE_MACHINE, ROLE_CACHE, ROLE_OTHER };
-/* The least that a datetime and a float of seconds can both tell apart. */
+/* Each reading advances the clock by STEP_NS, the least difference that both a datetime and a float of seconds show. */
 enum { STEP_NS = 1000, STEPS_PER_S = 1000000, DAY_S = 86400 };
 
 static PyObject *role_of, *seeded_generators, *time_name;
@@ -23,7 +26,7 @@ static size_t reading_at;     /* a slot of the state */
 /* A library's code may run in two builds, of which one has its modules watched. So a code object keeps a role for each. */
 enum { ROLE_BITS = 8 };
 
-/* ROLE_UNKNOWN: an exception is set. */
+/* Ask Python for the role of a frame's function, and cache it. ROLE_UNKNOWN means that an exception is set. */
 static enum role ask_for_role(PyFrameObject *frame, PyObject *code, intptr_t known, int is_watched)
 {
     PyObject *new_role = call_unintercepted(role_of, PyTuple_Pack(2, frame, is_watched ? Py_True : Py_False), NULL);
@@ -51,7 +54,8 @@ static enum role role_of_frame(PyFrameObject *frame)
     return role;
 }
 
-/* Whether a function of this role may be on the stack. `callee` is the nearest function of the app that it has called. */
+/* Whether a function of this role may be on the stack of an answered call. `callee` is the role of the nearest
+ * function of the app that it has called, directly or not, or ROLE_UNKNOWN if there is none. */
 static int may_pass(enum role role, enum role callee)
 {
     switch (role) {
@@ -124,7 +128,8 @@ int is_seeded(PyObject *generator)
     return is_found;
 }
 
-/* The reading in nanoseconds; -1: an exception is set. */
+/* Read the log's clock in nanoseconds, or return -1 with an exception set. In a command, each reading is later than
+ * the one before, even within one entry. */
 static int64_t read_clock(void)
 {
     struct transaction *transaction = active_transaction();

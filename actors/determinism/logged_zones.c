@@ -1,7 +1,9 @@
-/* Lets another zone answer in place of a ZoneInfo. logged_zones.py chooses that zone.
+/* Lets another zone answer in place of a ZoneInfo, so that every replica uses the time zone rules that the log
+ * holds, and not those of its own system. logged_zones.py chooses that other zone.
  *
- * As in handler_calls.c, a method is intercepted in its PyMethodDef. The choice runs outside of the handler's mode and
- * stack allowance, because only the first one for a zone reads a file.
+ * As in handler_calls.c, a method is intercepted in its PyMethodDef. The choice runs with interception off and with
+ * its own room on the stack. Only the first choice for a zone reads a file, and the handler must not notice a
+ * difference.
  */
 #include "logged_zones.h"
 #include "handler_calls.h"
@@ -39,7 +41,8 @@ static PyObject *zone_name(PyObject *zone, PyTypeObject *class, PyObject *const 
     return ask(original_tzname, zone, class, arguments, count, names);
 }
 
-/* A subclass's own `replace` may do more, and `astimezone` would not call it. */
+/* Return the datetime with this zone as its tzinfo. This uses `datetime.replace`, and not a subclass's own
+ * `replace`, which may do more and which `astimezone` would not call. */
 static PyObject *new_in_zone(PyObject *moment, PyObject *zone)
 {
     if (PyDateTime_Check(moment) && PyDateTime_DATE_GET_TZINFO(moment) == zone)
@@ -48,7 +51,8 @@ static PyObject *new_in_zone(PyObject *moment, PyObject *zone)
     return PyObject_Vectorcall(plain_replace, arguments, 1, tzinfo_keyword);
 }
 
-/* A zone converts only its own datetimes. */
+/* Replace `ZoneInfo.fromutc`. A zone converts only datetimes that have it as their tzinfo, so the datetime is moved
+ * to the zone that answers, and back afterwards. */
 static PyObject *fromutc(PyObject *zone, PyObject *moment)
 {
     if (!PyDateTime_Check(moment) || PyDateTime_DATE_GET_TZINFO(moment) != zone)
@@ -63,7 +67,8 @@ static PyObject *fromutc(PyObject *zone, PyObject *moment)
     return new_result;
 }
 
-/* The name is checked first, since the cache may hold a zone that only this system has. */
+/* Replace `ZoneInfo.__new__`. In a handler, the name is checked first, since ZoneInfo's cache may hold a zone that
+ * only this system has. */
 static PyObject *new_zone(PyTypeObject *class, PyObject *arguments, PyObject *named)
 {
     Py_ssize_t count = PyTuple_GET_SIZE(arguments) + (named ? PyDict_GET_SIZE(named) : 0);

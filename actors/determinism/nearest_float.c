@@ -1,8 +1,9 @@
 /* Proves, in a few nanoseconds, that a result of the C library is the float nearest to the exact value.
  *
- * That is true of about 999 results in 1,000, and then portable_math.py would compute the same. The proof estimates the
- * exact value as the sum of two floats, with a bound on the error, and succeeds only if that whole interval rounds to
- * the result. A failed proof costs time, and changes nothing.
+ * C libraries differ in the last bit of functions such as `exp`, so handlers get the nearest float instead, which
+ * portable_math.py computes slowly. But the library's result is that float in about 999 cases of 1,000, and can be
+ * used if this is proved. The proof estimates the exact value as the sum of two floats, with a bound on the error,
+ * and succeeds only if that whole interval rounds to the result. A failed proof costs time, and changes nothing.
  *
  * The bounds assume IEEE arithmetic without fused operations, hence -ffp-contract=off in the build.
  */
@@ -86,7 +87,7 @@ static inline double power_of_2(int64_t exponent)
     return x;
 }
 
-/* x less the nearest multiple of the step, which is counted in `steps`. */
+/* Return x minus the nearest multiple of the step, and set `steps` to the number of steps in that multiple. */
 static inline struct wide reduced(struct wide x, const struct step *step, int64_t *steps)
 {
     const double rounder = 0x1.8p52, *parts = step->parts;
@@ -135,7 +136,7 @@ static inline struct wide table_sine(int64_t steps)
     return steps & 2 * QUARTER_STEPS ? negated(sine) : sine;
 }
 
-/* An angle as a number of steps, and a rest by its sine and by its cosine less 1. */
+/* An angle, as a whole number of steps plus a small rest. The rest is given by its sine, and by its cosine minus 1. */
 struct angle {
     int64_t steps;
     struct wide sine, cosine_excess;

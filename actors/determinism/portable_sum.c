@@ -23,7 +23,7 @@ static inline PyObject *take(struct items *items)
     return new_item;
 }
 
-/* Steals both references. The item is NULL at the end, or after an error. */
+/* Return total + item, and steal both references. The item is NULL at the end of the items, or after an error. */
 static PyObject *plus(PyObject *new_total, PyObject *new_item)
 {
     if (!new_item && !PyErr_Occurred())
@@ -50,6 +50,7 @@ static PyObject *add_integers(long long total, struct items *items)
     return plus(PyLong_FromLongLong(total), new_item);
 }
 
+/* A running sum, and the rounding errors that it has lost. */
 struct real {
     double rounded, error;
 };
@@ -61,13 +62,15 @@ static inline void add_real(struct real *total, double term, int keeps_error)
         total->error += fabs(before) < fabs(term) ? (term - after) + before : (before - after) + term;
 }
 
-/* An error of zero would turn -0.0 into 0.0, and the error of an infinite total is not a number. */
+/* Return the sum with its error added back. An error of zero is not added, since that would turn -0.0 into 0.0. Nor
+ * is the error of an infinite sum, which is not a number. */
 static double value_of(struct real total)
 {
     return total.error != 0 && isfinite(total.error) ? total.rounded + total.error : total.rounded;
 }
 
-/* 0: it is left to `+`, which raises if the integer is too large for a float. */
+/* Add an integer to a sum of floats. Returns 0 if the integer is left to `+`, which raises if it is too large for a
+ * float. */
 static int add_integer(struct real *total, PyObject *integer, int version)
 {
     int is_large;

@@ -40,7 +40,7 @@ static int take_bytes(struct random_bits *self, uint8_t *bytes, size_t length)
     return 1;
 }
 
-/* At most 64 bits. */
+/* Take a number of at most 64 bits. It uses up whole bytes, and drops the surplus low bits. */
 static int take_word(struct random_bits *self, size_t bits, uint64_t *word)
 {
     uint8_t bytes[sizeof *word];

@@ -91,7 +91,7 @@ static PyObject *set_repr(PyObject *set)
 
 static PyObject *call_list(PyObject *class, PyObject *const *arguments, size_t count, PyObject *names)
 {
-    /* The highest bit of the count is a flag. */
+    /* The highest bit of the count is a flag, so `count << 1 == 2` tests for one argument. */
     if (count << 1 == 2 && !names && needs_sorting(arguments[0]))
         return sorted_members(arguments[0]);
     if (count << 1 == 2 && !names && PyAnySet_CheckExact(arguments[0]) && may_be_reversed()) {

@@ -1,9 +1,12 @@
-/* Python's recursion limit counts from the bottom of the stack, and a live replica, a replay, a test and each tool call
- * handlers from different depths. So the limit is moved while handlers run: once for an entry or a batch of queries,
- * and again wherever Python code of ours comes between that and the handler.
+/* Gives a handler the same number of nested calls wherever it runs, so that a RecursionError is deterministic.
  *
- * The public API can set the limit, but does not tell the depth. That is read from the thread's state, where the number
- * of remaining calls precedes the limit. The pair is found by changing the limit, and is never written directly.
+ * Python's recursion limit counts from the bottom of the stack, and a live replica, a replay, a test and each tool
+ * call handlers from different depths. So the limit is moved while handlers run: once for an entry or a batch of
+ * queries, and again wherever Python code of leftfold comes between that point and the handler.
+ *
+ * The public API can set the limit, but does not tell the depth. That is read from the thread's state, where the
+ * number of remaining calls precedes the limit. The offset of this pair is found by changing the limit and seeing
+ * which words change. The pair is never written directly.
  */
 #include "stack_allowance.h"
 

@@ -1,4 +1,8 @@
-/* The base of `Actor`: an instance knows its key, and finds its context in the running transaction. */
+/* The base class of `Actor`. An instance stores its own key, and finds its context in the running transaction.
+ *
+ * A `struct actors` is the transaction's record of one actor class, with the table of its instances. To *reach* an
+ * actor is to make it part of the transaction.
+ */
 #include "plain.h"
 
 static PyObject *bound_to_name, *missing_name;
@@ -63,7 +67,8 @@ static PyObject *actor_context(PyObject *self, void *unused)
     return PyObject_CallMethodObjArgs(transaction->context, bound_to_name, self, NULL);
 }
 
-/* NULL: the context has raised for a class that is not the app's. */
+/* Return the transaction's record of this actor class. If the app has no such class, have the context raise the
+ * error, and return NULL. */
 static struct actors *checked_actors(struct transaction *transaction, PyObject *class)
 {
     if (transaction && transaction->current && transaction->current->class == class)
@@ -108,7 +113,7 @@ static PyObject *actor_at(PyObject *class, PyObject *key)
     return new_actor;
 }
 
-/* Calls the class, past the check of its metaclass that no handler does so. */
+/* Call the class directly. This bypasses its metaclass, which refuses such a call in a handler. */
 static PyObject *construct(PyObject *class, PyObject *arguments, PyObject *named)
 {
     return ((ternaryfunc)PyType_GetSlot(&PyType_Type, Py_tp_call))(class, arguments, named);
@@ -157,7 +162,8 @@ static PyObject *active_context(PyObject *module, PyObject *unused)
     return transaction ? Py_NewRef(transaction->context) : NULL;
 }
 
-/* The context has the rare cases: a base class, an unusual key, and a query whose reads are recorded. */
+/* Implement `Actor.exists`. The rare cases are left to the context in Python: a base class, an unusual key, and a
+ * query whose reads are recorded. */
 static PyObject *actor_exists(PyObject *module, PyObject *const *arguments, Py_ssize_t count)
 {
     (void)module;

@@ -1,7 +1,11 @@
-/* A method of a plain actor, in both of its roles.
+/* A method of a plain actor (a subclass of `Actor`), which has two roles.
  *
- * With an actor as its first argument it is a call: the function runs under a savepoint, with that actor's context.
- * With any other arguments it builds its message. `unpacking` is the way back, from a message to a call.
+ * With an actor as its first argument, as in `account.deposit(5)`, it is a call. The function then runs with that
+ * actor's context, and under a savepoint, so that its changes are undone if it raises. With any other arguments, as
+ * in `Account.deposit(5)`, it builds the message that stands for such a call.
+ *
+ * An `unpacking` is the way back: it takes such a message, and calls the function with the message's fields. If the
+ * function returns a plain value, that is put into a *box*, a message with the one field `value`.
  */
 #include "plain.h"
 
@@ -16,7 +20,8 @@ struct method {
     int is_query, lines_noted;
 };
 
-/* A command on an actor that is gone would succeed, and its writes would be lost. One that has deleted itself may finish. */
+/* Raise, and return 0, if the actor has been removed from the state: a command on it would succeed, and its writes
+ * would be lost. An actor that has deleted itself may still finish its running command. */
 static int check_in_state(struct transaction *transaction, struct actors *actors, PyObject *instance)
 {
     if (!items_of(actors->instances)->keeps_positions && !transaction->has_rolled_back) /* no actor has been removed */
@@ -29,8 +34,9 @@ static int check_in_state(struct transaction *transaction, struct actors *actors
     return 0;
 }
 
-/* An error about an unsent message gives its line. Finding that takes too long to do for every message of a busy method.
- * The error of a migration is replicated, so there it is always done. */
+/* Build the method's message. A handler that builds a message and never sends it gets an error, which names the line
+ * that built it. Finding that line is slow, so it is done only for a method's first LINES_NOTED_MAX messages. In a
+ * migration it is always done, because the text of that error is replicated. */
 static PyObject *build_message(struct method *self, PyObject *const *arguments, size_t count, PyObject *names)
 {
     PyObject *new_message = PyObject_Vectorcall(self->message, arguments, count, names);

@@ -2,10 +2,11 @@
 #pragma once
 #include "transaction.h"
 
-/* prefetch.c: for the actors with the next of a list's keys. Returns where it stopped. */
+/* prefetch.c: load into the CPU cache the actors for the next few keys of a list, from the index `at` on. Returns
+ * the index at which it stopped. */
 Py_ssize_t prefetch_actors(const struct actors *actors, PyObject *keys, Py_ssize_t at);
 
-/* tuple_key_decoding.c: a new reference. NULL, without an exception: it takes Python. */
+/* tuple_key_decoding.c: decode a key as a new tuple. NULL without an exception means that Python has to decode it. */
 PyObject *decode_tuple_key(const struct actors *actors, PyObject *key);
 
 extern PyTypeObject *actor_base_type, *method_type, *index_type;
@@ -17,10 +18,11 @@ int add_index_functions(PyObject *module);
 int add_condition_functions(PyObject *module);
 int add_reader(PyObject *module);
 int add_reducers(PyObject *module);
-/* The actor was just created, or is about to be deleted. */
+/* Add an actor that was just created to its indexes, or remove one that is about to be deleted. */
 int index_actor(struct transaction *transaction, PyObject *instance, int adds);
 
-/* The actors of this one's type, if it is in the state of the running transaction or was; NULL without an exception. */
+/* Return the transaction's record of this instance's class, if the instance is or was an actor of the state.
+ * Otherwise return NULL without an exception. */
 struct actors *actors_of(struct transaction *transaction, PyObject *instance);
 
 /* An actor's key. For the first and the last actor that were reached it is the transaction's equal copy, which is already in the CPU cache. */

@@ -1,6 +1,8 @@
-/* Writes and reads the bodies of AskAs and QueryAs (operator_requests.py), in which a client names a caller.
+/* Writes and reads the bodies of AskAs and QueryAs (operator_requests.py), with which a client sends a command or a
+ * query in the name of a caller.
  *
- * It knows only the layout that msgspec writes, and leaves any other to msgspec.
+ * It knows only the exact msgpack layout that msgspec writes. For any other bytes it returns 0, and msgspec decodes
+ * them.
  */
 #pragma once
 #include "msgpack_reader.h"
@@ -77,7 +79,8 @@ static inline int split_name(struct for_caller *call)
     return 1;
 }
 
-/* The numbers and the key's length fit into 16 bits. Whether the caller is valid UTF-8 is not checked. */
+/* Read a body, and return whether it has the known layout. On success, the message id, the version and the key's
+ * length each fit into 16 bits. Whether the caller is valid UTF-8 is not checked. */
 static inline int read_for_caller(const uint8_t *body, size_t length, struct for_caller *call)
 {
     struct reader reader = {body, body + length};

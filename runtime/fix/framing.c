@@ -1,7 +1,7 @@
-/* frame_fix: puts the header and the checksum around the body of an outgoing message.
+/* frame_fix: puts the header and the checksum around the body of an outgoing FIX message.
  *
- * It calls no function of the system, whose calendars differ. tests/support/fix_engines/reference.py has the same
- * rules in Python.
+ * It computes dates itself, because the calendar functions of systems differ. tests/support/fix_engines/reference.py
+ * has the same rules in Python.
  */
 #include "fix_text.h"
 
@@ -71,7 +71,8 @@ static char *put_timestamp(char *to, const char *label, int64_t time_ns, int has
     return has_microseconds ? put_number(to, ".", fraction_us, 6) : put_number(to, ".", fraction_us / 1000, 3);
 }
 
-/* All that BodyLength counts. */
+/* Write all that BodyLength counts: MsgType (35), MsgSeqNum (34), PossDupFlag (43), SenderCompID (49), SendingTime
+ * (52), TargetCompID (56), OrigSendingTime (122), and the body. \001 is the delimiter. */
 static char *put_content(char *to, const struct outgoing *message)
 {
     to = put_literal(to, "35=");

@@ -46,7 +46,7 @@ struct moment {
     int year, month, day, hour, minute, second, microsecond;
 };
 
-/* A separator, and then exactly this many digits. */
+/* Take a separator, and then exactly this many digits. */
 static int take_number(struct text *text, const char *separator, int digits, int *number)
 {
     int64_t taken;
@@ -159,7 +159,7 @@ static int advance(struct cursor *cursor)
     return cursor->tag && cursor->string;
 }
 
-/* Always returns 0. */
+/* Raise the `Invalid` for this reason and tag, and return 0. */
 static int refuse(const struct cursor *cursor, enum reason reason, PyObject *tag)
 {
     PyObject *error = new_invalid(cursor->invalid, reason, tag);
@@ -169,7 +169,8 @@ static int refuse(const struct cursor *cursor, enum reason reason, PyObject *tag
     return 0;
 }
 
-/* A message or a group that is being read. It owns its references. */
+/* The layout of the message or the repeating group that is being read. It owns its references. `cls` is the class to
+ * build, `tagged` has its declared fields by tag, and each entry of a group begins with `first_tag`. */
 struct scope {
     PyObject *cls, *tagged, *tags;
     PyObject *first_tag;        /* NULL for a message */
@@ -289,7 +290,7 @@ static int check_required(const struct cursor *cursor, const struct scope *scope
     return 1;
 }
 
-/* A message, or the entry that begins at the cursor. */
+/* Build the instance for a message, or for the entry of a group that begins at the cursor. */
 static PyObject *new_instance_of(struct cursor *cursor, const struct scope *scope)
 {
     PyObject *values = PyDict_New();

@@ -38,7 +38,7 @@ static PyObject *new_string(struct text text) { return PyUnicode_DecodeLatin1(te
 
 /* Fields */
 
-/* The text up to the next delimiter. The last field has none. */
+/* Take the text up to the next delimiter, or to the end, since the last field has none. */
 static struct text take_part(struct message *message)
 {
     const char *delimiter = find(message->unread, SOH);
@@ -58,7 +58,8 @@ static int note_fault(const struct splitter *splitter, struct message *message, 
     return message->fault != NULL;
 }
 
-/* A data field goes on beyond delimiters, until it has the announced length. */
+/* If this is a data field, which may contain delimiters, extend its value to the length that the previous field has
+ * announced. */
 static int extend_data(const struct splitter *splitter, struct message *message, PyObject *tag, struct text *value)
 {
     int is_data = message->data_tag ? PyObject_RichCompareBool(tag, message->data_tag, Py_EQ) : 0;
@@ -137,7 +138,7 @@ static PyObject *new_frame(const struct splitter *splitter, const struct start *
 
 static int add_garbled(const struct splitter *splitter) { return PyList_Append(splitter->frames, Py_None) == 0; }
 
-/* `end`: the delimiter of the last field that is read. */
+/* Split one message into fields, and add its Frame to the results. `end` is the delimiter of the last field to read. */
 static int add_message(const struct splitter *splitter, const struct start *start, const char *end)
 {
     struct message message = {.unread = {start->body, end}};
@@ -187,7 +188,7 @@ static int find_start(struct text text, struct start *start)
     return 0;
 }
 
-/* The first CheckSum field, whatever its value, from the delimiter before it up to and including its own. */
+/* Find the first CheckSum field, whatever its value. `trailer` runs from the delimiter before it through its own. */
 static int find_trailer(struct text text, struct text *trailer)
 {
     for (; (text.at = find(text, SOH)); text.at++) {
@@ -214,7 +215,8 @@ static int is_intact(const struct start *start, struct text trailer)
            checksum == checksum_of(start->at, body_end);
 }
 
-/* Each of the next two takes what begins at `start`. It leaves `unread` there if more bytes are needed. */
+/* Each of the next two functions takes the message that begins at `start`, and moves `unread` past what it has used.
+ * If more bytes are needed, it leaves `unread` at the start. */
 
 static int take_oversized(const struct splitter *splitter, const struct start *start, struct text *unread)
 {
@@ -245,7 +247,7 @@ static int take_message(const struct splitter *splitter, const struct start *sta
     return add_garbled(splitter);
 }
 
-/* Afterwards `unread` is what may still become part of a message. */
+/* Take all complete messages. Afterwards, `unread` is what may still become part of a message. */
 static int take_messages(const struct splitter *splitter, struct text *unread)
 {
     struct start start;
