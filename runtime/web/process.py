@@ -1,5 +1,8 @@
 """The web server's process: it builds the parts, and tells them what the cluster sends.
 
+A *page* is a browser's WebSocket. The *gate* judges every request (access/gate.py), and the *feed*
+holds the events that pages and streams read (events/).
+
 `WebServer.run` serves until it is cancelled; routes.py has the routes. One task polls the cluster for
 changes, shortly after a reply or an event and otherwise at an interval. Its answer says which live
 queries to rerun, and whether another build of the app is active.
@@ -53,6 +56,7 @@ from .pages.websocket import SilenceWatch
 from .short_pauses import collect_in_steps
 
 SESSION = slice(8, 24)
+"""Where a frame from the cluster has its session id, which says whom the frame is for."""
 POLL_MIN_S, POLL_STALE_S, POLL_IDLE_S = 0.004, 0.01, 0.25
 """The shortest interval between polls, the longest while a live query is stale, and the longest
 while there is no live query."""
@@ -66,6 +70,7 @@ PROGRESS_MIN_S = 0.5
 """The shortest pause between two rounds of telling the readers of progress."""
 FOR_THE_FEED = SlotType.EVENT, SlotType.PROGRESS
 CHANGES = SlotType.EVENT, SlotType.REPLY
+"""The frames that show that the state may have changed, so that a poll is worthwhile."""
 NOTICES = SlotType.QUEUED, SlotType.BUILD
 
 
@@ -178,11 +183,14 @@ class WebServer:
         self.poll_soon()  # The poll's answer shows that this replica is the leader.
 
     def _pause_events(self, activation: frames.Activation) -> None:
+        """Hold back events after another build was activated, until a poll has loaded that build's
+        rules."""
         self._activation_index = activation.index
         self.feed.pause()
         self.poll_soon()
 
     def _caught_up(self) -> None:
+        """Open the gate and welcome the pages, now that the feed has all retained events."""
         if not self.gate.is_open:
             self.gate.open()
             self.pages.welcome_all()
@@ -253,6 +261,8 @@ class WebServer:
             self.pages.flush_soon(page)
 
     async def _pass_on_progress(self) -> None:
+        """Tell the readers of events how far the feed has got, a few readers at a time, until
+        cancelled."""
         while True:
             await self.feed.progressed.wait()
             self.feed.progressed.clear()
@@ -267,6 +277,8 @@ class WebServer:
     # Changes and builds
 
     async def _follow_changes(self) -> None:
+        """Poll the cluster until cancelled. Each answer says which actors have changed, which build
+        is active, and how much of the shared limits is used."""
         loop = asyncio.get_running_loop()
         while True:
             self._poll.clear()
@@ -312,6 +324,8 @@ class WebServer:
             self.live.offer_again()
 
     async def _follow_build(self, build: int) -> None:
+        """Load the build with this checksum, unless it is loaded already, and tell the pages of
+        it."""
         # If an activation has interrupted the last load, the loaded rules belong to another build.
         if build == self._build == self.reader_checks.build:
             return
@@ -322,6 +336,8 @@ class WebServer:
             self.pages.send_build(page)
 
     async def _load_build(self, is_release: bool) -> None:
+        """Import the active build's App, and replace the policy. If what clients may do or see has
+        changed, they all have to reconnect."""
         former, exposure = self.gate.policy, self.gate.exposure
         try:
             if (app := await self._builds.load()) is not exposure.app:

@@ -25,7 +25,9 @@ from .quotas import Quota, Quotas
 
 KNOWN_ACTORS_MAX = 100_000
 FIND_ACTORS_S = 1.0
+"""How long a page's commands wait for the leader to say whether their targets exist."""
 END_OF_ENTRY = 2**32 - 1
+"""An ordinal that comes after all commands of an entry."""
 
 Address = tuple[int, bytes]
 """An actor's type id and key."""
@@ -66,6 +68,8 @@ class ActorQuota:
             self._known.popitem(last=False)
 
     def _forget(self, deleted: Iterable[int] | None) -> None:
+        """Forget the actors with these hashes, which were deleted. None means that any actor may
+        have been."""
         if deleted is None:
             self._known.clear()
             return
@@ -185,6 +189,8 @@ class ActorQuota:
 
 
 def _overdraw(quota: Quota, message_id: int, count: int) -> None:
+    """Charge a caller for actors that a command has already created, even beyond the quota, and
+    remember that this command creates actors."""
     quota.actors.borrow(count, _now_s())
     quota.creating_commands.add(message_id)
 

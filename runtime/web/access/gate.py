@@ -3,6 +3,10 @@
 The *policy* is the rules of access under the app's active build (policy.py). `admit` does all of a
 request's waiting first, and starts over if the policy has changed meanwhile. A request is then
 judged and sent within one step of the event loop: at once, or when it leaves a page's queue.
+A *page* is a browser's WebSocket, and a *stream* is a connection for server-sent events. A *guest*
+is not logged in. The *reserve* is the last part of each shared limit, which guests may not use
+(user_reserve.py).
+
 Guarantee: no verdict is older than the request's last wait here. Only the login is checked earlier:
 once for an HTTP call, and at intervals for a page or a stream, which is closed when its login ends.
 

@@ -2,7 +2,8 @@
 
 Guarantees: a login is recalled only within the stated time after its check began, and before its
 expiry. Refusals, failures and the empty token are never remembered. Tokens are kept as hashes, and
-guests have a table of their own, so that they evict no user. Shared tokens are left to logins.py.
+guests have a table of their own, so that they evict no user. The tokens of `--token-file` are
+checked by logins.py each time.
 
 A web server keeps one caller function for as long as it runs, so no entry outlives its function.
 """

@@ -88,6 +88,7 @@ class Logins:
     _function: Callable[..., Any] | None = field(init=False)
     _memory: LoginMemory | None = field(default=None, init=False)
     _request_parameter: inspect.Parameter | None = field(default=None, init=False)
+    """The parameter through which the caller function takes the `LoginRequest`, if it has one."""
     _threads: ThreadPoolExecutor = field(
         factory=lambda: ThreadPoolExecutor(THREADS_MAX, "caller"), init=False
     )
@@ -155,6 +156,8 @@ class Logins:
     async def _ask(
         self, function: Callable[..., Any], token: str, request: LoginRequest
     ) -> Principal | None:
+        """Ask the caller function who has this token, within the time limit. Raises LoginFailed if
+        it fails."""
         call, parameter = partial(function, token), self._request_parameter
         if parameter is not None and parameter.kind is parameter.POSITIONAL_ONLY:
             call = partial(call, request)
@@ -243,6 +246,8 @@ def _describe(error: BaseException) -> str:
 
 
 def _principal_of(result: object) -> Principal | None:
+    """Turn what a caller function has returned into a principal, or into None for a refusal. Raises
+    InvalidResult."""
     name, expires = cast("tuple[Any, Any]", result) if isinstance(result, tuple) else (result, None)
     if name is None or name is False or name == "":
         return None
@@ -272,6 +277,7 @@ class LoginWatch:
     end: Callable[[str], None]
     """Ends the connection. It is called with the reason."""
     expiring: Callable[[], None] = lambda: None
+    """Called shortly before the login expires, so that a page can be asked for a new token."""
     _timers: list[asyncio.TimerHandle] = field(factory=list[asyncio.TimerHandle], init=False)
     _renewal: tuple[float, float] = field(default=(0.0, 0.0), init=False)
     """An expiry, and how long before it a new token is asked for."""

@@ -73,5 +73,6 @@ def proxy_advice(origin: str | None, host: str | None) -> str:
 
 @lru_cache(maxsize=64)  # Parsing an address is slow, and nearly every request has the same.
 def _is_fixed(authority: str) -> bool:
+    """Return whether a host is one that DNS cannot redirect: localhost, or a numeric address."""
     host = host_of(authority)
     return host == "localhost" or is_numeric(host)

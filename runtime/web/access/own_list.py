@@ -5,6 +5,9 @@ Such a list is in the web server's own code, so a release of the cluster's app d
 release that loosens a guard may also have taken the message off the list, and the web server cannot
 tell.
 
+In this file, `own` has the rules of the web server's App, and `active` those of the cluster's
+active build.
+
 Guarantee: a message that only the list exposes is never opened to all users, to guests, or to
 subscriptions without a key, unless the web server's own code does so too.
 """
@@ -73,11 +76,14 @@ def stamps_for_own_list(exposure: Exposure, own: AccessRules) -> dict[int, int]:
 
 
 def _has_lost_guard(own: Admits, active: Admits) -> bool:
+    """Return whether the active build declares no guard where the web server's App has one, or no
+    longer names particular callers where that App does."""
     if active is Admits.UNDECLARED:
         return own is not Admits.UNDECLARED
     return own.names_callers and not active.names_callers
 
 
 def _stricter(own: Admits, active: Admits) -> Admits:
+    """Return the active build's rule, but limited to users if only that build admits guests."""
     is_opened = active is Admits.ANYONE and own is not Admits.ANYONE
     return Admits.USERS if is_opened else active

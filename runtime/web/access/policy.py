@@ -2,10 +2,10 @@
 The gate (gate.py) asks here.
 
 Guarantees: the rules come from the cluster's active build, even if this web server cannot import
-that build. Equal policies give equal verdicts, so whatever was admitted under one policy must be
-given up exactly when it is replaced by an unequal one. A verdict that depends on the state is left
-to a replica. A build that was made with leftfold 0.10.0 or earlier may expose a message without a
-guard. No page may use such a message.
+that build. Equal policies give equal verdicts. So the pages and streams that one policy has
+admitted must be closed if, and only if, an unequal policy replaces it. A verdict that depends on
+the state is left to a replica. A build that was made with leftfold 0.10.0 or earlier may expose a
+message without a guard. No page may use such a message.
 """
 
 from enum import Enum, auto
@@ -140,7 +140,8 @@ class Policy:
         return self._verdict(principal, rule)
 
     def own_guard_of(self, actor_type: int, id: int) -> int:
-        """How a replica is told which guard to ask: an event's id if it has its own, or else 0."""
+        """Return the number that tells a replica which guard to ask: the event's id if the event
+        has a guard of its own, or else 0 for the guard of its class."""
         return id if (actor_type, id) in self.event_guards else 0
 
     def _readers_of(self, actor_type: int, id: int) -> Admits:

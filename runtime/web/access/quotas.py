@@ -1,4 +1,8 @@
-"""What each caller has used of one web server's limits. No I/O."""
+"""What each caller has used of one web server's limits. No I/O.
+
+Each rate is a token bucket. The *target* of a command is the actor that it addresses, which is
+charged to the caller if it is new (actor_quota.py).
+"""
 
 from collections import Counter, OrderedDict
 from math import inf

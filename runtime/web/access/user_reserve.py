@@ -1,8 +1,9 @@
 """Keeps the last part of each shared limit for users and back ends, by refusing guests first.
 
-Guests can take any number of identities, so no quota per caller bounds them all. Nor does the state
-record which caller a timer or a byte of memory belongs to. So only the total usage counts, which
-the leader reports each time that the web server polls it.
+A *guest* is a visitor who is not logged in. Guests can take any number of identities, so no quota
+per caller bounds them all. Nor does the state record which caller a timer or a byte of memory
+belongs to. So only the total usage counts, which the leader reports each time that the web server
+polls it.
 
 Guarantees: a refused command never reaches the log, so no replicated verdict depends on this. A
 command that has run still gets its reply. Commands that are sent before the next report still run,

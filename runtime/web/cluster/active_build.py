@@ -71,6 +71,8 @@ class ActiveBuild:
         return bool(self.other_app if self._knows_app else self._has_listed_more)
 
     async def _import(self) -> App:
+        """Import the App of the active build. The web server's own App stands in if the log has no
+        sources, or names another App."""
         record = await self._read()
         self.other_app = ""
         self._knows_app = record is not None and bool(record.sources)
@@ -87,6 +89,7 @@ class ActiveBuild:
             self._loader.load(self._loader.offered)
 
     async def _read(self) -> BuildRecord | None:
+        """Fetch the active build's record from the cluster, in parts."""
         record, build = b"", None
         while True:
             _, answer = await self.calls.system_query(ReadBuild(len(record)))

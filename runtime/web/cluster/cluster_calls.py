@@ -281,6 +281,8 @@ class ClusterCalls:
                 self._recall(name, call)
 
     def _recall(self, name: tuple[bytes, int], call: Call) -> None:
+        """Ask the leader to drop an HTTP client's request, in case it still waits in the leader's
+        queue."""
         if self.may_recall and call.recallable is not None:
             session, _ = name
             self.send(frames.recall(call.recallable, session, call.number, call.number))
@@ -325,7 +327,7 @@ class ClusterCalls:
         response = cls(id, session, number, index, ordinal, status, frame[REPLY.size :], version)
         if call.no_room is not None and response.status == Status.UNKNOWN_MESSAGE:
             call.answer.set_exception(call.no_room)
-        elif number or response.status:
+        elif number or response.status:  # A successful opening of the session is not the answer.
             call.answer.set_result(response)
 
     def _unanswered(self, session: bytes, number: int) -> Call | None:
@@ -335,6 +337,8 @@ class ClusterCalls:
         return call
 
     def _take_refused(self, call: Call, refusal: frames.Refused) -> None:
+        """End a call that the cluster has refused, if it is known not to have run and may fail.
+        Otherwise send it again later."""
         if refusal.reason == OVERLOADED and not call.was_resent:
             call.answer.set_exception(TurnedAway())
             return

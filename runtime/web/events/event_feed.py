@@ -38,8 +38,12 @@ class EventFeed:
     streams: dict[int, EventStream] = field(factory=dict[int, EventStream], init=False)
     is_paused: bool = field(default=True, init=False)
     _retained: EventStream | None = field(default=None, init=False)
+    """The stream whose past events are arriving, in answer to its subscription."""
     _retained_left: int = field(default=0, init=False)
+    """How many events of that answer have yet to arrive."""
     _is_partial: bool = field(default=False, init=False)
+    """Whether the cluster has more past events than that answer holds, so that the stream has to
+    subscribe again."""
     _last_number: int = field(default=0, init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -139,6 +143,7 @@ class EventFeed:
             self._end_retained()
 
     def _keep(self, stream: EventStream, event: frames.EventFrame) -> None:
+        """Add an event to its stream, in the form in which pages get it."""
         frame = b""
         try:
             if event.message_id in stream.listed:
@@ -156,6 +161,8 @@ class EventFeed:
         stream.take(event, frame)
 
     def _end_retained(self) -> None:
+        """Handle the end of the answer to a subscription: ask for more, or count the stream as
+        live."""
         stream, self._retained = self._retained, None
         if stream is None:
             return

@@ -16,6 +16,8 @@ If the check gives no verdict, a reader whom the event names is told of a gap. O
 told nothing, since they might be outsiders.
 
 An event is identified by its position in the log, and here by its serial number, which has no gaps.
+Its *origin* is the key of its actor, together with the caller who caused it, if the event stores
+one. A *topic* is what a reader subscribes to.
 """
 
 from bisect import bisect_right
@@ -173,6 +175,7 @@ class EventStream:
     number: int = 0
     """The number of the subscription in the cluster."""
     live: bool = False
+    """Whether all past events have arrived, so that the next ones are new."""
     wake: dict[Topic, dict[Any, Callable[[], Any]]] = field(factory=dict[Topic, dict[Any, Any]])
     """The readers of each topic, and the functions that wake them."""
     announced: int = field(default=0, init=False)
@@ -184,7 +187,9 @@ class EventStream:
     audience without its sender."""
     _bytes: int = field(default=0, init=False)
     _touched: set[Topic] = field(factory=set[Topic], init=False)
+    """The topics whose readers `wake_readers` has yet to wake."""
     _unannounced: int = field(default=0, init=False)
+    """The number of events that have arrived since all readers were last woken."""
     _unannounced_bytes: int = field(default=0, init=False)
     """The size of the events that have arrived since all readers were last woken."""
     _scans: dict[tuple[Topic, int, int], Scan] = field(factory=dict, init=False)
@@ -264,7 +269,9 @@ class EventStream:
         self.announced = end
 
     def _trim(self) -> None:
+        """Remove the oldest events, until the rest are within both limits."""
         removed = max(0, len(self._events) - self.kept_max)
+        # An event's size is that of its frame and its audience, which are its last two items.
         size = self._bytes - sum(len(event[3]) + len(event[4]) for event in self._events[:removed])
         while size > self.kept_bytes_max:
             size -= len(self._events[removed][3]) + len(self._events[removed][4])
@@ -364,6 +371,7 @@ class Cursor:
     """Whether that result lacks an event because the check gave no verdict. It is reset once the
     gap is reported."""
     _reported: Position = field(default=BEFORE_ALL, init=False)
+    """The last position that `new_position` has returned."""
     _wake: Callable[[], Any] | None = field(default=None, init=False)
     _is_idle: bool = field(default=False, init=False)
     """Whether the cursor has read to the end, and has not been woken since. Then the events that
@@ -428,6 +436,8 @@ class Cursor:
         return events, count
 
     def _scan(self, bytes_max: int) -> tuple[bytes, int, int]:
+        """Return the next frames, their count, and the serial number after them. If they need a
+        check, ask for it and return nothing for now."""
         stream, serial = self.stream, self.serial
         scan = stream.scan(self.topic, serial, bytes_max)
         is_history = serial < self._history_end or serial < self._catch_up.end

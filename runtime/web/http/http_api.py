@@ -6,7 +6,7 @@
     GET  /query/App/leaderboard        a function, which has no key
 
 This file turns a request away before it costs anything, and makes the response. http_call.py has
-what comes in between, and server_sent_events.py the streams.
+the steps in between, and server_sent_events.py the streams.
 """
 
 import asyncio
@@ -80,6 +80,7 @@ class HttpApi:
         self._parts, self._link, self._replies, self._writable = parts, link, replies, writable
         self._gate, self._overload = parts.gate, parts.overload
         self._document: tuple[object, bytes] = None, b""
+        """The cached OpenAPI document, after the exposure that it describes."""
 
     @cached_property
     def _time_limit(self) -> TimeLimit:
@@ -118,6 +119,7 @@ class HttpApi:
             client = await log_in(self._gate, request)
         finally:
             if room.is_limited:
+                # `Overload.let_in` may have counted this request as on its way to the waiting room.
                 room.arrive(self.sender(request))
         call = HttpCall(self._parts, client, request, verb, names)
         if room.is_limited and overload.turns_away(call.user):
@@ -160,6 +162,8 @@ class HttpApi:
             raise no_cluster(self._link.disconnect_reason) from None
 
     async def _respond(self, index: int, outcome: Outcome) -> Response:
+        """Turn the cluster's outcome into the response, or raise it as a Problem. `index` is the
+        log index of the outcome, whose build may have to be loaded to decode the reply."""
         gate, replies, status = self._gate, self._replies, outcome.status
         if status == KEY_REUSED:
             detail = "This Idempotency-Key was used for another request: choose a new one."

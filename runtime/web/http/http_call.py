@@ -1,4 +1,8 @@
-"""One HTTP command or query, from its turn through the gate (gate.py) to the cluster's answer.
+"""One HTTP command or query: it waits for its turn, passes the gate (access/gate.py), and gets the
+cluster's answer.
+
+Under overload, only some requests may be at the cluster at a time. A *turn* is the right to be one
+of them (load/overload.py).
 
 A command with an `Idempotency-Key` runs once: the cluster keeps the key, a fingerprint of the request
 and the reply (actors/machine_state/receipts.py), so any web server may get the second attempt.
@@ -123,6 +127,8 @@ class HttpCall(GateRequest[Awaitable[Answered]]):
         self._text: bytes | None = None
         self._decoded: Decoded | None = None
         self._is_probe = False
+        """Whether the idempotency key is new, although its caller had no keys left
+        (idempotency_keys.py)."""
 
     async def run(self) -> Answered:
         """Wait for a turn, and run the call. Raises Problem, Rejected, and the exceptions of
@@ -198,7 +204,7 @@ class HttpCall(GateRequest[Awaitable[Answered]]):
         if (
             route is None
             or route.message_id not in listed
-            or len(names) != 3 - route.actor.is_keyless
+            or len(names) != 3 - route.actor.is_keyless  # ACTOR/KEY/NAME, or App/NAME
         ):
             what = "command" if self._is_command else "query"
             detail = f"{actor} has no {what} {message}: see /openapi.json."
@@ -274,6 +280,8 @@ class HttpCall(GateRequest[Awaitable[Answered]]):
         return Decoded(route, key, body, fingerprint)
 
     def _encoded(self, route: Route, message: object, given: Container[str]) -> bytes:
+        """Encode a request's message for the cluster, and check its numbers and its size. `given`
+        has the names of the fields that the client has sent."""
         try:
             body = with_omissions_marked(message, encode_body(message), given)
         except RecursionError:
@@ -322,6 +330,8 @@ class HttpCall(GateRequest[Awaitable[Answered]]):
         return self._answered(response)
 
     async def _ask_once(self, once: RunOnce) -> Answered:
+        """Send a command that has an idempotency key, and return its reply, which may be a stored
+        one."""
         parts, command, caller = self._parts, once.command, self.client.principal.caller.encode()
         reply = await parts.keys.run_once(once, caller, self.user, is_probe=self._is_probe)
         if reply is None:
@@ -342,6 +352,8 @@ class HttpCall(GateRequest[Awaitable[Answered]]):
     # Idempotency keys
 
     def _stored_key(self) -> bytes:
+        """Return the idempotency key as the cluster stores it: hashed with the principal's key
+        space, so that users cannot reach each other's keys."""
         key = self.idempotency_key.encode(errors="surrogateescape")
         return digest(key + b"\0" + self.client.principal.key_space)
 

@@ -80,6 +80,7 @@ class HttpServer:
     connections: set[HttpConnection] = field(factory=set, init=False)
     sockets: OpenSockets = field(factory=OpenSockets, init=False)
     bodies_bytes: int = field(default=0, init=False)
+    """How much of BODIES_BYTES_MAX the large bodies of all connections use."""
     uploads: dict[HttpConnection, float] = field(factory=dict, init=False)
     """The connections on which a large body is arriving, and since when. The oldest comes first."""
     is_stopping: bool = field(default=False, init=False)
@@ -137,9 +138,13 @@ class HttpConnection(asyncio.Protocol):
         """An event that exists while the client has too much unread output."""
         self._is_reading = True
         self._is_lingering = False
+        """Whether a malformed or oversized request was refused, and all further input is
+        discarded."""
         self._is_chunked = False
         self._reserved_bytes = 0
+        """This connection's part of BODIES_BYTES_MAX."""
         self._is_abandoned = False
+        """Whether a stopping server has given up waiting for the current request."""
         self._owes_response = False
         self._idle_since_s = server.loop.time()
         # What the last check has seen, unless there has been a response since.
@@ -333,6 +338,8 @@ class HttpConnection(asyncio.Protocol):
             self.transport.close()
 
     def _linger(self) -> None:
+        """End the output, and discard the client's input for LINGER_S before the connection is
+        dropped."""
         self._is_lingering = True
         self._reader.unread = b""
         self._timer.cancel()

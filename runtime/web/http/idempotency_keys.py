@@ -2,11 +2,12 @@
 
 The cluster keeps the keys and enforces the quota. Once it has refused a caller, that caller's keys are
 first looked up, many in one query. A key that the cluster knows is passed on, so a retry gets its
-stored reply, whichever web server ran the command. Of the unknown keys, one per second is passed on,
-to learn whether the caller has room again; the others are refused here.
+stored reply, whichever web server ran the command. Of the unknown keys, one per second is passed on
+as a *probe*, to learn whether the caller has room again; the others are refused here.
 
-A cluster without room refuses a retry like any other command, although the first attempt may have
-run. So after such a refusal the key is looked up too, and its stored reply is fetched.
+A cluster whose memory or disk is full refuses a retry like any other command, although the first
+attempt may have run. So after such a refusal the key is looked up too, and its stored reply is
+fetched.
 """
 
 import asyncio

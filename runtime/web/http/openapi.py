@@ -89,12 +89,15 @@ def openapi(exposure: Exposure, config: WebConfig) -> dict[str, Any]:
     requests = [route.message for route in exposure.routes.values()]
     replies = {cls for route in exposure.routes.values() for cls in route.replies}
     responses = (classes.keys() - requests) | replies | emitted.keys()
+    # Each class is described twice: `sent` and `strict` are the schemas and components for
+    # requests, and `schemas` and `lenient` those for responses (openapi_requests.py).
     with plain_defaults(list(classes)):
         sent, strict = _schema_components(list(classes), is_request=True)
         schemas, lenient = _schema_components(list(classes), is_request=False)
     components = merge_components(
         [sent[cls] for cls in requests], strict, [schemas[cls] for cls in responses], lenient
     )
+    # A boxed class only wraps a plain value, and clients see that value.
     for cls in filter(is_boxed, classes):
         schemas[cls] = components.pop(name_of(schemas[cls]))["properties"]["value"]
     problem = "leftfold.Problem" if "Problem" in components else "Problem"

@@ -41,6 +41,7 @@ KEYWORDS: list[tuple[type, str, dict[str, str]]] = [
 ]
 """The name in JSON Schema of each kind of type, and the keyword for each constraint."""
 STRICTER = {"gt": max, "ge": max, "min_length": max, "lt": min, "le": min, "max_length": min}
+"""For each kind of bound, the function that picks the stricter of two."""
 
 
 @contextmanager

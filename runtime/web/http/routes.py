@@ -234,6 +234,7 @@ class Routes:
         return self._api.call(request, verb, names)
 
     async def _stream_events(self, request: Request, names: list[str]) -> Response | None:
+        """Serve a request for server-sent events, or return its refusal."""
         try:
             permitted = await self._admit_stream(request, names)
             if permitted is None:
@@ -274,6 +275,7 @@ class Routes:
         self._newcomers.pop(newcomer, None)
 
     async def _connect(self, request: Request) -> Response | None:
+        """Accept a page's WebSocket, and serve it until it closes."""
         if "Upgrade" not in request.headers:
             text, headers = b"This path accepts only WebSockets.", {"Upgrade": "websocket"}
             return Response(HTTPStatus.UPGRADE_REQUIRED, text, TEXT, headers)
@@ -304,6 +306,7 @@ class Routes:
         return Response(HTTPStatus.SERVICE_UNAVAILABLE, text.encode(), TEXT)
 
     async def _page(self, request: Request, path: str) -> Page:
+        """Read the file for a path: one of leftfold's scripts, or one of the app's files."""
         files = self._scripts if path in SCRIPTS else self._files
         if files is None:
             return not_found("There are no pages here: start the web server with --static DIR.")

@@ -1,4 +1,5 @@
-"""Streams events to HTTP clients.
+"""Streams events to HTTP clients. A *gap* is a part of the stream whose events are no longer
+retained.
 
 Guarantees: a client gets each event once and in order, or is told of the gap. A stream ends with its
 login, and with the policy that admitted it. An EventSource keeps reconnecting unless it is refused for
@@ -87,7 +88,8 @@ class StreamRequest(GateRequest[Permitted]):
         self._has_waited = True  # Only a wait leads to another pass.
 
     def send(self) -> Permitted:
-        """Raises Problem."""
+        """Find the events that the path names, and have the gate judge the subscription. Raises
+        Problem."""
         exposure, names = self._gate.exposure, self._names
         actor, event = exposure.current_names(unquote(names[0]), unquote(names[-1]))
         if len(names) not in (2, 3) or (actor, event) not in exposure.events:
@@ -153,6 +155,8 @@ class ServerSentEvents:
         return None
 
     def _cursor(self, request: Request, permitted: Permitted) -> tuple[Cursor, Position, bool]:
+        """Return the cursor from which a stream reads, the position after which it begins, and
+        whether the client has missed events before that."""
         client, actor_type, id, key = permitted
         stream = self.feed.streams[actor_type]
         after, has_gap = _resumption(_last_id(request), self.link.cluster)
@@ -197,6 +201,8 @@ class ServerSentEvents:
             cursor.close()
 
     def _id(self, position: Position) -> bytes:
+        """Return the `id:` line for a position. It names the cluster too, since a position means
+        nothing in another one."""
         return b"id: %s:%d.%d.%d\n" % (self.link.cluster[:8].encode(), *position)
 
     def _texts(self, run: bytes) -> bytes:

@@ -23,6 +23,7 @@ DEPTH_MAX = 256
 CACHE_BYTES_MAX = 96 << 20
 COMPRESSED_BYTES_MIN = 512
 SETTLED_NS = 1_000_000_000
+"""A file is cached only once it has been unchanged for this long."""
 TYPES = {
     ".js": "text/javascript; charset=utf-8",
     ".mjs": "text/javascript; charset=utf-8",

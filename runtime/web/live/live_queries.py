@@ -4,6 +4,9 @@ Guarantees: the answers that a page holds after each delivery are all valid at o
 never goes back. A page gets only the answers that differ from its last ones. live_results.py knows
 which results are outdated, so an idle query costs nothing.
 
+A *watch* is one page's interest in a query. A *run* is one request to the cluster, which may answer
+many watches. It is *tracked* if the cluster also reports what the query has read.
+
 A page advances in *rounds*. Its outdated queries go to the cluster in one write, so the cluster
 nearly always answers them at one index. They are delivered once the page's other queries are known
 to be valid there too. If one of the others has changed meanwhile, the next round repeats the whole
@@ -252,7 +255,10 @@ class LiveQueries:
     _costs: LiveCosts = field(factory=LiveCosts, init=False)
     _rate: Bucket = field(factory=lambda: Bucket(RUNS_PER_S_MAX / 10, RUNS_PER_S_MAX), init=False)
     _is_tracking: bool = field(default=True, init=False)
+    """Whether the cluster tracks runs. If it refuses to, plain queries are sent, and repeated by
+    the clock."""
     _kept_bytes: int = field(default=0, init=False)
+    """The size of all results that watches have, for KEPT_BYTES_MAX."""
     _last_number: int = field(default=0, init=False)
     _ticked_s: float = field(default=0.0, init=False)
     _disagreeing: dict[Result, None] = field(factory=dict[Result, None], init=False)
@@ -389,6 +395,8 @@ class LiveQueries:
             self._held[page] = None
 
     def _try_delivery(self, page: Page) -> None:
+        """Send a page its changed answers, provided that all of its results are valid at one
+        index."""
         index = self._common_index(page)
         if index is None:
             return
@@ -456,6 +464,8 @@ class LiveQueries:
         self._rerun(outdated)
 
     def _rerun(self, outdated: list[Result], other_pages: Iterable[Page] = ()) -> None:
+        """Put the watches of these outdated results into their pages' next rounds, and advance
+        those pages and `other_pages`."""
         pages = dict.fromkeys(other_pages)
         for result in outdated:
             for watch in self._users[result]:
@@ -569,6 +579,8 @@ class LiveQueries:
             self._advance(watch.page)
 
     def _take_answer(self, run: Run, answer: frames.Answer, now_s: float) -> None:
+        """Make a result from a run's answer, give it to the run's watches, and decide when each may
+        run again."""
         tracked = system_reply(TrackQuery, answer) if run.is_tracked else None
         whole = Outcome(answer.status, answer.message_id, answer.version, answer.body)
         shared = self.convert(whole if tracked is None else tracked.outcome)
@@ -601,6 +613,8 @@ class LiveQueries:
             self._rechecks.allow(result, id, run.frame, answer.body, due_s)
 
     def _has_room(self, run: Run, size_bytes: int) -> bool:
+        """Return whether an answer of this size can be kept, once the results that it replaces are
+        freed."""
         if size_bytes < BYTES_PER_REQUEST:
             return True
         replaced = {watch.result for watches in run.watches.values() for watch in watches}

@@ -1,5 +1,8 @@
 """Knows for which log indexes each result of a live query is valid. No I/O.
 
+A result is *outdated* once something that it has read has changed. One whose answer rarely changes
+is only *suspected* instead, until a recheck decides (rechecks.py).
+
 The cluster reports what each run has read, and what has changed since an index
 (actors/system_messages/web_requests.py). If it reports neither, every result depends on everything.
 
@@ -138,6 +141,7 @@ class Results:
     _current: set[Result] = field(factory=set[Result], init=False)
     _expiring: dict[Result, float] = field(factory=dict[Result, float], init=False)
     _readers: dict[Dependency | Prefix, set[Result]] = field(factory=dict, init=False)
+    """The current results, under each of their `Reads.lookup_keys`."""
     _reports: deque[Report] = field(factory=lambda: deque(maxlen=REPORTS_KEPT), init=False)
     """The last reports, without a gap."""
 
@@ -159,6 +163,8 @@ class Results:
             self._readers.setdefault(key, set()).add(result)
 
     def _is_overtaken(self, result: Result) -> bool:
+        """Return whether a report that arrived before this result may have changed what the result
+        has read."""
         if result.index >= self.index:
             return False
         for report in reversed(self._reports):

@@ -16,6 +16,7 @@ STEP = Struct("<III")
 ANCHOR_BYTES = 32
 """This many equal bytes are taken as the start of a common range."""
 NEAR_BYTES = 2_048
+"""A search first looks this far beyond the end of the last match."""
 SEARCHES_MAX = 2_000
 SCANS_MAX = 16
 """How many times the old answer's length all searches that are not near may cover together."""
@@ -27,9 +28,8 @@ def patch_between(old: bytes, new: bytes) -> bytes | None:
     search = _Search(old, SCANS_MAX * len(old))
     tail = _common_length(old, len(old), new, len(new), -min(len(old), len(new)))
     end = len(new) - tail
-    done = at = expected = (
-        0  # `new[done:at]` is to be added, and `old[expected:]` probably follows.
-    )
+    # `new[done:at]` is to be added, and `old[expected:]` probably follows.
+    done = at = expected = 0
     for _ in range(SEARCHES_MAX):
         if at + ANCHOR_BYTES > end:
             break
@@ -37,6 +37,7 @@ def patch_between(old: bytes, new: bytes) -> bytes | None:
         if start < 0:
             at += max(ANCHOR_BYTES // 2, (at - done) // 2)
             continue
+        # The old answer has this anchor too. Extend the match in both directions.
         before = _common_length(old, start, new, at, -min(start, at - done))
         length = before + _common_length(old, start, new, at, min(len(old) - start, end - at))
         at, start = at - before, start - before
@@ -64,6 +65,7 @@ class _Search:
 
 def _common_length(old: bytes, old_at: int, new: bytes, new_at: int, limit: int) -> int:
     """How many bytes are equal from these positions on, or before them if `limit` is negative."""
+    # Compare blocks that double in size until one differs, and then blocks that halve.
     view, length, step, is_growing = memoryview(new), 0, ANCHOR_BYTES, True
     while step := min(step, abs(limit) - length):
         offset = length if limit > 0 else -length - step

@@ -29,7 +29,8 @@ DENSE_VALUES = 2_000
 VALUES_MAX = MESSAGE_BYTES_MAX
 """The most values that a message can hold, since each takes at least one byte."""
 SWITCH_S = 0.0002
-"""The event loop waits this long for the interpreter after each system call. The default is 5 ms."""
+"""Python's thread switch interval while a body is read. The event loop waits this long for the GIL
+after each system call, and the default is 5 ms."""
 
 
 def is_dense(body: bytes) -> bool:
@@ -88,6 +89,7 @@ class DenseBodies:
     http_count: int = field(default=0, init=False)
     _http_bytes: int = field(default=0, init=False)
     _room: WaitingRoom = field(factory=lambda: WaitingRoom(is_limited=True, ceiling=1), init=False)
+    """A fair queue that lets one body be read at a time."""
 
     @contextmanager
     def http_place(self, size_bytes: int, has_room: Callable[[int, int], bool]) -> Generator[None]:

@@ -1,5 +1,9 @@
 """What the web server does while the leader reports a queue (runtime/consensus/admission/admission.py).
 
+The leader sends a *notice* when requests wait in its queue. The web server then keeps only a
+limited number of requests *in flight*, and the others wait their turn in a *waiting room*
+(waiting_room.py). To *recall* a request is to withdraw it from the leader's queue.
+
 Pages and HTTP clients have a waiting room each, so that neither can starve the other. A page waits for as
 long as it takes, and is told that it is behind. An HTTP request that would wait long is turned away,
 but only if the overload is *sustained*: the leader keeps working, and requests still arrive at least as fast
@@ -9,9 +13,9 @@ A wait for timers is such a pause, but it may outlast an HTTP request's time. HT
 wait at the leader, and are recalled just before their time is up, so that they are known not to
 have run.
 
-Turning many requests away can saturate the web server itself. Its event loop then lags, so it keeps
-more requests in flight, or the leader would run out of work, and lets fewer wait, or they would be
-served too late.
+Turning many requests away can *saturate* the web server itself, so that its event loop lags. It
+then keeps more requests in flight, since the leader would otherwise run out of work. It also lets
+fewer requests wait, since they would be served too late.
 
 With cheap handlers, the web server reaches its capacity before the leader does. The excess then piles up as
 connections that it has not accepted, and it is *swamped*. That is a sustained overload too.
@@ -40,6 +44,7 @@ QUEUED_S = 0.1
 WAIT_S_MAX = 0.5
 """After this wait, an HTTP request may be turned away, and a page is behind."""
 RECALL_AFTER_S = 0.8
+"""In a sustained overload with too many requests in flight, those of this age are recalled."""
 RECALL_S = 2.0
 """The time that is left for a recall, when a request has waited for timers in vain."""
 CALM_S = 1.0
@@ -64,8 +69,9 @@ CEILING_STEP = 4
 """How many more requests the web server lets into flight in each tick in which it is not
 saturated."""
 EARLIER_S, EARLIER_ANSWERS_MAX = 10, 20_000
-"""The best second of so many before an overload is the first estimate of capacity. The rate under
-a limit cannot: a low ceiling would cause a low rate, which would keep the ceiling low."""
+"""The first estimate of capacity is the best of the last EARLIER_S seconds before an overload. The
+rate during the overload would not do: a low ceiling would cause a low rate, which would keep the
+ceiling low."""
 LOST_AFTER_S = 2.0
 """A page's requests stop counting as in flight once none has been answered for this long."""
 
@@ -122,6 +128,7 @@ class Overload:
     pages: WaitingRoom = field(factory=WaitingRoom, init=False)
     http: WaitingRoom = field(factory=WaitingRoom, init=False)
     _noticed_s: float = field(default=-inf, init=False)
+    """When the leader's last notice arrived."""
     _timers_noticed_s: float = field(default=-inf, init=False)
     """When a notice last said that requests wait for timers."""
     _waited_s: float = field(default=-inf, init=False)
@@ -129,6 +136,7 @@ class Overload:
     _ticked_s: float = field(default=0.0, init=False)
     _period: Period = field(factory=Period, init=False)
     _overloaded_periods: int = field(default=0, init=False)
+    """How many periods in a row have been overloaded."""
     _capacity_per_s: float = field(default=0.0, init=False)
     """The highest rate of answers to HTTP requests in a period of this overload, or just before it."""
     _earlier_answers_s: deque[float] = field(
@@ -137,6 +145,7 @@ class Overload:
     """When the latest HTTP requests were answered."""
     _lags_s: deque[float] = field(factory=lambda: deque(maxlen=LAG_TICKS), init=False)
     _lag_s: float = field(default=0.0, init=False)
+    """By how much the event loop has lately run its timers late."""
     _late_s: dict[BrowserConnection, float] = field(factory=dict, init=False)
     """The pages that are behind, with the time of the last sign of that."""
     _outdated: dict[BrowserConnection, tuple[int, float]] = field(factory=dict, init=False)
@@ -156,6 +165,8 @@ class Overload:
         self._period.was_paused |= notice.is_paused
         if notice.is_for_timers:
             self._timers_noticed_s, self._overloaded_periods = now_s, 0
+        # Allow as many requests in flight as were answered during one request's round trip: its
+        # service, a short wait at the leader, and the delays in this event loop.
         for room in (self.pages, self.http):
             room.limit(now_s - notice.service_ms / 1e3 - QUEUED_S - LAGS_PER_TRIP * self._lag_s)
         if notice.waited_ms >= 1e3 * WAIT_S_MAX and (page := self.browsers.get(notice.session)):
@@ -172,6 +183,8 @@ class Overload:
             self._waited_s, self._overloaded_periods = now_s, SUSTAINED_PERIODS
 
     def _begin(self, now_s: float) -> None:
+        """Begin an overload, unless one is in progress: limit the HTTP requests in flight, and
+        start ticking."""
         if not self.http.is_limited:
             by_age_s = Counter(int(now_s - each) for each in self._earlier_answers_s)
             self._capacity_per_s = max(by_age_s[age_s] for age_s in range(EARLIER_S))
@@ -191,8 +204,8 @@ class Overload:
             page.requests.leave()
 
     def let_in(self, sender: Hashable) -> bool:
-        """Decide whether an HTTP request is worth a login check. Where users
-        have names, it counts as the first request of a new one."""
+        """Decide whether an HTTP request is worth a login check. Its user is not known yet, so
+        where users have names, it counts as a new user's first request."""
         if not self._is_sustained:
             return True
         if self.http.will_be_crowded_for(sender, is_hurried=self._is_saturated):
@@ -245,6 +258,8 @@ class Overload:
         loop.call_later(TICK_S, self._tick, loop.time() + TICK_S)
 
     def _tick(self, due_s: float) -> None:
+        """Review the overload: measure the lag, adjust the limits, and turn away what has waited
+        too long. Once all is calm, lift the limits and stop ticking."""
         now_s = self._ticked_s = self._clock()
         self._lags_s.append(now_s - due_s)
         self._lag_s = min(fmean(self._lags_s), LAG_S_MAX)
@@ -300,6 +315,8 @@ class Overload:
     # Pages that are behind
 
     def _find_outdated_pages(self, now_s: float) -> None:
+        """Mark a page as behind if its live queries have waited for the cluster for WAIT_S_MAX
+        without advancing."""
         before, self._outdated = self._outdated, {}
         # Live queries have limits of their own, which must not prolong an overload.
         is_calm = now_s >= self._noticed_s + CALM_S

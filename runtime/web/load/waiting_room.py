@@ -61,6 +61,7 @@ class WaitingRoom:
 
     def is_crowded_for(self, user: Hashable, *, is_hurried: bool = False) -> bool:
         """Whether this user's next request would probably wait long."""
+        # Each other waiting user may go once before each of this user's requests.
         turns = 1 + len(self._lines.get(user, ()))
         return self._are_many(min(self.waiting, turns * len(self._lines)), is_hurried)
 

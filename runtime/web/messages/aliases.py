@@ -48,6 +48,7 @@ _reply_aliases = lru_cache(CLASSES_MAX)(reply_aliases)
 
 
 def _renamed(plain: Any, info: inspect.Type) -> Any:
+    """Return the plain values of this type, with each model's fields under their aliases."""
     if plain.__class__ is not list and plain.__class__ is not dict:
         return plain
     members = alternatives(info)

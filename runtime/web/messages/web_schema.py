@@ -143,8 +143,8 @@ def _add_former_names(app: App, actors: dict[str, Any], messages: dict[str, Any]
 
 
 def _flags(enums: dict[str, Any], messages: list[type]) -> list[str]:
-    """Return which enums of these messages are flags. The app's schema does not say, and marks
-    namesakes with a tilde."""
+    """Return which enums of these messages are flags, which the app's schema does not say. That
+    schema tells classes of the same name apart by a suffix after a tilde."""
     together = inspect.TupleType(inspect.multi_type_info(messages))
     flags = {
         (info.cls.__name__, *info.cls.__members__)
@@ -161,6 +161,8 @@ def _message(entry: dict[str, Any]) -> dict[str, Any]:
 
 
 def _actor(schema: dict[str, Any], id: int | str, actors: dict[str, Any]) -> str:
+    """Add an actor type to `actors`, and return its name. Raises OperatorError if another has that
+    name."""
     entry = schema["actors"][str(id)]
     name: str = entry["name"]
     if actors.setdefault(name, {"id": int(id), "key": entry["key"]})["id"] != int(id):
@@ -173,6 +175,7 @@ def _actor(schema: dict[str, Any], id: int | str, actors: dict[str, Any]) -> str
 
 
 def _under_all_names(fields: list[dict[str, Any]]) -> Iterator[dict[str, Any]]:
+    """Yield the fields, with a renamed field once under each of its names."""
     for field in fields:
         if "was" in field:
             names = names_of(field)
@@ -233,6 +236,7 @@ def _parts(
 
 
 def _names(type_: Any) -> Iterator[tuple[str, str]]:
+    """Yield the kind ("class" or "enum") and the name of each class and enum within a type."""
     if not isinstance(type_, list):
         return
     kind, *inner = cast(list[Any], type_)

@@ -1,7 +1,7 @@
 """One browser's WebSocket: its greeting, its session, and how fast it is read and written to.
 
-It judges nothing itself. Frames go through page_calls.py, and subscriptions through
-page_subscriptions.py, which both ask the gate.
+Such a connection is called a *page*. It judges nothing itself. Frames go through page_calls.py, and
+subscriptions through page_subscriptions.py, which both ask the gate.
 
 Guarantees: a message that /leftfold.js would never send closes the connection, with the reason. A
 browser that sends too fast is throttled. A browser that reads too slowly gets no more events until
@@ -110,8 +110,8 @@ class BrowserConnection:
         """The session of the Hello, which a page repeats on each connection, whichever it uses."""
         self.session = b""
         self.address = b""
-        """The session in the cluster. It differs for each caller, so that a user who logs in
-        on somebody else's page does not continue that user's session."""
+        """The id that the page's session has in the cluster. It differs for each caller, so that a
+        user who logs in on somebody else's page does not continue that user's session."""
         self._session_changes = Bucket(
             SESSION_CHANGES_PER_HOUR_MAX, SESSION_CHANGES_PER_HOUR_MAX / HOUR_S
         )
@@ -129,11 +129,15 @@ class BrowserConnection:
         self._login: LoginWatch | None = None
         self._out: list[bytes] = []
         self._sync: tuple[int, int] | None = None
-        """The lowest and the highest index that the page waits for."""
+        """The lowest and the highest log index that the page waits for its live queries to
+        reach."""
         self._reads_slowly = False
+        """Whether events wait because the browser has not read the earlier output."""
         self._is_late = False
+        """Whether an overload delays the page's requests."""
         self._closing: tuple[WSCloseCode, str] | None = None
         self._reading: asyncio.Timeout | None = None
+        """A timeout without a deadline, through which `refuse` interrupts the reading."""
 
     async def serve(self, on_admitted: Callable[[], None] = lambda: None) -> None:
         """Read until the connection ends, or is refused."""
@@ -327,6 +331,8 @@ class BrowserConnection:
         self._times.abandon()
 
     def _name_page(self, id: bytes) -> None:
+        """Take the id by which a page is recognized after a reload, and derive the owners of its
+        presence from it (presence.py)."""
         if self.presence_owners is not None:
             raise Violation("This connection has already named its page.")
         # Without a caller, only the visitor connects a page with the one before the reload.
@@ -410,6 +416,8 @@ class BrowserConnection:
             self.send_text(Behind(self._is_late))
 
     def _send_synced(self, low: int, high: int) -> None:
+        """Tell the page up to which log index its live queries are current, if that is one that it
+        waits for."""
         valid = self._sources.live.confirm(self) if self.subscriptions.live else high
         if valid >= low:
             self.send_text(Synced(valid))

@@ -1,5 +1,8 @@
 """The pages that have greeted: which one has a session, and what they all hear of the cluster.
 
+A *page* is a browser's WebSocket. Its greeting names its session. The web server's *welcome* tells
+it to send its requests, including any that are still unanswered.
+
 Guarantees: a session has one connection at a time. A page is welcomed only once a leader has answered
 and the gate is open, and again whenever its unanswered requests may have been lost.
 """

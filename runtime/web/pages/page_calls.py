@@ -61,7 +61,8 @@ PURPOSES: dict[int, Purpose] = {
 }
 """The purpose of each kind of frame. The other kinds call no method of the app."""
 SESSIONLESS = SlotType.PING, LIVE, PATCHED
-"""The frames that do not reach the cluster in the page's session."""
+"""The frames that do not reach the cluster in the page's session, and so need not wait for a
+turn."""
 
 
 @define(eq=False)
@@ -128,12 +129,16 @@ class PageCalls:
     def _valid(
         self, page: BrowserConnection, route: Route, frame: Frame, checked: Checked | None
     ) -> Frame | Outcome:
+        """Return a frame with its arguments checked, or the outcome with which it fails. `checked`
+        is the result of an earlier check in a thread, if there was one."""
         # The earlier result holds only for the same route. A release creates new routes.
         if checked is not None and checked[0] is route:
             return checked[1]
         return checked_frame(route, frame, self.frame_bytes_max(page))
 
     def _without_call(self, page: BrowserConnection, frame: Frame) -> bytes:
+        """Handle a frame that calls no method: a ping, or the opening or closing of the session.
+        Returns what the cluster gets."""
         if frame.kind == SlotType.PING:
             head = HEADER.pack(HEADER.size + len(frame.body), SlotType.PONG, frame.message_id)
             page.send_frame(head + frame.body)
@@ -307,7 +312,6 @@ def _pass_on_later(
         page.refuse(str(violation))
     except Exception:  # noqa: BLE001
         parts.replies.warn(traceback.format_exc())
-    page.revoke(
-        "The web server failed; its log has the details."
-    )  # Later numbers would have a gap.
+    # End the connection, since the session's later requests would follow a missing number.
+    page.revoke("The web server failed; its log has the details.")
     return b""

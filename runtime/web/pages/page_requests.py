@@ -40,8 +40,11 @@ class PageRequests:
     """The frames that are held back. It is None until it is needed, since most pages never wait."""
     _held_bytes: int = field(default=0, init=False)
     _in_flight: int = field(default=0, init=False)
+    """How many requests were sent in their turn, and have no answer yet. Each occupies a place in
+    the waiting room."""
     _unanswered_since_s: float = field(default=0.0, init=False)
     _shrunk: asyncio.Event | None = field(default=None, init=False)
+    """Set when a frame stops being held back, to wake `wait_for_room`."""
 
     @property
     def are_held(self) -> bool:

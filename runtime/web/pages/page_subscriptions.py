@@ -157,7 +157,8 @@ class EventSubscription(GateRequest[int]):
         return subscriptions.limit(message.number)
 
     async def read(self, policy: Policy) -> None:
-        """A request for the last few events may have to ask the cluster where they begin."""
+        """Ask the cluster where the actor's events begin, if the page wants the last few and that
+        matters."""
         if self._refusal() is None:
             subscriptions, message = self._subscriptions, self._message
             stream = subscriptions.sources.feed.streams[message.actor]
@@ -166,7 +167,8 @@ class EventSubscription(GateRequest[int]):
             )
 
     def send(self) -> int:
-        """Returns how many retained events the subscription has to scan."""
+        """Have the gate judge the subscription, and start it. Returns how many retained events it
+        has to scan."""
         subscriptions, message, page = self._subscriptions, self._message, self._subscriptions.page
         if refusal := self._refusal():
             page.send_text(Failed(message.number, ERROR_NAMES[refusal.status], refusal.reason))

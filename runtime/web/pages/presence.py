@@ -27,6 +27,7 @@ from ..wire.browser_protocol import CANCEL_WILL, PRESENT, WILL, Violation
 BATCH_S = 0.05
 """Users who connect within this time are reported together."""
 WRAPPER_BYTES = 128
+"""The room that a report needs besides its owners."""
 
 
 def owner_of(caller: bytes, visitor: bytes) -> bytes:
@@ -57,9 +58,12 @@ class Presence:
     has_wills: bool = False
     """Whether the cluster had any wills when it last answered."""
     _confirmed_s: float = field(default=inf, init=False)
+    """When the cluster last confirmed a report of all owners, by the wall clock."""
     _connected: Counter[bytes] = field(factory=Counter[bytes], init=False)
-    _testators: set[bytes] = field(factory=set[bytes], init=False)
+    _owners_with_wills: set[bytes] = field(factory=set[bytes], init=False)
+    """The connected owners who have set a will through this web server."""
     _new: set[bytes] = field(factory=set[bytes], init=False)
+    """The owners who have connected since the last report of new ones."""
     _has_new: asyncio.Event = field(factory=asyncio.Event, init=False)
 
     @property
@@ -79,7 +83,7 @@ class Presence:
         if not self._connected[owner]:
             del self._connected[owner]
             self._new.discard(owner)
-            self._testators.discard(owner)
+            self._owners_with_wills.discard(owner)
 
     def will_for(
         self, kind: int, command: EncodedCommand, owner: bytes, page: tuple[bytes, bytes] | None
@@ -97,7 +101,7 @@ class Presence:
     def expect_will(self, owner: bytes) -> None:
         """A connected owner is setting a will. The cluster may stall before it says that it has
         one, so this owner is reported regardless."""
-        self._testators.add(owner)
+        self._owners_with_wills.add(owner)
 
     def cluster_has_wills(self, has_wills: bool) -> None:
         """Record whether the cluster has any wills. Once it has, all connected owners are reported
@@ -117,7 +121,7 @@ class Presence:
         await keep_reporting(self._report_all, self.grace_s)
 
     async def _report_all(self) -> None:
-        had_wills = self.has_wills or bool(self._testators)
+        had_wills = self.has_wills or bool(self._owners_with_wills)
         await self._report(self._connected)
         # A pause at either end shows as a gap between two replies. Log time follows the wall clock,
         # which also passes while a machine is suspended.
@@ -135,7 +139,9 @@ class Presence:
             await self._report(owners)
 
     async def _report(self, owners: Collection[bytes]) -> None:
-        joined = b"".join(owners if self.has_wills else self._testators.intersection(owners))
+        joined = b"".join(
+            owners if self.has_wills else self._owners_with_wills.intersection(owners)
+        )
         room = batch_bytes(self.calls.frame_bytes_max) - WRAPPER_BYTES
         step = room // OWNER_BYTES * OWNER_BYTES
         parts = (joined[at : at + step] for at in range(0, len(joined), step))

@@ -26,6 +26,7 @@ from ..wire.browser_protocol import CLOSE_REASON_BYTES_MAX
 from ..wire.http_messages import Problem, Request, header_lines
 
 FINAL = 0x80
+"""The bit of a frame's first byte that marks the last frame of a message."""
 MEDIUM_HEAD, LONG_HEAD = Struct(">BBH"), Struct(">BBQ")
 WITH_DATA = WSMsgType.BINARY, WSMsgType.TEXT
 CLOSE_S = 2.0
@@ -63,6 +64,7 @@ def encoded(kind: WSMsgType, message: bytes) -> bytes:
     """Return a message as it goes on the wire."""
     first = FINAL | kind
     length = len(message)
+    # In RFC 6455, the lengths 126 and 127 announce a length of 16 or 64 bits.
     if length < 126:
         return bytes((first, length)) + message
     if length < 1 << 16:

@@ -57,6 +57,7 @@ PATCHED = 71
 CHECKED_AS = dict.fromkeys((LIVE, PATCHED), SlotType.QUERY) | dict.fromkeys(
     (WILL, CANCEL_WILL, PRESENT, ABSENT), SlotType.COMMAND
 )
+"""The frames that only pages send, each with the cluster's frame that has the same layout."""
 IN_SESSION = frozenset(
     (SlotType.OPEN, SlotType.COMMAND, SlotType.CLOSE, SlotType.QUERY, *CHECKED_AS)
 )
