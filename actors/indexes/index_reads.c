@@ -1,4 +1,8 @@
-/* Lists and counts the entries in a range, including the running transaction's writes. See index.h. */
+/* Lists and counts the entries in a range of an index. index.h gives the overview.
+ *
+ * Invariant: a read sees the running transaction's own writes. Each begins with `open_range`, which applies the
+ * writes in the undo log, and then the moves that are still queued.
+ */
 #include "index.h"
 #include "key_runs.h"
 

@@ -1,9 +1,20 @@
-/* Runs the lookups of one plan (plans.py): chooses among the plan's indexes, reads the ranges that reader_ranges.c
- * has made, and tests the candidates.
+/* The fast path for lookups such as `find` and `count`.
  *
- * It repeats `Lookup._read` with all that it calls. It examines the same actors in the same batches, since a handler may be
- * changing some of them. It declines whatever is unusual: a value of another type, a lookup that reaches its limit, or an
- * order whose ties the index leaves open. Python then starts over. tests/actors/indexes/test_plans.py compares the two.
+ *     Order.find(status="open", price__lt=100, limit=10)
+ *
+ * Python makes a *plan* once for each form of lookup (plans.py). It lists the conditions as *terms*, and has an
+ * *outline* for each index that could serve them. For each call, reader_ranges.c turns the given values into ranges
+ * of those indexes. This file then chooses an index, reads its ranges, and tests each candidate against all
+ * conditions.
+ *
+ * An index is *ordered* if it yields actors in the lookup's order, so that reading can stop at the limit. It is
+ * *narrowed* if the conditions select only a part of it. `read_best` weighs the two: it reads a small narrowed range
+ * and sorts the result, or reads an ordered index until the page is full.
+ *
+ * Invariant: this repeats `Lookup._read`, and examines the same actors in the same batches, since a handler may be
+ * changing some of them. tests/actors/indexes/test_plans.py compares the two. It declines whatever is unusual: a
+ * value of another type, a lookup that examines too many actors, or an order whose ties the index leaves open.
+ * Python then starts over.
  */
 #include "plan_reader.h"
 
@@ -22,6 +33,7 @@ static int note_read(const struct reader *reader, const struct outline *outline,
     return done;
 }
 
+/* Test an actor against all conditions of the lookup. */
 static enum finding meets_tests(const struct lookup *lookup, PyObject *actor)
 {
     enum finding finding = HOLDS;
@@ -40,7 +52,8 @@ static enum finding meets_tests(const struct lookup *lookup, PyObject *actor)
     return finding;
 }
 
-/* Reach the actors with these keys, and add the first `*room` that match to `found`. */
+/* Reach the actors with these keys, and append the first `*room` matches to `found`. `is_filtered` says that the
+ * index alone does not prove a match. */
 static int examine(struct lookup *lookup, PyObject *keys, int is_filtered, PyObject *found, Py_ssize_t *room)
 {
     for (Py_ssize_t at = 0, fetched = 0; at < Py_SIZE(keys); at++) {
@@ -63,7 +76,7 @@ struct walk {
     Py_ssize_t limit;
 };
 
-/* The first keys of a span, which then becomes what is left of it. */
+/* Return a list of the first `count` keys of a span, and shrink the span to what is left of it. */
 static PyObject *take_keys(struct lookup *lookup, const struct walk *walk, struct span *span, Py_ssize_t count)
 {
     PyObject *new_last = NULL;
@@ -81,7 +94,8 @@ static PyObject *take_keys(struct lookup *lookup, const struct walk *walk, struc
     return note_read(lookup->reader, walk->outline, covered) ? keys : NULL;
 }
 
-/* Read a range in batches, as `_pages` in index_paths.py does. */
+/* Read one range until the limit is reached, in batches that double, as `_pages` in index_paths.py does. It
+ * declines, and sets `is_exhausted`, if that would examine more than `examined_max` actors. */
 static int walk_range(struct lookup *lookup, const struct walk *walk, struct span span, PyObject *found)
 {
     Py_ssize_t room = walk->limit, batch = room == NO_LIMIT ? lookup->reader->first_batch : room;
@@ -95,7 +109,7 @@ static int walk_range(struct lookup *lookup, const struct walk *walk, struct spa
     return 1;
 }
 
-/* The first actors after a cursor, which may be None. */
+/* Sort the matches, and return the first `limit` after the cursor, which may be None. */
 static PyObject *sorted_page(struct lookup *lookup, PyObject *found, PyObject *cursor)
 {
     if (lookup->reader->sort == Py_None) /* for a count */
@@ -104,6 +118,8 @@ static PyObject *sorted_page(struct lookup *lookup, PyObject *found, PyObject *c
     return sorted ? keep(lookup, PyList_GetSlice(sorted, 0, lookup->limit)) : NULL;
 }
 
+/* Read the ordered index of the outline with this number. Each range yields up to a page, and several are merged by
+ * sorting. */
 static PyObject *read_in_order(struct lookup *lookup, int number, Py_ssize_t examined_max)
 {
     const struct outline *outline = &lookup->reader->outlines[number];
@@ -121,6 +137,7 @@ static PyObject *read_in_order(struct lookup *lookup, int number, Py_ssize_t exa
     return !found || Py_SIZE(ranges) == RANGE_ITEMS ? found : sorted_page(lookup, found, Py_None);
 }
 
+/* Read all ranges of the outline with this number, and sort the matches. */
 static PyObject *read_and_sort(struct lookup *lookup, int number)
 {
     const struct walk walk = {&lookup->reader->outlines[number], .is_filtered = 1, .limit = NO_LIMIT};
@@ -133,6 +150,7 @@ static PyObject *read_and_sort(struct lookup *lookup, int number)
     return found ? sorted_page(lookup, found, lookup->cursor) : NULL;
 }
 
+/* Test every actor of the type, for a lookup that no index serves. */
 static PyObject *scan_all(struct lookup *lookup)
 {
     PyObject *instances = lookup->actors->instances;
@@ -146,7 +164,7 @@ static PyObject *scan_all(struct lookup *lookup)
 
 /* The choice of an index */
 
-/* -1: an exception is set. */
+/* Count the entries in an outline's ranges, up to `enough`. Returns -1 with an exception. */
 static Py_ssize_t size_of(const struct lookup *lookup, int number, Py_ssize_t enough)
 {
     Py_ssize_t size = 0;
@@ -164,7 +182,8 @@ struct choice {
     Py_ssize_t size;
 };
 
-/* `smallest_of` in index_paths.py. */
+/* Find the outline with the fewest entries among some, as `smallest_of` in index_paths.py does. Counting stops at
+ * `enough`. */
 static int choose(const struct lookup *lookup, struct positions among, Py_ssize_t enough, struct choice *choice)
 {
     *choice = (struct choice){NO_OUTLINE, enough};
@@ -183,6 +202,7 @@ static int are_same(struct positions first, struct positions second)
     return first.count == second.count && memcmp(first.all, second.all, (size_t)first.count) == 0;
 }
 
+/* Choose how to read the lookup, and return the list of its matches. */
 static PyObject *read_best(struct lookup *lookup)
 {
     const struct reader *reader = lookup->reader;
@@ -190,7 +210,8 @@ static PyObject *read_best(struct lookup *lookup)
     int are_alike = are_same(reader->ordered, reader->narrowed), has_limit = lookup->limit != NO_LIMIT;
     if (reader->is_direct || (reader->ordered.count == 1 && (are_alike || !reader->narrowed.count)))
         return read_in_order(lookup, reader->is_direct ? 0 : reader->ordered.all[0], scan_max);
-    /* Counting a large range takes long. It is needless if another is small, or if a few actors fill the page. */
+    /* Counting a large range takes long, so first count only up to `few`. If all ranges are larger, try whether a
+     * few actors in order fill the page, before counting further. */
     Py_ssize_t enough = (reader->few < scan_max ? reader->few : scan_max) + 1;
     struct choice smallest, in_order;
     if (!choose(lookup, reader->narrowed, enough, &smallest))
@@ -221,6 +242,7 @@ static PyObject *read_best(struct lookup *lookup)
 
 /* The class */
 
+/* Prepare one call: make its tests, and the ranges of each outline. */
 static int begin_lookup(struct lookup *lookup, PyObject *object, PyObject *filters)
 {
     const struct reader *reader = lookup->reader = (struct reader *)object;
@@ -235,6 +257,7 @@ static int begin_lookup(struct lookup *lookup, PyObject *object, PyObject *filte
     return 1;
 }
 
+/* Free what a call has made. Returns (result, number of examined actors), or None if the call was declined. */
 static PyObject *end_lookup(struct lookup *lookup, PyObject *result)
 {
     PyObject *examined = result ? keep(lookup, PyLong_FromSsize_t(lookup->examined)) : NULL;
@@ -255,7 +278,8 @@ static PyObject *reader_find(PyObject *self, PyObject *const *arguments, Py_ssiz
     return end_lookup(&lookup, begin_lookup(&lookup, self, arguments[0]) ? read_best(&lookup) : NULL);
 }
 
-/* An index that serves a count directly need not reach any actor. -1: there is no result. */
+/* Count the matches. An index that serves the lookup directly gives the count without reaching any actor. Returns -1
+ * if the call is declined, or with an exception. */
 static Py_ssize_t count_matches(struct lookup *lookup)
 {
     if (!lookup->reader->is_direct) {

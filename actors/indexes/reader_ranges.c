@@ -1,7 +1,17 @@
 /* Turns the values of one lookup into tests, and into ranges of its plan's indexes, for reader.c.
  *
- * It repeats `path_of` in index_paths.py, and how that file applies a cursor and a condition on the key.
- * It declines any value that would need a conversion, a warning or an error.
+ *     Order.find(status="open", price__lt=100)  # With an index on (status, price).
+ *
+ * An index's entries sort by their bytes, so the matches lie in a *span* between two byte strings, its bounds. The
+ * leading fields that the lookup *fixes* give a common prefix, the *base*: here the bytes of "open". The conditions
+ * on the next field *limit* the span within that base. An `in` condition gives one base, and so one range, for each
+ * of its values.
+ *
+ * This repeats `path_of` in index_paths.py, and how that file applies a cursor and a condition on the key. It
+ * declines any value that would need a conversion, a warning or an error.
+ *
+ * The objects that these functions return are owned by the lookup (`keep` in plan_reader.h). Most of them return
+ * NULL if they are given NULL, so that calls can be nested.
  */
 #include "plan_reader.h"
 
@@ -16,8 +26,9 @@ int prepare_bounds(void)
            (present_byte = bytes_from((uint8_t[]){PRESENT}, 1)) && (end_byte = bytes_from((uint8_t[]){END}, 1));
 }
 
-/* Bounds. These functions pass a NULL on. */
+/* Bounds */
 
+/* Concatenate two byte strings. */
 static PyObject *joined(struct lookup *lookup, PyObject *first, PyObject *second)
 {
     if (!first || !second)
@@ -25,9 +36,10 @@ static PyObject *joined(struct lookup *lookup, PyObject *first, PyObject *second
     return first == empty_bytes ? second : keep(lookup, PySequence_Concat(first, second));
 }
 
+/* Return the least bound that is greater than all entries with this prefix. */
 static PyObject *prefix_end(struct lookup *lookup, PyObject *prefix) { return prefix ? keep(lookup, new_prefix_end(prefix)) : NULL; }
 
-/* Intersect a span with another. */
+/* Intersect a span with the one from `start` to `end`. */
 static int narrow(struct span *span, PyObject *start, PyObject *end)
 {
     if (!start || !end)
@@ -56,7 +68,8 @@ static PyObject *classes_of(struct lookup *lookup, PyObject *value)
     return classes;
 }
 
-/* The `comparable` of a value that C can compare, and that its field can hold (domains.py). */
+/* Return a given value in the form in which it is compared. It declines unless C can compare the value, and its
+ * field can hold it (domains.py). */
 static PyObject *usual_value(struct lookup *lookup, const struct term *term, PyObject *given)
 {
     const struct compared_types *types = &lookup->reader->types;
@@ -73,7 +86,8 @@ static PyObject *usual_value(struct lookup *lookup, const struct term *term, PyO
     return (may_be_held ? may_be_held : PySet_Contains(term->choices, value)) > 0 ? value : NULL;
 }
 
-/* A tuple of them. `*given` becomes a tuple too. Any other iterable could be read only once. */
+/* Like `usual_value`, for the collection of an `in` condition. Returns a tuple, and replaces `*given` by a tuple
+ * too. It declines any iterable but a list, a tuple or a set, since Python could not read that again. */
 static PyObject *usual_values(struct lookup *lookup, const struct term *term, PyObject **given)
 {
     if (!PyList_CheckExact(*given) && !PyTuple_CheckExact(*given) && !PyAnySet_CheckExact(*given))
@@ -120,13 +134,13 @@ static PyObject *encoded(struct lookup *lookup, const struct outline *outline, P
     return keep(lookup, new_encoding(outline->index, field, value));
 }
 
-/* How the entries begin whose string starts with the one that has this encoding. */
+/* Return the prefix of all entries whose string begins with the string that has this encoding. */
 static PyObject *text_start(struct lookup *lookup, PyObject *encoding)
 {
     return encoding ? keep(lookup, PySequence_GetSlice(encoding, 0, Py_SIZE(encoding) - TEXT_END_BYTES)) : NULL;
 }
 
-/* What the conditions allow of the field after the fixed ones. */
+/* Find the span that the conditions allow for the first field after the fixed ones. */
 static int find_limits(struct lookup *lookup, const struct outline *outline, struct span *limits)
 {
     *limits = (struct span){outline->fields_count ? empty_bytes : present_byte, end_byte};
@@ -147,7 +161,7 @@ static int find_limits(struct lookup *lookup, const struct outline *outline, str
     return 1;
 }
 
-/* Add the range whose fixed fields have these bytes, unless it is empty. */
+/* Append the range with this base to a list, as three items (see RANGE_BASE), unless it is empty. */
 static int add_range(struct lookup *lookup, const struct outline *outline, PyObject *ranges, PyObject *base, struct span limits)
 {
     int is_complete = outline->fields_count && outline->fixed.count == outline->fields_count;
@@ -166,7 +180,7 @@ static int add_range(struct lookup *lookup, const struct outline *outline, PyObj
            (PyList_Append(ranges, base) == 0 && PyList_Append(ranges, span.start) == 0 && PyList_Append(ranges, span.end) == 0);
 }
 
-/* The different encodings of a tuple's values, in order. */
+/* Return the distinct encodings of a tuple's values, as a sorted list. */
 static PyObject *points_of(struct lookup *lookup, const struct outline *outline, Py_ssize_t field, PyObject *values)
 {
     PyObject *points = keep(lookup, PyDict_New());

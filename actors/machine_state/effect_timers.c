@@ -1,8 +1,14 @@
-/* Reads from the timer of an effect what its deadline stands for. pending_effects.py has the fields of its body. */
+/* Tells what the deadline of an effect's timer stands for.
+ *
+ * A pending effect is stored as a timer whose body is a `PendingEffect` (pending_effects.py). Its deadline is the
+ * end of a worker's lease, the end of a pause before the next attempt, or the time at which the effect is given up.
+ * The first two run no method of the app, and so wait in a heap of their own. This file reads the two fields that
+ * tell, straight from the msgpack.
+ */
 #include "msgpack_reader.h"
 #include "timer_table.h"
 
-/* Whether the next value is this text. The reader is a copy, so the caller's does not advance. */
+/* Return whether the next value is this text. The reader is passed by value, so the caller's does not advance. */
 static int is_text(struct reader reader, const char *text)
 {
     uint64_t length;

@@ -1,13 +1,18 @@
-/* The most recent events: EVENT slots, limited by number and by bytes; see retained_events.py.
+/* Keeps the most recent events, so that a subscriber that reconnects can get those it has missed. retained_events.py
+ * has the rules.
  *
- * Dropping an event raises the floor. `put_event` writes an event to the outputs and keeps it here in one step, for
- * actors/machine/execution.c and for Python.
+ * The events are EVENT slots in the order of their *positions*, which are (entry index, ordinal, number). Their
+ * count and their bytes are limited. When the oldest is dropped, its position becomes the *floor*: a subscriber from
+ * before that has lost events. A *hold* keeps the events after some position beyond the limits, as for an exporter
+ * that is behind.
  *
- * The events are stored in small blocks. One large buffer would have to be copied as it grows, and could not use the
- * holes that deleted actors leave: archiving them would then need more memory than it frees.
+ * The events are stored in small blocks. One large buffer would have to be copied as it grows. It also could not use
+ * the holes that deleted actors leave in the heap, so archiving actors would need more memory than it frees.
  *
- * The first search for a key gives each full block a Bloom filter of its keys, so later ones skip most blocks. Keeping an
- * event costs nothing more for that.
+ * The first search for a key gives each full block a Bloom filter of its keys, so later searches skip most blocks.
+ * Keeping an event costs nothing more for that.
+ *
+ * `put_event` writes an event to the entry's outputs and keeps it here, in one step.
  */
 #include "objects.h"
 #include "operating_system.h"
@@ -15,7 +20,8 @@
 #define NO_HOLD UINT64_MAX
 enum { BLOCK_BYTES = 16 * 1024, PREFETCH_BYTES = 512, FILTER_BITS = 4096 };
 
-/* Holds at least one event that is still kept. An event that is larger than BLOCK_BYTES has a block to itself. */
+/* A block of consecutive events, of which at least one is still kept. An event that is larger than BLOCK_BYTES has a
+ * block to itself. */
 struct block {
     uint32_t length, unused; /* as in every slot of a fifo */
     uint64_t offset;         /* of bytes[0] */
@@ -24,7 +30,8 @@ struct block {
     uint8_t *key_filter; /* NULL until it is needed */
 };
 
-/* The place of an event, or the end. */
+/* Points to an event, or to the end: the number of its block, and its offset among the bytes of all events ever
+ * kept. */
 struct cursor {
     size_t block;
     uint64_t offset;
@@ -70,7 +77,7 @@ static void free_block(struct block *block)
     free(block->key_filter);
 }
 
-/* The event at the cursor, which moves on to the next; NULL at the end. */
+/* Return the event at the cursor, and advance the cursor. Returns NULL at the end. */
 static inline const uint8_t *next_event(const struct retained_events *events, struct cursor *cursor)
 {
     if (cursor->offset == events->end_offset)
@@ -82,6 +89,7 @@ static inline const uint8_t *next_event(const struct retained_events *events, st
     return slot;
 }
 
+/* Drop the oldest event, and raise the floor to its position. */
 static inline void drop_first(struct retained_events *events)
 {
     struct cursor cursor = first_cursor(events);
@@ -101,7 +109,8 @@ static inline void drop_first(struct retained_events *events)
     }
 }
 
-/* Drop what is beyond the limits, and more than `kept_bytes_max` before the hold. */
+/* Drop events while a limit is exceeded. If there is a hold, the events after it stay, and so do up to
+ * `kept_bytes_max` before it. */
 static void drop_oldest(struct retained_events *events)
 {
     while ((events->count > events->kept_max || kept_bytes(events) > events->kept_bytes_max) &&
@@ -131,6 +140,7 @@ static struct block *add_block(struct retained_events *events, size_t size)
     return block_at(events, events->blocks.count - 1);
 }
 
+/* Append an event's slot, and drop what that pushes beyond the limits. */
 static int keep(struct retained_events *events, const uint8_t *slot, size_t length)
 {
     struct block *last = events->blocks.count ? block_at(events, events->blocks.count - 1) : NULL;
@@ -244,7 +254,8 @@ struct wanted {
     PyObject *owned_keys; /* None, or the `OwnedKeys` of unguarded_events.py */
 };
 
-/* Borrowed. NULL: there is none, or an exception is set. */
+/* Return the item of `OwnedKeys` for this actor type and message id, borrowed. Returns NULL if there is none, or
+ * with an exception. */
 static PyObject *owned_key(PyObject *owned_keys, uint16_t actor_type, uint16_t id)
 {
     PyObject *new_name = Py_BuildValue("HH", actor_type, id);
@@ -253,7 +264,8 @@ static PyObject *owned_key(PyObject *owned_keys, uint16_t actor_type, uint16_t i
     return owned;
 }
 
-/* Whether a public event belongs to another caller; -1 after an error. */
+/* Return whether a public event has to be kept from this subscriber, because its actor belongs to another caller.
+ * Returns -1 with an exception. */
 static int is_withheld(PyObject *owned_keys, const struct event *event, const uint8_t *key)
 {
     if (event->audience_length || !PyDict_Check(owned_keys))
@@ -292,7 +304,8 @@ static int is_after(const uint8_t *slot, const struct position *position)
     return event.number > position->number;
 }
 
-/* The first event after the position. A hold may keep millions, so the blocks are searched first. */
+/* Return a cursor at the first event after this position. A hold may keep millions, so a binary search finds the
+ * block first. */
 static struct cursor cursor_after(const struct retained_events *events, const struct position *position)
 {
     struct cursor cursor = first_cursor(events);
@@ -322,7 +335,7 @@ static uint32_t filter_bit(const uint8_t *key, size_t length)
     return (hash ^ hash >> 16) % FILTER_BITS;
 }
 
-/* NULL if there is no memory for it. */
+/* Make the Bloom filter of a block's keys, or return NULL if there is no memory. */
 static uint8_t *new_key_filter(const struct block *block)
 {
     uint8_t *filter = calloc(FILTER_BITS / 8, 1);
@@ -348,6 +361,8 @@ static void skip_blocks_without(const struct retained_events *events, struct cur
     }
 }
 
+/* Return the wanted events after a position as (their slots, their count, whether more were left out because of
+ * `bytes_max`). */
 static PyObject *events_after(PyObject *self, PyObject *arguments)
 {
     const struct retained_events *events = as_events(self);

@@ -1,7 +1,11 @@
-/* The session table of sessions.h as a Python object, which sessions.py wraps.
+/* Implements the Python object for the table of sessions (sessions.h), which sessions.py wraps.
  *
- * It opens, closes, expires and evicts sessions, and writes and restores them for a snapshot.
- * actors/machine/command_loop.c and actors/machine/execution.c admit requests and keep replies in the table directly.
+ * It opens, closes, expires and evicts sessions, and lists and restores them for a snapshot. The hot path does not
+ * come here: machine/command_loop.c and machine/execution.c admit requests and keep replies in the table directly.
+ *
+ * It also *erases* kept replies, when they are too old to keep or take too much memory. An erased reply keeps its
+ * slot, so a repeated request is still not applied again. Its result is replaced by a text which says that the
+ * answer is gone.
  */
 #include "objects.h"
 #include "operating_system.h"
@@ -39,6 +43,7 @@ static PyObject *sessions_expire_all(PyObject *self, PyObject *clock)
     Py_RETURN_NONE;
 }
 
+/* Return whether a reply is from the entry `index` or earlier, is longer than this, and is not a failure. */
 static int is_erasable(const uint8_t *slot, uint64_t index, size_t longer_than)
 {
     struct reply reply;
@@ -46,6 +51,7 @@ static int is_erasable(const uint8_t *slot, uint64_t index, size_t longer_than)
     return reply.index <= index && reply.length > longer_than && reply.status != STATUS_FAILED;
 }
 
+/* Append the erased form of a reply to a queue. Returns 0 if there is no memory. */
 static int append_erased(struct fifo *replies, const uint8_t *slot, const char *text, size_t text_bytes)
 {
     struct reply reply;
@@ -82,7 +88,7 @@ static void replace_replies(struct fifo *replies, struct fifo *erased)
     fifo_truncate(erased, 0, 0);
 }
 
-/* Replace the replies up to this entry that exceed a length. 0: an exception is set. */
+/* Erase, in all sessions, the replies that `is_erasable` selects. Returns 0 with an exception. */
 static int erase_replies(struct sessions *table, uint64_t index, size_t longer_than, const char *text, size_t text_bytes)
 {
     struct fifo erased = {0};
@@ -117,6 +123,7 @@ static PyObject *sessions_erase_replies(PyObject *self, PyObject *arguments)
     return erase_replies(&as_sessions(self)->table, index, 0, text, (size_t)text_bytes) ? Py_NewRef(Py_None) : NULL;
 }
 
+/* The total size of the large replies that could be erased, and the first and the last entry that they are from. */
 struct large_replies {
     uint64_t bytes, first_index, last_index;
 };
@@ -141,7 +148,8 @@ static struct large_replies find_large_replies(const struct sessions *table)
     return found;
 }
 
-/* The upper bound differs between replicas, so it only decides when to count. What is erased follows from the state. */
+/* `large_replies_bytes` is only an upper bound, and differs between replicas. So it only decides when to count
+ * exactly. What is erased follows from that count, and so from the state alone. */
 int count_large_reply(struct sessions_object *sessions, size_t length, uint64_t bytes_max)
 {
     static const char text[] = "the command was applied, but its large reply has made way for newer ones";
@@ -159,6 +167,8 @@ int count_large_reply(struct sessions_object *sessions, size_t length, uint64_t 
     return 1;
 }
 
+/* Open a session, or resume one. Returns the number of its last request, -1 if another caller has opened it, or None
+ * if the table is full. */
 static PyObject *sessions_open(PyObject *self, PyObject *arguments)
 {
     struct sessions_object *sessions = as_sessions(self);
@@ -214,6 +224,8 @@ static PyObject *sessions_mark(PyObject *self, PyObject *arguments)
     Py_RETURN_NONE;
 }
 
+/* If the table is full, evict the evictable session that has been idle longest. Returns the index of the entry that
+ * opened it, or 0 if none was evicted. */
 static PyObject *sessions_make_room(PyObject *self, PyObject *Py_UNUSED(unused))
 {
     struct sessions *table = &as_sessions(self)->table;

@@ -1,7 +1,20 @@
-/* The session table, and which requests a session admits; see sessions.h. */
+/* Implements the table of sessions, and decides which requests a session admits. sessions.h gives the overview.
+ *
+ * A session numbers its requests from 1, and keeps two marks:
+ *
+ *     ... floor | floor + 1 ... last | last + 1 | later
+ *     forgotten | replies are kept   | next     | out of order
+ *
+ * Each request also says how many of the client's requests are unanswered, including itself. The client has the
+ * replies to all earlier ones, so `floor` rises to there, and those replies are dropped.
+ *
+ * Invariant: a request is applied only if it is number `last + 1`, so none is applied twice. `replies` has exactly
+ * one slot for each number above `floor` up to `last`.
+ */
 #include "sessions.h"
 
-/* A few milliseconds. It exceeds SESSIONS_RESERVE, so a table in which expired sessions remain is never full. */
+/* How many expired sessions one call removes, which takes a few milliseconds. It exceeds SESSIONS_RESERVE, so a
+ * table that still has expired sessions afterwards is never full. */
 enum { REMOVED_AT_ONCE = 8192 };
 
 static inline uint64_t rotate_left(uint64_t word, int bits) { return word << bits | word >> (64 - bits); }
@@ -42,11 +55,12 @@ static uint64_t hash_of(const uint64_t key[2], const uint8_t id[SESSION_ID_BYTES
     return v[0] ^ v[1] ^ v[2] ^ v[3];
 }
 
+/* Return the session with this id, even if it has expired, or NULL. */
 static inline struct session *look_up(const struct sessions *sessions, const uint8_t id[SESSION_ID_BYTES])
 {
     if (!sessions->count)
         return NULL;
-    /* Commands that a client sends together follow each other. */
+    /* Commands that a client sends together follow each other, so try the last session before hashing. */
     if (memcmp(sessions->youngest->id, id, SESSION_ID_BYTES) == 0)
         return sessions->youngest;
     size_t hash = (size_t)hash_of(sessions->key, id);
@@ -66,6 +80,7 @@ struct session *sessions_find(struct sessions *sessions, const uint8_t id[SESSIO
     return NULL;
 }
 
+/* Put a session into the first free bucket from its hash on. */
 static void put(struct sessions *sessions, struct bucket bucket)
 {
     size_t mask = sessions->capacity - 1, at = bucket.hash & mask;
@@ -74,6 +89,7 @@ static void put(struct sessions *sessions, struct bucket bucket)
     sessions->buckets[at] = bucket;
 }
 
+/* Double the buckets if another session would fill more than half of them. Returns 0 if there is no memory. */
 static int make_room(struct sessions *sessions)
 {
     if (2 * (sessions->count + 1) <= sessions->capacity)
@@ -252,6 +268,7 @@ int64_t session_expiry_ns(const struct session *session, int64_t timeout_ns)
     return __builtin_add_overflow(session->active_ns, timeout_ns, &expiry_ns) ? INT64_MAX : expiry_ns;
 }
 
+/* Drop the replies up to the request `floor`, which the client has received. */
 static void forget(struct session *session, uint64_t floor)
 {
     while (session->floor < floor) {

@@ -1,4 +1,6 @@
-/* Converts the ids of timers, which have up to 128 bits, from and to Python's numbers. */
+/* Converts the ids of timers to and from Python's ints. An id begins with the index of a log entry, and under older
+ * cluster versions may need up to 128 bits.
+ */
 #include "timer_table.h"
 
 /* Read an id of more than 63 bits. Returns 1, or 0 if no timer can have this id, or -1 with an exception set. */

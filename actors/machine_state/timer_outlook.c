@@ -1,9 +1,19 @@
-/* Tells when the app's next timer is due, and from when on the due timers will be more than one entry can fire.
- * Skipping ticks do not count for that, since they give way.
+/* Tells the leader when the app's next timer is due, and from when on more timers will be due than one entry can
+ * fire.
  *
- * None of this is replicated: a leader uses it to decide what to write (runtime/replica/timer_outlook.h). The forecast
- * reads at most one entry's worth of timers, and is kept until about half of those have changed. So it costs each timer
- * a constant time, and an entry with twice the room fires all that it has let pass.
+ * If a million timers are due at noon, the leader has to write many entries for them, and holds back the requests
+ * that must not overtake them (runtime/replica/timer_outlook.h). It should know that in advance. So the *forecast*
+ * goes through the timers in the order of their deadlines, and finds `full_ns`: the deadline of the first timer that
+ * would not fit into one entry. Skipping ticks do not count, since an entry may leave them out.
+ *
+ * The heaps must not be changed for that. A small heap of *candidates* holds the timers whose parents have been
+ * counted, and its top is always the earliest timer that has not.
+ *
+ * A forecast reads at most one entry's worth of timers, and is kept until about half of those have changed. So it
+ * costs a constant time for each timer. It can be out of date by that much, which an entry with twice the room makes
+ * up for.
+ *
+ * None of this is replicated. It only decides what a leader writes.
  */
 #include "timer_table.h"
 
@@ -22,6 +32,7 @@ struct frontier {
     size_t count;
 };
 
+/* Return how much of an entry's room a timer with this message id takes. */
 static uint32_t size_of(const struct timer_forecast *forecast, uint16_t message_id)
 {
     for (uint32_t at = 0; at < forecast->sizes_count; at++)

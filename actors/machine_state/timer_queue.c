@@ -1,4 +1,10 @@
-/* The heap and the list in which the table of timers keeps their order (timer_queue.h). */
+/* Implements the queues in which the table of timers keeps their order (timer_queue.h).
+ *
+ * A heap has four children for each node. To add a timer, or to fill the hole that a removed one leaves,
+ * `fill_place` moves a *vacant* position up or down until the timer fits there. A list skips that step.
+ *
+ * Invariant: each timer's `place` is its position in its queue, so removing any timer needs no search.
+ */
 #include "timer_table.h"
 
 #include "invariant.h"

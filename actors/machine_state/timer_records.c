@@ -1,6 +1,10 @@
-/* Reads and writes a snapshot's records of timers, without making an object of each.
+/* Reads and writes a snapshot's records of timers, without making a Python object for each timer.
  *
- * It knows only the layout that msgspec writes, and leaves any other to msgspec (snapshot/reader.py and snapshot/writer.py).
+ * A record is a msgpack array of timers. Each is a map whose keys are in alphabetical order, as msgspec writes a
+ * `Timer`. This file knows only that layout, with or without a cause. For anything else, such as a tick or an id
+ * beyond 64 bits, it returns None, and msgspec handles the whole record (snapshot/reader.py and snapshot/writer.py).
+ *
+ * Invariant: the bytes are the same whichever of the two writes them.
  */
 #include "msgpack_reader.h"
 #include "msgpack_writer.h"
@@ -11,12 +15,14 @@ enum { USUAL_FIELDS = TIMER_TICK };
 
 /* Reading */
 
+/* One timer of a record. The pointers lead into the record. */
 struct stored_timer {
     uint64_t numbers[USUAL_FIELDS]; /* for the key, the body and the cause, their lengths */
     const uint8_t *key, *body;
     const uint8_t *cause; /* NULL: it has none */
 };
 
+/* Read one timer. Returns 0 without an exception if it has another layout. */
 static int read_stored(struct reader *reader, struct stored_timer *stored)
 {
     static const char *const names[USUAL_FIELDS] = {"id", "deadline_ns", "actor_type", "key", "message_id", "body", "cause"};
@@ -55,7 +61,8 @@ static void prefetch_cell(const struct hash_table *table, const void *bytes, siz
         __builtin_prefetch(&table->cells[key.hash & table->mask]);
 }
 
-/* Adding a timer would wait for two cache misses, one after the other. A wrong key here only costs time. */
+/* Prefetch the cells that adding this timer will use, which would otherwise be two cache misses in a row. A long key
+ * is cut short, and a wrong guess only costs time. */
 static void prefetch_cells(const struct timer_table *self, const struct stored_timer *stored)
 {
     struct {
@@ -68,7 +75,8 @@ static void prefetch_cells(const struct timer_table *self, const struct stored_t
     prefetch_cell(&self->by_id, &(struct timer_id){stored->numbers[TIMER_ID], 0}, sizeof(struct timer_id));
 }
 
-/* Whether the reader holds exactly one array of timers. It is left at the first. */
+/* Return whether the record is exactly one array of timers in the known layout, and leave the reader at the first.
+ * All are read once before any is added, so that a record is never left half loaded. */
 static int is_known(const struct timer_table *self, struct reader *reader)
 {
     const uint8_t *head = next(reader, 1);
@@ -96,6 +104,8 @@ static struct timer *add_stored(struct timer_table *self, const struct stored_ti
     return add_timer(self, timer) ? timer : NULL;
 }
 
+/* Add a record's timers to the table. Returns a list of those whose message id is not in the set `usual`, for Python
+ * to look at, or None if the record is left to msgspec. */
 PyObject *load_timers(PyObject *object, PyObject *arguments)
 {
     struct timer_table *self = (struct timer_table *)object;
@@ -129,7 +139,7 @@ enum { STORED_TIMER_BYTES_MAX = 53 + USUAL_FIELDS * 9, ARRAY_HEAD_BYTES_MAX = 3 
 
 static inline int write_field_name(uint8_t **at, const uint8_t *end, const char *name) { return write_str(at, end, name, strlen(name)); }
 
-/* 0: it is one of the rare timers that are left to msgspec. */
+/* Write one timer. Returns 0 if it is one of the rare timers that are left to msgspec. */
 static int write_timer(uint8_t **at, const uint8_t *end, const struct timer *timer)
 {
     if (timer->id.high || timer->tick)
@@ -147,7 +157,7 @@ static int write_timer(uint8_t **at, const uint8_t *end, const struct timer *tim
            write_field_name(at, end, "message_id") && write_positive(at, end, timer->message_id);
 }
 
-/* The first timer from this position on, or NULL. The position moves past it. */
+/* Return the first timer from this position on, or NULL, and move the position past it. */
 static const struct timer *next_timer(const struct hash_table *by_id, unsigned int *position)
 {
     if (*position < by_id->first)

@@ -1,7 +1,13 @@
-/* Finds the first due timers of some methods, for an entry that lets the other timers wait (machine/due_timers.py).
+/* Finds the first due timers of some methods, for an entry that lets all other timers wait (machine/due_timers.py).
  *
- * The result depends only on the timers that are not held, and not on their places in the heaps. The search may read
- * every due timer of the other methods, so it is only for the time in which memory is full.
+ * It walks each heap from the top, and stops below any timer that is not due. Matches are collected in a buffer for
+ * twice as many as are wanted. Whenever that is full, it is sorted and cut back, and the last match that is kept
+ * then limits the rest of the walk.
+ *
+ * Invariant: the result depends only on which timers exist and are not held. It does not depend on their positions
+ * in the heaps, which differ between replicas.
+ *
+ * The search may read every due timer of the other methods, so it is used only while memory is full.
  */
 #include "timer_table.h"
 
@@ -16,7 +22,7 @@ struct search {
 
 static int compare_timers(const void *left, const void *right) { return fires_before(right, left) - fires_before(left, right); }
 
-/* Sort what was found, and keep only the first. */
+/* Sort the matches, and keep only the first `count_max`. */
 static void keep_first(struct search *search)
 {
     qsort(search->found, search->count, sizeof *search->found, compare_timers);

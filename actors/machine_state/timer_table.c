@@ -1,4 +1,15 @@
-/* The table of timers, and its Python class. timer_table.h has its guarantees and its invariants. */
+/* Implements the table of timers, and its Python class. timer_table.h states its guarantees.
+ *
+ * Each timer is one block of memory, which is listed in four structures:
+ *
+ * - `by_id`, which owns it
+ * - the ring of its actor's timers, so that deleting an actor finds them
+ * - the count of its *kind*, which is its message id and actor type, so that a release can tell which kinds exist
+ * - one of the queues, most of which are heaps by deadline
+ *
+ * Invariant: a timer is in all four or in none. `add_timer` undoes its earlier steps if it runs out of memory, and
+ * `table_fault` checks all of this.
+ */
 #include "timer_table.h"
 
 #include "invariant.h"
@@ -11,7 +22,7 @@ static const char *timer_fault(struct timer_table *self, const struct timer *tim
 
 static struct timer_queue *queue_of(struct timer_table *self, const struct timer *timer) { return &self->queues[timer->queue]; }
 
-/* The heap in which this timer waits. */
+/* Return the heap in which this timer waits while it is not held. */
 static uint8_t heap_for(const struct timer_table *self, const struct timer *timer)
 {
     if (timer->message_id == EFFECT)
@@ -56,6 +67,8 @@ static struct record *find_id(const struct timer_table *self, const struct timer
     return hash_table_find(&self->by_id, key);
 }
 
+/* Return the record of a timer's actor, or NULL. The key is the actor's type and key, which follow each other in a
+ * timer. */
 static struct record *find_actor(const struct timer_table *self, const struct timer *timer, struct key *key)
 {
     make_key(key, KEY_BYTES, (const uint8_t *)timer + offsetof(struct timer, actor_type), sizeof(uint16_t) + timer->key_bytes);
@@ -187,7 +200,7 @@ static PyObject *cause_object(const struct timer_table *self, const struct timer
     return cause ? bytes_from(cause, length) : Py_NewRef(self->unset);
 }
 
-/* Sets an exception if the field holds no `Tick`. */
+/* Read the `tick` field of a `Timer`. It sets an exception if the field holds no `Tick`. */
 static long read_tick(const struct timer_table *self, PyObject *field)
 {
     if (field == self->unset)
@@ -198,6 +211,7 @@ static long read_tick(const struct timer_table *self, PyObject *field)
     return tick;
 }
 
+/* Make a new C timer from a Python `Timer`. Returns NULL with an exception. */
 static struct timer *read_timer(const struct timer_table *self, PyObject *object)
 {
     int is_timer = Py_TYPE(object) == self->timer_type;
@@ -453,6 +467,7 @@ static PyObject *timers_of_actor(PyObject *self, PyObject *arguments)
     return new_list;
 }
 
+/* Return up to `count` due timers in order, and move them to HELD_TIMERS, so that they are not returned again. */
 static PyObject *timers_hold_due(PyObject *object, PyObject *arguments)
 {
     struct timer_table *self = table_of(object);
@@ -478,6 +493,7 @@ static PyObject *timers_hold(PyObject *self, PyObject *id)
     return timer && move_to_queue(table_of(self), timer, HELD_TIMERS) ? Py_NewRef(Py_None) : NULL;
 }
 
+/* Move all held timers back to their heaps. */
 static PyObject *timers_wake(PyObject *object, PyObject *unused)
 {
     (void)unused;

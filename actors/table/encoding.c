@@ -1,8 +1,13 @@
-/* Writes a run of a table's keys and values for a snapshot, as two msgpack arrays, in place.
+/* Writes a run of a Table's keys and values for a snapshot, as two msgpack arrays, without making Python objects.
  *
- * It changes no reference counts, so a forked child keeps sharing the pages with its parent. It writes only values of
- * exactly the declared types that nobody else can change. Plain values and records of them are written here, and others by
- * snapshot/in_place.h. A run with anything else is left to snapshot/writer.py.
+ * A snapshot is written by a forked child, which shares its memory with the replica until one of them writes to a
+ * page. Even changing a reference count is such a write, so encoding in Python would copy most of the state. This
+ * file changes no reference counts.
+ *
+ * It writes only values that have exactly their declared types, and that nothing else refers to. Scalars and records
+ * of scalars are written here, and other values by snapshot/in_place.h. If a run has anything else, it returns None,
+ * and snapshot/writer.py writes that run. The `write_` functions return 0 for such a value, or if the buffer is
+ * full.
  */
 #include "in_place.h"
 #include "key_runs.h"
@@ -10,6 +15,7 @@
 
 enum { OBJECTS_AHEAD = 16 };
 
+/* The declared types of a Table's keys and values. */
 struct declared {
     unsigned int keys, values;         /* sets of HOLDS_ */
     const struct message_codec *codec; /* for values that are instances; or NULL */
@@ -42,7 +48,7 @@ static int write_field(uint8_t **at, const uint8_t *end, union row_field field, 
     return field.object && holds & kind_of(field.object) && write_value(at, end, field.object);
 }
 
-/* An instance, or the row that stands for it. */
+/* Write a record's value, which is an instance or a row, as a msgpack map of its fields. */
 static int write_instance(uint8_t **at, const uint8_t *end, const struct table *table, const struct record *record,
                           const struct message_codec *codec)
 {

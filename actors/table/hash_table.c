@@ -1,4 +1,23 @@
-/* See hash_table.h. Probing is linear, and at most half of the cells are in use. */
+/* Implements the hash table of hash_table.h. Probing is linear, and at most half of the cells are in use.
+ *
+ * The hard part is growing without a pause. Rehashing ten million records at once would stall the replica for a long
+ * time, so a large table prepares its *next index* in steps:
+ *
+ * 1. When the table is 7/8 full, `start_growth` allocates the next index.
+ * 2. Each insertion then takes one step: it touches one page of that index, or adds one batch of records to it.
+ *    Changes to records that the next index already has are made in both indexes.
+ * 3. When the table is full, `finish_growth` remaps the records to twice their size, which copies nothing, and
+ *    switches the indexes.
+ *
+ * If over a third of the records are holes, the table is compacted instead of doubled. Each step then also moves its
+ * batch of records down. That leaves a *gap* of holes between the moved records and the others, which travels toward
+ * the end.
+ *
+ * A small table is simply rebuilt in one step.
+ *
+ * Invariant: lookups use only the current index, which is always complete. The next index may be dropped at any
+ * time.
+ */
 #include "operating_system.h"
 
 #include "hash_table.h"
@@ -13,11 +32,11 @@ _Static_assert(sizeof(struct record) == 32, "a record never crosses a cache line
 /* The index that a table will have once it has doubled or been compacted. Positions are the same in both indexes:
  * doubling keeps the holes, and compaction corrects the current index as it moves each record. */
 struct growth {
-    struct hash_table next; /* only an index, of the same records */
-    size_t touched_bytes;   /* of its cells; their page faults are spread out too */
-    uint32_t indexed;       /* it has exactly the records before this position */
+    struct hash_table next; /* the next index; only its cells are its own */
+    size_t touched_bytes;   /* how much of those cells has been touched, which spreads out their page faults */
+    uint32_t indexed;       /* the next index has exactly the records before this position */
     uint32_t gap_end;       /* compaction has left only holes from `indexed` to here */
-    uint32_t steps_due;     /* they wait while no record may move */
+    uint32_t steps_due;     /* the steps that have had to wait, since no record could move */
     uint64_t forks_seen;
 };
 
@@ -30,6 +49,7 @@ int hash_table_seed(void) { return fill_randomly(secret, sizeof secret); }
 
 /* Keys */
 
+/* Multiply two words to 128 bits, and fold the halves together. */
 static uint64_t mix(uint64_t left, uint64_t right)
 {
     unsigned __int128 product = (unsigned __int128)left * right;
@@ -47,7 +67,8 @@ static uint64_t hash_of(const union stored_key *key)
     return is_long(key) ? key->outside.hash : hash_words(key->words);
 }
 
-/* The first 8 bytes, or as many as there are. A copy through memory would stall the load that follows it. */
+/* Return the first 8 bytes as a word, or as many as there are. It uses overlapping loads, since copying the bytes
+ * through memory would stall the load that follows. */
 static inline uint64_t word_of(const uint8_t *bytes, size_t length)
 {
     _Static_assert(__BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__, "the words of a key are its bytes");
@@ -94,7 +115,7 @@ static int is_equal(const union stored_key *left, const union stored_key *right)
                         : left->words[0] == right->words[0];
 }
 
-/* Give a long key bytes of its own. */
+/* Give a long key a copy of its bytes, which its record will own. Returns 0 if there is no memory. */
 static int own_key(union stored_key *key)
 {
     if (!is_long(key))
@@ -114,9 +135,11 @@ static void make_hole(struct record *record)
 
 /* The index */
 
+/* Return the part of a hash that a cell keeps, in the bits above the number of its record. */
 static uint32_t tag_of(const struct hash_table *table, uint64_t hash) { return (uint32_t)(hash >> 32) & ~table->mask; }
 
-/* The next record, starting at cell `*at`, whose cell matches the hash; `*at` is left at that cell. */
+/* Return the next record, from the cell `*at` on, whose cell matches the hash, and leave `*at` at that cell. Returns
+ * NULL at an empty cell. */
 static inline struct record *candidate(const struct hash_table *table, uint64_t hash, uint32_t *at)
 {
     for (uint32_t cell; (cell = table->cells[*at &= table->mask]) != EMPTY; ++*at)
@@ -140,6 +163,7 @@ struct record *hash_table_find(const struct hash_table *table, const struct key 
     return NULL;
 }
 
+/* Enter the record at the position `number` into the index. A cell holds that position plus 1, since 0 means EMPTY. */
 static void add_cell(struct hash_table *table, uint64_t hash, uint32_t number)
 {
     uint32_t at = (uint32_t)hash & table->mask;
@@ -149,6 +173,7 @@ static void add_cell(struct hash_table *table, uint64_t hash, uint32_t number)
     table->cells[at] = tag_of(table, hash) | (number + 1);
 }
 
+/* Return the cell that refers to a record of the table. */
 static uint32_t *cell_of(const struct hash_table *table, uint64_t hash, const struct record *record)
 {
     uint32_t at = (uint32_t)hash;
@@ -188,6 +213,7 @@ static size_t bytes_for(const struct hash_table *table, size_t capacity)
 
 static int is_mapped(const struct hash_table *table) { return bytes_for(table, capacity_of(table)) >= HUGE_PAGE_BYTES; }
 
+/* Update the global counters before a table frees or replaces its memory. */
 static void count_release(const struct hash_table *table)
 {
     large_tables -= is_large(table);
@@ -247,7 +273,8 @@ static void release(const struct hash_table *table)
         free_aligned(table->records);
 }
 
-/* Make a mapped table's records and rows twice as long. 0: they are as long as before, but the rows may have moved. */
+/* Make a mapped table's records and rows twice as long. If that fails, it returns 0, and both are as long as before,
+ * though the rows may have moved. */
 static int double_arrays(struct hash_table *table)
 {
     size_t capacity = capacity_of(table), rows_bytes = capacity * table->row_bytes;
@@ -265,18 +292,19 @@ static int double_arrays(struct hash_table *table)
 
 /* Growth */
 
-/* Would this many records leave no room for half as many again? */
+/* Return whether this many records would leave no room for half as many again. */
 static int is_crowded(size_t capacity, size_t records) { return capacity <= records + records / 2; }
 
-/* Are at most `room` positions left, or of the cells that may be used? */
+/* Return whether at most `room` positions are left, or at most that many of the cells that may be used. */
 static int is_nearly_full(const struct hash_table *table, uint32_t room)
 {
     uint32_t limit = capacity_of(table) - room;
     return table->end >= limit || table->used_cells >= limit;
 }
 
-/* By how many insertions a table grows and touches new memory early. A virtual machine can take 10 ms to supply a huge
- * page, and tables that are filled together, like the five that list an effect, would all ask for one in the same step. */
+/* Return by how many insertions this table grows, and touches new memory, ahead of need. Each large table gets
+ * another lead, derived from its address. A virtual machine can take 10 ms to supply a huge page, and tables that
+ * are filled together would otherwise all ask for one in the same command. */
 static uint32_t lead_of(const struct hash_table *table)
 {
     return is_large(table) ? (uint32_t)(mix((uintptr_t)table, GOLDEN_RATIO) % LEAD_MAX) : 0;
@@ -290,7 +318,7 @@ static void touch_position(struct hash_table *table, uint32_t position)
         ((volatile struct record *)address)->value = 0;
 }
 
-/* The capacity of the next index; 0: the table is rebuilt in one step. */
+/* Return the capacity that the table is to have next, or 0 if it has to be rebuilt in one step. */
 static size_t next_capacity(const struct hash_table *table)
 {
     size_t capacity = capacity_of(table), expected = table->count + capacity / 16;
@@ -305,6 +333,7 @@ static size_t next_capacity(const struct hash_table *table)
     return capacity;
 }
 
+/* Allocate the next index. Returns 0 if the table cannot grow in steps. */
 static int start_growth(struct hash_table *table)
 {
     size_t capacity = next_capacity(table);
@@ -360,7 +389,7 @@ static void move_record(struct hash_table *table, uint64_t hash, uint32_t from, 
         table->first = to;
 }
 
-/* Could the next index be too full after another batch? Removed records use up its cells too. */
+/* Return whether another batch could make the next index too full. Removed records use up its cells too. */
 static int is_next_exhausted(const struct hash_table *table)
 {
     const struct growth *growth = table->growth;
@@ -370,7 +399,8 @@ static int is_next_exhausted(const struct hash_table *table)
     return used >= capacity_of(table) + growth->indexed;
 }
 
-/* Move one batch of records across the gap, and into the next index. 1: that was the last, and the table has room. */
+/* Move one batch of records down across the gap, and add them to the next index. Returns 1 if that was the last
+ * batch, and the table has room again. */
 static int compact_batch(struct hash_table *table)
 {
     struct growth *growth = table->growth;
@@ -431,7 +461,8 @@ static void touch_next_page(struct growth *growth)
     growth->touched_bytes += SMALL_PAGE_BYTES;
 }
 
-/* One step for each insertion. From 7/8 full, the steps catch up before a commit asks for room at 15/16. */
+/* Take the steps that are due. A compaction waits while positions are kept. Beginning at 7/8 full with one step for
+ * each insertion, the work is done before a commit asks for room at 15/16. */
 static void advance_growth(struct hash_table *table)
 {
     while (table->growth && table->growth->steps_due && !(table->keeps_positions && is_compacting(table))) {
@@ -449,7 +480,7 @@ static void advance_growth(struct hash_table *table)
     }
 }
 
-/* Do all the steps that are left. 0: the table has no more room than before. */
+/* Take all steps that are left. Returns 0 if the table has no more room than before. */
 static int finish_growth(struct hash_table *table)
 {
     if (!table->growth && !(is_crowded(capacity_of(table), table->count) && start_growth(table)))
@@ -518,12 +549,14 @@ static int rebuild(struct hash_table *table, uint32_t row_bytes)
 
 static int make_room(struct hash_table *table) { return finish_growth(table) || rebuild(table, table->row_bytes); }
 
-/* The next index, if it has got past this position. */
+/* Return the next index if it has got past this position, and so has to learn of a change there. Otherwise return
+ * NULL. */
 static struct hash_table *next_index(const struct hash_table *table, size_t position)
 {
     return table->growth && position < table->growth->indexed ? &table->growth->next : NULL;
 }
 
+/* Enter a new or restored record into the index, and into the next index if necessary. */
 static inline void index_record(struct hash_table *table, uint64_t hash, uint32_t position)
 {
     add_cell(table, hash, position);

@@ -1,4 +1,10 @@
-/* See rows.h. */
+/* Packs the values of a large Table into rows, and unpacks them when they are read. rows.h explains rows.
+ *
+ * A ring keeps the positions of the 32 values that were unpacked or written last. Each new one pushes the oldest
+ * out, which is then packed if nothing else refers to it. The emptied instance is reused for the row that is being
+ * unpacked, so a read allocates no instance. A value that was still in use when it left the ring stays an object,
+ * until `sweep` comes by.
+ */
 #include "rows.h"
 
 #include "owners.h"
@@ -8,7 +14,9 @@
 /* Fewer objects than ROWS_MIN stay in the CPU cache, and are faster than rows. */
 enum { ROWS_MIN = 32768, CONSIDER_EVERY = 4096, SWEEP_STEPS = 2, SWEEP_FROM_ONE_IN = 16 };
 
-/* Returns the instance without its fields, as a new reference; NULL: the value stays as it is. */
+/* Turn the value at this position into a row. Returns its instance, without fields, as a new reference. Returns NULL
+ * if the value has to stay an object: it is of another class, has another reference, or has a field that is not a
+ * scalar. */
 static PyObject *pack(struct table *table, uint32_t position)
 {
     if (position < table->items.first || position >= table->items.end)
@@ -56,7 +64,8 @@ static PyObject *empty_instance(PyTypeObject *class)
     return new_empty;
 }
 
-/* Takes what `pack` has returned. 0: no memory, and the row stays. */
+/* Turn a row into an instance. This steals `new_empty`, which is a result of `pack` and may be NULL. Returns 0 if
+ * there is no memory, and the row then stays. */
 static int unpack(struct table *table, struct record *record, PyObject *new_empty)
 {
     const struct message_codec *codec = table->rows->codec;
@@ -81,7 +90,7 @@ static int unpack(struct table *table, struct record *record, PyObject *new_empt
     return 1;
 }
 
-/* Mark a record as the newest, and pack the oldest. */
+/* Put a record into the ring, and pack the oldest one there. Returns what `pack` returns. */
 static PyObject *rotate_recent(struct table *table, const struct record *record)
 {
     uint32_t *recent = &table->rows->recent[table->rows->next_recent++ % ROWS_RECENT], oldest = *recent;
@@ -89,7 +98,7 @@ static PyObject *rotate_recent(struct table *table, const struct record *record)
     return pack(table, oldest);
 }
 
-/* After `sorted(table.values())`, for example, all values are objects. Each later access packs a few. */
+/* Pack a few values if too many are objects, as after `sorted(table.values())`. Each access to the Table calls this. */
 static void sweep(struct table *table)
 {
     struct rows *rows = table->rows;
@@ -138,7 +147,7 @@ void rows_release(struct table *table, const struct record *record)
     table->rows->count--;
 }
 
-/* The codec that @state recorded for this exact class, as a new reference; NULL, without an exception, if none. */
+/* Return a new reference to the codec that @state has recorded for exactly this class, or NULL without an exception. */
 static struct message_codec *codec_of(PyTypeObject *class)
 {
     if (!PyType_CheckExact((PyObject *)class))

@@ -1,7 +1,13 @@
-/* A hash table (hash_table.h) as a Python mapping; __init__.py adds the methods that are not performance-critical.
+/* Implements `Table`, a mapping for large state, on top of hash_table.h. __init__.py adds the methods whose speed
+ * does not matter.
  *
- * Releasing a reference may run arbitrary code, which may change the table. So that is always the last step, and no record
- * is used after it.
+ * A dict of ten million items needs an object for each key and each value, and pauses whenever it grows. A Table
+ * keeps its keys inside its records, so they must be ints, strs or bytes. A record's value is one word: a small
+ * integer, a reference to an object, or the mark of a row (rows.h). A Table in the state reports each change to
+ * transaction/tracked_table.c before it makes it.
+ *
+ * Invariant: releasing a reference may run any code, which may change the table and move its records. So that is
+ * always the last step, and no record is used after it.
  */
 #include "table.h"
 
@@ -9,11 +15,14 @@
 #include "used_items.h"
 
 enum { EXTEND_AHEAD = 32 };
+/* What an iterator yields. */
 enum { KEYS, VALUES, ITEMS, POSITIONS };
 
 /* Keys and values */
 
-/* 1: done; `*new_text`, if it is set, holds the key's bytes. 0: no table has such a key. -1: an exception is set. */
+/* Convert an object to a key. Returns 1 if it is one, 0 if no Table can have it as a key, and -1 with an exception.
+ * For an integer beyond 64 bits, `*new_text` receives the string that holds the key's bytes, which the caller
+ * releases. */
 static inline int key_of(PyObject *object, struct key *key, PyObject **new_text)
 {
     const void *bytes;
@@ -65,6 +74,8 @@ PyObject *key_object(const union stored_key *key)
     }
 }
 
+/* Return the word that a record holds for a value. That is the value itself for an integer of 63 bits, and otherwise
+ * a new reference. */
 static uint64_t keep_value(PyObject *self, PyObject *object)
 {
     if (PyLong_CheckExact(object)) {
@@ -83,7 +94,8 @@ static void release_value(PyObject *self, uint64_t value)
     Py_XDECREF(object_in(value));
 }
 
-/* The value of a record that is about to lose it, for `release_value`. */
+/* Return the word of a record that is about to lose its value, for `release_value`. A row's fields are released at
+ * once. */
 static uint64_t take_value(PyObject *self, const struct record *record)
 {
     if (is_row(record->value))
@@ -101,11 +113,12 @@ static inline PyObject *value_object(PyObject *self, struct record *record)
 
 PyObject *record_value(PyObject *table, struct record *record) { return value_object(table, record); }
 
+/* Return whether changes to this Table go into an undo log now. */
 static inline int is_logged(PyObject *self) { return ((struct table *)self)->shape && active_log; }
 
 /* The mapping */
 
-/* NULL: there is no such key, or an exception is set. */
+/* Return the record with this key. Returns NULL if there is none, or with an exception. */
 static struct record *find(PyObject *self, PyObject *object)
 {
     struct key key;
@@ -256,6 +269,7 @@ void table_swap(PyObject *self, PyObject *other)
 
 static Py_ssize_t table_length(PyObject *self) { return items_of(self)->count; }
 
+/* Add a tuple of keys with a tuple of values, as when a snapshot is read. It prefetches the cells of later keys. */
 static PyObject *table_extend(PyObject *self, PyObject *arguments)
 {
     PyObject *keys, *values;
@@ -265,7 +279,7 @@ static PyObject *table_extend(PyObject *self, PyObject *arguments)
     Py_ssize_t count = PyTuple_Size(keys);
     if (count != PyTuple_Size(values))
         return PyErr_Format(PyExc_ValueError, "there are not as many keys as values");
-    /* A snapshot is read in batches, and the last one was still in use when it was added. */
+    /* The values of the previous batch could not become rows while the caller still held them, so try again now. */
     if (((struct table *)self)->rows)
         rows_pack((struct table *)self, 2 * (size_t)count);
     for (Py_ssize_t at = 0; at < count; at++) {
@@ -291,7 +305,7 @@ PyObject *table_copy(PyObject *self, PyObject *unused)
     struct table *copy = new_instance(Py_TYPE(self));
     if (!copy)
         return NULL;
-    /* Both tables must hold the same objects, as two dicts would. */
+    /* Both Tables must hold the very same objects, as two dicts would, so rows become objects first. */
     struct table *table = (struct table *)self;
     if ((table->rows && !rows_unpack(table)) || !hash_table_copy(&copy->items, &table->items)) {
         Py_DECREF((PyObject *)copy);
@@ -357,7 +371,7 @@ struct iterator {
     PyObject_HEAD
     PyObject *table; /* NULL: it has ended */
     uint64_t changes;
-    int64_t at;
+    int64_t at; /* x */
     int step, part;
 };
 
