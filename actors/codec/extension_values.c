@@ -12,7 +12,7 @@ enum { GIVEN_NAME_BYTES = sizeof GIVEN_NAME - 1 };
 
 _Thread_local PyObject *local_time_function;
 
-static PyObject *name_dict, *name_fields_set, *name_extra, *name_private, *name_offset;
+static PyObject *name_dict, *name_fields_set, *name_extra, *name_private, *name_offset, *name_decimal;
 
 int prepare_extension_values(void)
 {
@@ -20,6 +20,7 @@ int prepare_extension_values(void)
            (name_fields_set = PyUnicode_InternFromString("__pydantic_fields_set__")) &&
            (name_extra = PyUnicode_InternFromString("__pydantic_extra__")) &&
            (name_private = PyUnicode_InternFromString("__pydantic_private__")) &&
+           (name_decimal = PyUnicode_InternFromString("Decimal")) &&
            (name_offset = PyUnicode_InternFromString("utcoffset"));
 }
 
@@ -166,7 +167,7 @@ static PyObject *read_key(struct reader *reader)
     for (size_t at = 0; at < length && at < SHARED_KEY_BYTES_MAX; at++)
         hash = 31 * hash + text[at];
     PyObject **shared = &shared_keys[hash % SHARED_KEYS];
-    if (*shared && (uint64_t)PyUnicode_GET_LENGTH(*shared) == length && memcmp(PyUnicode_DATA(*shared), text, (size_t)length) == 0)
+    if (*shared && (uint64_t)PyUnicode_GET_LENGTH(*shared) == length && are_equal(PyUnicode_DATA(*shared), text, (size_t)length))
         return Py_NewRef(*shared);
     PyObject *key = PyUnicode_DecodeUTF8((const char *)text, (Py_ssize_t)length, NULL);
     if (key && length <= SHARED_KEY_BYTES_MAX && PyUnicode_IS_ASCII(key))
@@ -207,13 +208,26 @@ static PyObject *read_untyped_dict(struct reader *reader, uint64_t count, const 
     return dict;
 }
 
-static int names_decimal(PyObject *name) { return PyUnicode_EqualToUTF8AndSize(name, "Decimal", 7); }
+/* The content of a Decimal's `Typed` begins with these bytes: an array of two items, and the name of the class. */
+static const uint8_t DECIMAL_START[] = "\x92\xa7" "Decimal";
+enum { DECIMAL_START_BYTES = sizeof DECIMAL_START - 1 };
+
+static int names_decimal(PyObject *name)
+{
+    return name == name_decimal || PyUnicode_EqualToUTF8AndSize(name, "Decimal", 7);
+}
 
 static PyObject *read_typed_text(struct reader *content, const struct typed_field *field)
 {
-    PyObject *new_name = next_is(content, (const uint8_t *)"\x92", 1) ? read_key(content) : NULL;
-    PyObject *class = new_name ? PyDict_GetItemWithError(PyTuple_GET_ITEM(field->read, 0), new_name) : NULL;
-    int is_decimal = class && names_decimal(new_name);
+    int is_decimal = next_is(content, DECIMAL_START, DECIMAL_START_BYTES);
+    PyObject *new_name = NULL;
+    if (is_decimal)
+        new_name = Py_NewRef(name_decimal);
+    else if (next_is(content, (const uint8_t *)"\x92", 1))
+        new_name = read_key(content);
+    /* Python takes a Decimal whose name is encoded in a longer form, since it may be extreme. */
+    int is_known = is_decimal || (new_name && PyUnicode_Check(new_name) && !names_decimal(new_name));
+    PyObject *class = is_known ? PyDict_GetItemWithError(PyTuple_GET_ITEM(field->read, 0), new_name) : NULL;
     Py_XDECREF(new_name);
     uint64_t length;
     const uint8_t *head = class ? next(content, 1) : NULL;
@@ -258,12 +272,13 @@ static int write_typed_text(uint8_t **at, const uint8_t *end, const struct typed
     PyObject *name = may_be_known ? PyDict_GetItemWithError(PyTuple_GET_ITEM(field->write, 0), (PyObject *)Py_TYPE(value)) : NULL;
     uint8_t content[128], *content_at = content;
     const uint8_t *content_end = content + sizeof content;
-    int done = name && write_array_head(&content_at, content_end, 2) && write_value(&content_at, content_end, name);
-    if (done && names_decimal(name)) {
-        done = write_decimal(&content_at, content_end, value);
-    } else if (done) {
+    int done = 0;
+    if (name && names_decimal(name)) {
+        done = write_run(&content_at, content_end, DECIMAL_START, DECIMAL_START_BYTES) && write_decimal(&content_at, content_end, value);
+    } else if (name) {
         PyObject *new_text = PyObject_CallOneArg(PyTuple_GET_ITEM(field->write, 1), value);
-        done = write_value(&content_at, content_end, new_text);
+        done = write_array_head(&content_at, content_end, 2) && write_value(&content_at, content_end, name) &&
+               write_value(&content_at, content_end, new_text);
         Py_XDECREF(new_text);
     }
     return done && write_extension(at, end, TYPED_CODE, content, (size_t)(content_at - content));

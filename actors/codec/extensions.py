@@ -65,6 +65,8 @@ class Typed(Extension):
 
 
 BY_CODE: Final = {cls.code: cls for cls in (Secret, Given, Typed)}
+_MAPPED: Final = frozenset[type]((Typed, list, tuple, dict))
+"""The classes that are, or may hold, a `Typed`."""
 
 
 def is_secret(value: object) -> bool:
@@ -119,10 +121,16 @@ def _mapped(plain: Any, replace: Callable[[Typed], object]) -> Any:
         items: list[Any] = [_mapped(item, replace) for item in plain]
         return items if cls is list else tuple(items)
     if cls is dict:
-        is_dropped = replace is _content_of
-        return {
-            _mapped(key, replace): _mapped(item, replace)
-            for key, item in plain.items()
-            if not (is_dropped and item.__class__ is Given)
-        }
+        return _mapped_dict(plain, replace)
     return plain
+
+
+def _mapped_dict(plain: dict[Any, Any], replace: Callable[[Typed], object]) -> dict[Any, Any]:
+    """Map a dict's keys and values. Most are scalars, and get no call of their own."""
+    result: dict[Any, Any] = {}
+    for key, item in plain.items():
+        if item.__class__ is Given and replace is _content_of:
+            continue
+        new_key = _mapped(key, replace) if key.__class__ in _MAPPED else key
+        result[new_key] = _mapped(item, replace) if item.__class__ in _MAPPED else item
+    return result

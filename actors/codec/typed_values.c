@@ -67,10 +67,14 @@ static void keep_numeral(PyObject *decimal, const uint8_t *text, size_t length)
 int is_numeral(const uint8_t *text, uint64_t length)
 {
     enum { USUAL_BYTES_MAX = 64 };
-    int has_small_exponent = length > 3 && text[length - 3] == 'E' && memchr("+-", text[length - 2], 2);
-    for (uint64_t at = 0; at < length; at++)
-        if ((text[at] < '0' || text[at] > '9') && !memchr(".-+", text[at], 3) && !(has_small_exponent && at == length - 3))
+    for (uint64_t at = 0; at < length; at++) {
+        uint8_t byte = text[at];
+        if ((byte >= '0' && byte <= '9') || byte == '.' || byte == '-' || byte == '+')
+            continue;
+        int is_small_exponent = byte == 'E' && at && at + 3 == length && (text[at + 1] == '+' || text[at + 1] == '-');
+        if (!is_small_exponent)
             return 0;
+    }
     return length <= USUAL_BYTES_MAX;
 }
 

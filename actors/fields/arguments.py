@@ -67,7 +67,7 @@ AT = " - at `"
 _decoder_of: Callable[[type], Callable[[bytes], object]] = lru_cache(CLASSES_MAX)(decoder)
 
 
-def built_from_json(text: bytes | msgspec.Raw, cls: type[T], *, uses_aliases: bool = False) -> T:
+def built_from_json(text: bytes | msgspec.Raw, cls: type[T], uses_aliases: bool = False) -> T:
     """The message in a JSON document."""
     if not _is_left_to_msgspec(cls) and (needs_constructors(cls) or FINE_TIME.search(text)):
         return built_from_plain(decode_exactly(text), cls, uses_aliases=uses_aliases)

@@ -44,6 +44,8 @@ SCALARS: dict[str, type] = {
     cls.__name__.lower(): cls
     for cls in (bool, int, float, Decimal, UUID, date, time, datetime, timedelta)
 }
+COPIED = frozenset[type]((dict, list, Decimal))
+"""The classes that `Request.as_parsed` replaces."""
 CLASSES = ("model", "dataclass", "typed-dict")
 FIELD_LISTS = ("model-fields", "dataclass-args", "typed-dict")
 FUNCTIONS = ("function-before", "function-after", "function-wrap")
@@ -73,7 +75,10 @@ class Request:
         cls = data.__class__
         if cls is dict:
             self.keys.update(data)
-            return {key: self.as_parsed(item) for key, item in data.items()}
+            return {
+                key: self.as_parsed(item) if item.__class__ in COPIED else item
+                for key, item in data.items()
+            }
         if cls is list:
             return [self.as_parsed(item) for item in data]
         if cls is not Decimal:

@@ -33,6 +33,7 @@ from ..access import Allow, guard_of
 from ..actor import Mark, Method, check_plain_function
 from ..app_modules.class_scope import signature_of, type_parameters
 from ..checks.notices.refusals import refuse, refuse_new_code
+from ..codec import extended_codec
 from ..codec.message_codec import kinds_of
 from ..codec.records import field_names, holds_any, holds_models
 from ..context import Context
@@ -489,7 +490,17 @@ def _boxing(request: type, box: type, check: Callable[[Any], object]) -> Callabl
             refuse_lost_methods(request, boxed)
         return readable
 
-    return checked
+    codec = extended_codec.extended_codec(box) if holds_models(box) or holds_any(box) else None
+    if codec is None:
+        return checked
+    encode_with = codec.encode_with
+
+    def checked_by_c(reply: object) -> object:
+        """Skip the other checks if C can write the reply, which then has only declared classes."""
+        boxed = box(reply)
+        return boxed if encode_with(boxed, None, False) else checked(reply)
+
+    return checked_by_c
 
 
 def _readable(boxed: object, check: Callable[[Any], object]) -> object:

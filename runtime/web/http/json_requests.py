@@ -121,7 +121,8 @@ def _decoded(decode: Callable[[bytes], Any], text: bytes) -> Any:
 def message_of_body(cls: type[object], body: bytes) -> tuple[object, Any]:
     """The message in a JSON body, and its plain values. Raises Problem."""
     plain = fields_of_body(body)
-    message = _validated(built_from_json, body, cls, uses_aliases=True)
+    uses_aliases = True  # A keyword argument would cost each request a dict.
+    message = _validated(built_from_json, body, cls, uses_aliases)
     _check_fields(plain, cls)
     return message, plain
 

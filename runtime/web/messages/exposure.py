@@ -13,6 +13,7 @@ from typing import Any
 import msgspec
 from attrs import define, field
 
+from ....actors import _native
 from ....actors.app import App
 from ....actors.codec.client_json import encode_for_clients
 from ....actors.codec.extensions import ordinary
@@ -77,6 +78,12 @@ def _has_no_floats(message: type | None) -> bool:
 def _differs_for_pages(message: type) -> bool:
     """Tell whether a message may have extensions, which pages do not read, or computed fields."""
     return holds_models(message) or holds_any(message) or bool(computing_classes(message))
+
+
+@lru_cache(CLASSES_MAX)
+def _codec_for_pages(message: type) -> _native.MessageCodec | None:
+    """Return the codec in C of a message, if pages read the bytes that it writes."""
+    return None if _differs_for_pages(message) else codec_for(message)
 
 
 @define(eq=False)
@@ -161,8 +168,7 @@ class Exposure:
         if id == 0:
             return body
         if id in self.app.messages and version == self.app.versions.get(id, 0):
-            cls = self.app.messages[id]
-            codec = None if _differs_for_pages(cls) else codec_for(cls)
+            codec = _codec_for_pages(self.app.messages[id])
             message = codec and codec.decode(body)
             if codec and message is not None and (declared := codec.encode_declared(message)):
                 return declared
