@@ -1,15 +1,21 @@
 """The page script and the Python client of the latest release read models, `Any` and local times."""
 
+import contextlib
 import json
+import os
 import subprocess
 import sys
+from unittest import mock
 
 import pytest
-from processes.replica import DEADLINE_S, replica
+from processes.replica import DEADLINE_S, replica, wait_until
 from processes.web_server import web_server
 from stored_cases import LATEST
 from stores import HERE, unpack_code
-from test_mixed import environment
+from test_mixed import Mixed, environment
+
+from leftfold.actors.protocol.rules import NEWEST
+from leftfold.runtime.protocol.slots import CONTROL_STATUS
 
 APP = "almanac:app"
 PAGE = """
@@ -29,7 +35,7 @@ import sys
 from almanac import EVENING, Guest, Table
 from leftfold import BlockingClient
 
-with BlockingClient("127.0.0.1", int(sys.argv[1])) as client:
+with BlockingClient.connect(sys.argv[1], connect_s=30) as client:
     events = client.events(actor=Table, key="client")
     booked = client.at(Table, "client").book(Guest(name="bob"), EVENING)
     assert next(events).message == booked
@@ -58,12 +64,9 @@ def printed(*command, **options):
     return result.stdout
 
 
-@pytest.mark.campaign
-def test_its_page_script_reads_them(old, port, tmp_path):
+def check_page(old, server):
     script = old / "leftfold/runtime/web/script/leftfold.js"
-    with web_server(tmp_path, f"127.0.0.1:{port}", app=APP, cwd=HERE) as server:
-        url = server.url.replace("http", "ws") + "/leftfold"
-        output = printed("node", "--input-type=module", "-e", PAGE, script, url)
+    output = printed("node", "--input-type=module", "-e", PAGE, script, server.socket_url)
     booked, heard, closing, bill = json.loads(output)
     assert booked == heard
     assert booked["guest"] == {"name": "ann", "seats": 1}
@@ -73,12 +76,62 @@ def test_its_page_script_reads_them(old, port, tmp_path):
     assert closing == "2030-01-31T20:00:00"
 
 
-@pytest.mark.campaign
-def test_its_python_client_reads_them(old, port):
-    output = printed(sys.executable, "-c", CLIENT, str(port), cwd=HERE, env=environment(old))
+def check_client(old, addresses):
+    output = printed(sys.executable, "-c", CLIENT, addresses, cwd=HERE, env=environment(old))
     assert output.splitlines() == [
         "name='bob' seats=1",
         "2030-01-31T20:00:00-05:00",
         "{'courses': [1, 2], 'sent': '2030-01-31T20:00:00-05:00'}",
         "2030-01-31T20:00:00",
     ]
+
+
+@pytest.mark.campaign
+def test_its_page_script_reads_them(old, port, tmp_path):
+    with web_server(tmp_path, f"127.0.0.1:{port}", app=APP, cwd=HERE) as server:
+        check_page(old, server)
+
+
+@pytest.mark.campaign
+def test_its_python_client_reads_them(old, port):
+    check_client(old, f"127.0.0.1:{port}")
+
+
+@pytest.mark.long
+def test_both_read_them_at_each_step_of_a_rolling_upgrade(old, tmp_path):
+    """The release's web server stays to the end, and so does its `leftfold call`."""
+    cluster = Mixed(tmp_path, APP)
+    addresses = ",".join(f"{host}:{port}" for host, port in cluster.addresses)
+
+    def check(server):
+        check_page(old, server)
+        check_client(old, addresses)
+        words = "Table", "tool", "book", '{"name": "cy"}', "2030-01-31T20:00:00+01:00"
+        command = sys.executable, "-m", "leftfold.tools", "call", *words, "--connect", addresses
+        booked = json.loads(printed(*command, env=environment(old)))
+        assert booked["guest"] == {"name": "cy", "seats": 1}
+
+    with contextlib.ExitStack() as cleanup:
+        cleanup.callback(cluster.end)
+        for id in cluster.initial_members:
+            cluster.start(id, old)
+        cluster.wait_ready()
+        with mock.patch.dict(os.environ, environment(old)):
+            server = cleanup.enter_context(web_server(tmp_path, addresses, app=APP, cwd=HERE))
+        check(server)
+
+        cluster.folder = tmp_path / "upgraded project"
+        cluster.folder.mkdir()
+        source = (HERE / "almanac.py").read_text()
+        (cluster.folder / "almanac.py").write_text(source.replace("[Table]", "[Table], scratch=[]"))
+        for id in cluster.initial_members:
+            assert cluster.stop(id) == 0
+            cluster.start(id)
+            cluster.wait_ready(id)
+            cluster.transfer(id)
+            check(server)
+        wait_until(lambda: cluster.control(1, CONTROL_STATUS)["rules"] == NEWEST, "the version")
+        check(server)
+        with web_server(cluster.folder, addresses, app=APP, cwd=cluster.folder) as new_server:
+            check_page(old, new_server)
+        cluster.agree()
