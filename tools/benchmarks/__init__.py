@@ -46,6 +46,7 @@ The servers around a cluster:
 deployed.py      commands through nginx, with TLS and a JWT login, against Starlette
 web_rates.py     commands and queries over HTTP, against Starlette, FastAPI and Redis
 browsers.py      what a browser costs
+message_calls.py the orders of messages.py through both Python clients, HTTP and a page
 clicks.py        from a click to the other players, against Colyseus and Socket.IO
 fix.py           orders over FIX, against QuickFIX
 mirror.py        the state into PostgreSQL, against COPY

@@ -6,6 +6,7 @@ open_loop.py     commands are due at a given rate, regardless of replies
 click_players.js players in Node.js                 click_room.py  the app that they play
 options_app.py   a transfer with each option
 messages_app.py  an order in each kind of message
+messages_page.js the page that sends those orders
 millions_app.py  accounts with two indexes and a timer
 bank_client.py   calls through leftfold's clients   bank_app.py    the app that it calls
 plain_bank_app.py  the same app with plain methods

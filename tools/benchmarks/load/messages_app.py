@@ -1,4 +1,4 @@
-"""One order in each kind of message, and an actor for each kind that passes it on in every way."""
+"""One order in each kind of message, and actors that pass it on in every way."""
 
 # The classes take the order's type from a variable, which no type checker follows.
 # pyright: basic, reportInvalidTypeForm=false
@@ -108,3 +108,47 @@ def app_for(hint: Any) -> tuple[Any, Any]:
             pass
 
     return App(actors=[Desk], datetimes="as_sent"), Desk
+
+
+@event(web=True, needs_key=False)
+class PlacedRecords:
+    """An order of dataclasses as an event."""
+
+    order: Order
+
+
+@event(web=True, needs_key=False)
+class PlacedModels:
+    """An order of models as an event."""
+
+    order: OrderModel
+
+
+@event(web=True, needs_key=False)
+class PlacedUntyped:
+    """An order under `Any` as an event."""
+
+    order: dict[str, Any]
+
+
+class Till(Actor[str], allow="anyone", emits=[PlacedRecords, PlacedModels, PlacedUntyped]):
+    """Returns or emits an order of any kind, so that one replica serves them all."""
+
+    @command(web=True)
+    def records(self, order: Order, emits: bool = False) -> Order | None:
+        """Pass on an order of dataclasses."""
+        return self.context.emit(PlacedRecords(order)) if emits else order
+
+    @command(web=True)
+    def models(self, order: OrderModel, emits: bool = False) -> OrderModel | None:
+        """Pass on an order of models."""
+        return self.context.emit(PlacedModels(order)) if emits else order
+
+    @command(web=True)
+    def untyped(self, order: dict[str, Any], emits: bool = False) -> dict[str, Any] | None:
+        """Pass on an order under `Any`."""
+        return self.context.emit(PlacedUntyped(order)) if emits else order
+
+
+TILL_METHODS: dict[Any, str] = {Order: "records", OrderModel: "models", dict[str, Any]: "untyped"}
+app = App(actors=[Till], name="till", datetimes="as_sent", scratch=[])
