@@ -13,6 +13,7 @@ from typing import Any
 from ...actors import _native
 
 CACHE: Any = type(lru_cache(str))
+"""The type of a function that `lru_cache` has wrapped."""
 
 
 def free_build(classes: Iterable[type]) -> None:

@@ -123,7 +123,8 @@ def _validated(prepared: PreparedCall, app_name: str) -> PreparedCall:
 
 @contextmanager
 def _naming_the_option(caller: str) -> Generator[None]:
-    """Most guards refuse a call without a caller."""
+    """Suggest --caller if a call without a caller is refused, since most guards refuse such a
+    call."""
     try:
         yield
     except Forbidden as refusal:

@@ -155,6 +155,8 @@ def _make_authority(scratch: Path) -> None:
 
 
 def _issue(scratch: Path, directory: Path, hosts: list[str], purposes: str, days: int) -> None:
+    """Make a new key, and a certificate for `hosts` that the authority in `directory` signs. They
+    are written to `scratch`, as the files `key` and `pem`."""
     names = ", ".join(f"{'IP' if is_numeric(host) else 'DNS'}:{host}" for host in hosts)
     config = _config(scratch, hosts[0][:64], names, purposes)
     _make_key(scratch)
@@ -183,6 +185,8 @@ def _config(scratch: Path, subject: str, names: str, purposes: str) -> Path:
 
 
 def _move(scratch: Path, directory: Path, name: str) -> None:
+    """Install the key and certificate from `scratch` as NAME.key and NAME.pem. They go into
+    `directory`, and also into the replica's own folder below it, if there is one."""
     for folder in filter(Path.is_dir, (directory, directory / REPLICAS / name)):
         for kind in ("key", "pem"):
             new, target = (

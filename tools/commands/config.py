@@ -114,6 +114,9 @@ def _route_settings(routes: OwnRoutes, file: SettingsFile) -> dict[str, Setting]
 
 
 def _options(file: SettingsFile, directory: Path | None) -> dict[str, Setting]:
+    """Return each option of `leftfold run` with its value and source. A value from the config file
+    or the environment overrides the one that the replica remembers from its last start, which
+    overrides the default."""
     options = options_of(App(default_command=run).assemble_argument_collection())
     explicit = settings_of(options, file)
     if directory is not None:

@@ -101,6 +101,8 @@ def dead_letters(
 
 
 def _count(state: SourceState) -> int:
+    """Return how many of a source's messages were set aside and not retried since, or 0 if the
+    source does not track that."""
     return 0 if state.tracking is None else state.source.set_aside - state.tracking.retried
 
 

@@ -46,6 +46,7 @@ from .run import run
 from .web import web as web_command
 
 SECRETS = f"*.key\n*.token\ntoken\ntokens\nenvironment\nworker.env\nroutes.env\nbackup*.tar\n{FIX_MEMBERS}\n"
+"""The patterns, for a .gitignore file, of the generated files that hold secrets."""
 INITIAL_REPLICAS, SPARE_REPLICAS = 3, 2
 LOCAL_BACKUPS = {
     "systemd": "on the disks that they protect",
@@ -300,8 +301,9 @@ def _where_backups_go(platform: str) -> OperatorError:
 
 
 def _refuse_broken_app(app: str) -> None:
-    """Only the app shows whether it needs a worker, and a folder is never written twice. An app whose
-    code is elsewhere only gets a warning."""
+    """Raise OperatorError if the app's code is here but cannot be imported. Only the imported app
+    shows whether it needs a worker, and a wrong guess could not be corrected, since a folder is
+    never written twice. An app whose code is elsewhere only gets a warning."""
     try:
         with contextlib.redirect_stdout(sys.stderr):
             load_app(app)
@@ -419,6 +421,8 @@ def _write(folder: Path, files: dict[str, str], deployment: Deployment, platform
 
 
 def _write_secrets(folder: Path, deployment: Deployment, platform: str) -> None:
+    """Create the deployment's certificates and one token per role, and put them where the platform
+    expects them."""
     secrets_dir, hosts = folder / "certificates", deployment.all_hosts
     with contextlib.redirect_stdout(io.StringIO()):
         # Under Kubernetes, the ingress reaches the routes without TLS.
@@ -483,7 +487,8 @@ def _write_routes_secrets(folder: Path, deployment: Deployment, platform: str, t
 
 
 def _link_certificate(folder: Path, host: str) -> None:
-    """Links, unlike copies, follow a renewal."""
+    """Let the web server use the host's certificate and key. They are linked, since a copy would
+    miss a renewal."""
     for kind in ("pem", "key"):
         (folder / f"{WEB_CERTIFICATE}.{kind}").symlink_to(f"{host}.{kind}")
 

@@ -192,7 +192,8 @@ def _typed_line() -> str | None:
 
 
 def _has_keyboard() -> bool:
-    """A background job that reads its terminal is stopped."""
+    """Tell whether this process is in the foreground of a terminal. Only then may it read what is
+    typed: a background job that reads its terminal is stopped."""
     try:
         return os.tcgetpgrp(sys.stdin.fileno()) == os.getpgrp()
     except OSError, ValueError, AttributeError:
@@ -242,7 +243,9 @@ class Session:
     offers_drop: bool = field(default=False, init=False)
     """Whether it is refused only because it would drop stored values."""
     _is_dropping: bool = field(default=False, init=False)
+    """Whether the user has answered `drop`, and `leftfold upgrade --drop-values` has yet to run."""
     _is_starting: bool = field(default=False, init=False)
+    """Whether the replica was restarted, and does not serve yet."""
     _has_started: bool = field(default=False, init=False)
     _has_saved: bool = field(default=False, init=False)
     _skips: list[str] = field(factory=list[str], init=False)
@@ -280,7 +283,8 @@ class Session:
         self._check_saved_code()
 
     def _restart_routes_alone(self, saved: Collection[Path]) -> bool:
-        """Returns whether that was enough."""
+        """Restart only the service of [routes], if nothing else uses the saved files. Return True
+        if the save needs no further action."""
         processes, running = self.processes, self.processes.routes
         try:
             file = SettingsFile.find()
@@ -406,6 +410,8 @@ class Session:
             self._keep_running_code()
 
     def _poll_verdict(self, check: Check) -> None:
+        """Act on the check of the saved code, once it has answered: restart with that code if it
+        can continue the log, and otherwise keep the running code."""
         if not check.has_answered():
             return
         try:

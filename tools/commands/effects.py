@@ -52,6 +52,7 @@ LISTED_MAX = 100
 MAY_HAVE_RUN = "may already have run: an attempt can reach the other side and still fail."
 
 Bulk = Callable[[list[str]], Command[Affected]]
+"""A request class that changes the effects with the given keys."""
 
 
 def effects(

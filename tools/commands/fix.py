@@ -170,6 +170,9 @@ def fix(
 
 
 async def _keep_record(acceptor: Acceptor, address: str, directory: Path) -> None:
+    """Save the acceptor's state at intervals, for `leftfold status`. The last record has the time
+    0, which means that the acceptor has stopped."""
+
     def save(written_s: float) -> None:
         record = FixRecord(written_s, address, acceptor.logged_on_members(), {**acceptor.counters})
         with contextlib.suppress(OSError):  # A full disk must not disconnect the members.

@@ -213,7 +213,8 @@ def _show_table(table: TableMessages, *, as_json: bool) -> None:
 
 
 def _run(service: Service, importer: Importer, rows: int) -> None:
-    """`rows` is 0 unless the source is a table."""
+    """Run the importer, and show its progress. `rows` is the number of rows if the source is a
+    table, and otherwise 0."""
     with progress("importing", rows, "rows", as_json=service.as_json) as advance:
         if rows:
             importer.advance = advance

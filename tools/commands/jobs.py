@@ -165,8 +165,9 @@ def _is_debt(row: JobRow, listed: JobRows) -> bool:
 
 
 def _list(client: BlockingClient, id: int | None, limit: int | None) -> JobRows:
-    """Jobs that start or end meanwhile move the others. So the pages overlap by half, and a job that
-    is on several is listed once."""
+    """Read the list of jobs, page by page. A job that starts or ends between two requests shifts
+    the others, so one could be missed. Therefore the pages overlap by half, and a job that is on
+    several pages is listed once."""
     rows: dict[int, JobRow] = {}
     debts: list[int] = []
     waits: dict[int, str] = {}

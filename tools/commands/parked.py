@@ -135,7 +135,7 @@ def _change_dropped(
     id: int | None,
     total: int,
 ) -> int:
-    """Retry or discard one dropped item, or all. Returns how many that were."""
+    """Retry or discard one dropped item, or all. Returns the number of items affected."""
     if id is not None:
         return client.ask(NO_KEY, request(id)).count
     if issubclass(request, RetryDropped | RetryDroppedTimers):

@@ -34,6 +34,7 @@ PAGE = Path(__file__).with_name("parts") / "profile.html"
 PLACEHOLDER = '{"data": null}'
 """The text in the page that is replaced by the data."""
 STEPS = 80
+"""How many points the charts over time have, at most."""
 OMITTED = Flame(None, "Omitted because of --no-flames.")
 
 
@@ -143,6 +144,8 @@ def observe(first: Reading, seconds: float, *, flames: bool) -> dict[str, Any]:
 
 
 def _watch(first: Reading, seconds: float) -> tuple[Reading, Series, Reading]:
+    """Take readings for `seconds`. Return the first one, the rates between the readings, and the
+    last one."""
     series, before = Series(), first
     step_s = max(0.1, seconds / STEPS)
     deadline_s = time.monotonic() + seconds
@@ -172,6 +175,8 @@ def _process(window: Window, name: str) -> dict[str, Any]:
 
 
 def _hop(window: Window, hop: Any) -> dict[str, Any]:
+    """Summarize one step of a command's path: how long commands waited for it, and how long it
+    took."""
     return {
         "name": hop.name,
         "process": hop.process,
@@ -182,6 +187,7 @@ def _hop(window: Window, hop: Any) -> dict[str, Any]:
 
 
 def _curves() -> list[tuple[str, str, str]]:
+    """Return the label, the process and the histogram's name of each percentile curve."""
     curves = [(f"{name}", process, metric) for name, process, metric in END_TO_END]
     curves.append(("fsync", "journal", "fsync_ns"))
     for hop in HOPS:

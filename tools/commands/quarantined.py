@@ -87,7 +87,8 @@ def _with_key(rows: list[QuarantinedRow], key: str) -> list[QuarantinedRow]:
 
 
 def _as_listed(key: str) -> str:
-    """A key without its quotes, or a tuple without its spaces and needless escapes."""
+    """Rewrite a key that the user has typed in the form that the list uses: without its quotes, or
+    for a tuple, without spaces and needless escapes."""
     if key.startswith("["):
         with suppress(ValueError):
             return msgspec.json.encode(msgspec.json.decode(key)).decode()
@@ -104,6 +105,8 @@ def _list(client: BlockingClient) -> list[QuarantinedRow]:
 
 
 def _check(rows: list[QuarantinedRow], *, may_differ: bool) -> None:
+    """Raise OperatorError if there is no actor to act on, or if one's state differs between the
+    replicas and `may_differ` is false."""
     if not rows:
         raise OperatorError("No such actor is quarantined: see `leftfold quarantined`.")
     differing = next((row for row in rows if row.code == Code.DIFFERENT_STATES), None)

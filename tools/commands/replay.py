@@ -48,6 +48,7 @@ NOT_COMMANDS = {
     "close": "a session was closed",
     "time": "log time advanced",
 }
+"""How to word what the log has at a position that holds no command, by its kind."""
 CAUSES = {
     Via.TIMER: "the timer",
     Via.SCHEDULE: "the schedule",
@@ -57,7 +58,8 @@ CAUSES = {
     Via.POST: "the post",
     Via.JOB: "the job",
 }
-"""The steps whose handler the log does not name."""
+"""How to word the cause of a step that no client has sent. The log does not name the handler of
+such a step, so the output does."""
 LATER_STEPS_MAX = 5
 
 
@@ -288,7 +290,9 @@ def _print(
 
 
 def _print_handlers(steps: list[Step], ordinal: int, app: App) -> None:
-    """An entry that fires timers is applied whole, so the state includes its later steps too."""
+    """Print the step at this ordinal, if no client has sent it, and the later steps of its entry.
+    An entry that fires timers is applied whole, so the state that is shown includes those later
+    steps."""
     for step in steps:
         if step.ordinal == ordinal and step.via in (*CAUSES, Via.MIGRATION):
             print(f"handler         {_step_text(step, app)}")
@@ -332,9 +336,11 @@ class Breakpoint:
 
     debugger: pdb.Pdb
     position: memoryview
+    """The machine writes here what it is running: the index, the ordinal and the message's id."""
     index: int
     ordinal: int | None
     codes: frozenset[CodeType] = field(factory=frozenset[CodeType], init=False)
+    """The code of the methods in which the debugger may stop."""
     reached: bool = field(default=False, init=False)
 
     @property
@@ -393,6 +399,7 @@ def _debug(
 
 
 def _codes_of(app: App) -> frozenset[CodeType]:
+    """Return the code objects of the app's methods for commands, timers and effects' results."""
     routes = [*app.commands.values(), *app.timers.values(), *app.results.values()]
     functions: list[Any] = [route.method.function for route in routes]
     return frozenset(function.__code__ for function in functions)

@@ -214,6 +214,8 @@ def _create_replica(
 
 
 def _name_build(history: History, index: int, *, is_quiet: bool) -> str | None:
+    """Return the name of the build that is active at `index`, if it is known, and print it unless
+    `is_quiet`."""
     try:
         build = build_at(history, index)
     except OperatorError as error:
@@ -229,7 +231,8 @@ def _name_build(history: History, index: int, *, is_quiet: bool) -> str | None:
 
 
 def _write_forgotten(logs: LaterLogs, time_ns: int, path: Path | None) -> Summary:
-    """The file holds the app's values, so it is private. It gets its name once it is complete."""
+    """Summarize what the restore forgets, and write the full list to `path`, if one is given. The
+    file holds the app's values, so it is private. It gets its name only once it is complete."""
     try:
         if path is None:
             return list_forgotten(logs, time_ns, lambda _: None)
@@ -268,6 +271,7 @@ def _open_backup(source: Path, label: str) -> tuple[History, datetime]:
 
 
 def _list(backups: dict[StoredBackup, int], json: bool) -> None:
+    """Print the backups of a series. `backups` has the size of each, in bytes."""
     ids = {stored: id for (_, id), group in by_history(list(backups)).items() for stored in group}
     if json:
         rows = [
@@ -292,8 +296,9 @@ def _open_from_series(
     key_files: Sequence[Path],
     stack: ExitStack,
 ) -> tuple[History, datetime]:
-    """The backup that covers `moment`, or else the last one before it, and when it was taken. A
-    damaged one is replaced only by one with the same point: whether to lose more is the operator's decision."""
+    """Open the backup that covers `moment`, or else the last one before it. Return its log, and
+    when it was taken. If that backup is unusable, only others that hold the same point are tried:
+    an earlier one would lose more data, and that is the operator's decision."""
     chosen = choose(series, moment)
     candidates = [chosen, *substitutes_for(chosen, series, moment)][:BACKUPS_TRIED_MAX]
     failure = ""
@@ -382,7 +387,9 @@ def restore_history(
 
 
 def _newest_digest(history: History, index: int) -> Acknowledged:
-    """The newest known digest of an entry up to `index`. The entry that records it is cut off."""
+    """Return the newest known digest of the outputs up to `index`. An entry's digest is recorded in
+    a later entry, which the restore cuts off, so the restored replica needs it stored
+    separately."""
     if history.acknowledged.digest_of(index):
         return history.acknowledged
     newest = Acknowledged()

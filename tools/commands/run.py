@@ -327,8 +327,9 @@ def run(
     config_file = SettingsFile.find(config)
     settings, strict = config_file.app_values(), end_with is None
     joins = bool(join) and not is_member(directory)
-    # A wrong app must not create a replica, or change a cluster. A plain restart does neither, so it
-    # leaves the check to logic, and saves importing the app and `actors` twice.
+    # The app is imported and checked here, so that a wrong app cannot create a replica or change a
+    # cluster. A plain restart does neither. It leaves the check to the logic process, which saves
+    # importing the app and `actors` twice.
     lists_differences = accept_build and listed
     needs_app = joins or skip or retry or lists_differences
     is_plain = (directory / BEGUN_NAME).exists() and not needs_app
@@ -477,6 +478,7 @@ def run(
                 stack.enter_context(metrics_sidecar(start, metrics, output.put))
 
             def observer(event: str, fields: dict[str, Any]) -> None:
+                """Handle an event of the supervisor. The first "ready" starts the sidecars."""
                 nonlocal started
                 if event == "expired":  # A tool that was killed has left its copy of the log.
                     remove_abandoned("leftfold-backup", "leftfold-console")
@@ -512,5 +514,6 @@ def run(
 
 
 def _checked_app(name: str, file: SettingsFile, strict: bool) -> App:
-    """Import the app. Raises OperatorError; its warnings are left to logic."""
+    """Import the app. Raises OperatorError. Its warnings are dropped, since the logic process
+    reports them."""
     return configured_app(name, file, strict=strict)[0]

@@ -57,6 +57,7 @@ Schema = dict[str, Any]
 DEFAULT_FILE = Path(SAVED_NAME)
 SCHEMA_BYTES_MAX = 64 << 20
 PLAIN_KINDS = {"handler": "command", "query": "query", "on_timer": "timer"}
+"""What `show` calls each kind of method, if the method's name is also its message's name."""
 
 
 def freeze(
@@ -177,6 +178,8 @@ def show(app: str, /, *, json: bool = False) -> None:
 
 
 def _findings(old: Schema, app: App, name: str) -> list[Incompatibility]:
+    """Return the errors and warnings about the change from the frozen schema `old` to this app.
+    `name` is the app as module:attribute."""
     new, code = app.shared_schema(), code_of(app.written, name)
     refuse_imports_outside(code)
     findings = findings_for(old, app)
@@ -317,6 +320,8 @@ def _version(definition: Schema) -> str:
 
 
 def _handler_text(message: Schema, messages: Schema) -> str:
+    """Describe the method that takes this message, and its replies. Return "" if no method takes
+    it."""
     taken = message.get("taken")
     if taken is None:
         return ""

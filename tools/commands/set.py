@@ -168,6 +168,8 @@ def set(
 def _set_rows(
     bulk: BulkCorrection, why: Attribution, *, yes: bool, dry_run: bool, json: bool
 ) -> None:
+    """Show what the file's rows would change, ask for confirmation, apply them and report. Raises
+    OperatorError if anything was left undone."""
     if not (json and (yes or dry_run)):
         print(
             *map(one_line, _plan_lines(bulk)),
@@ -215,6 +217,8 @@ def _apply(bulk: BulkCorrection, why: Attribution) -> str:
 
 
 def _left_undone(bulk: BulkCorrection, stop: str) -> Iterator[str]:
+    """Yield the lines that say what was not applied. `stop` is why the run ended early, if it
+    did."""
     if bulk.values_failed:
         yield f"{counted(bulk.values_failed, 'value')} could not be set."
         yield from bulk.problems

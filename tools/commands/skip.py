@@ -83,7 +83,8 @@ def skip(
 
 
 def _wait(replicas: list[Address], entry: int, wait_s: float) -> dict[str, Any] | None:
-    """The status of a leader that applies the SKIP entry in time."""
+    """Wait until a leader has applied the SKIP entry, and return its status. Return None after
+    `wait_s`."""
     deadline = time.monotonic() + wait_s
     while time.monotonic() < deadline:
         for replica in replicas:

@@ -43,6 +43,7 @@ from ..replicas.find_leader import find_leader, leader_behind
 from ..terminal.spellings import Connect, Directory
 
 KEYS_COMPARED_MAX = 100_000
+"""How many keys are searched for one that resembles the key of a missing actor."""
 MISSING = "was never created, or is deleted"
 NOT_REACHED = "no command has reached "
 """How a replica's answer for a missing actor begins, even for one that was deleted."""
@@ -141,7 +142,8 @@ def parse_key(actor: ActorType, text: str) -> Key:
 def _replay(
     directory: Path | None, actor: str, key: str, path: str, at: str | None, app: str | None
 ) -> tuple[Line, bool]:
-    """The actor, and whether the replay gave the results that it should."""
+    """Replay the log to `at`. Return the actor's description, and False if a replay with the log's
+    own builds has warned of different results."""
     replica = choose_replica(directory)
     history = open_history(replica, reach_of(at))
     index, ordinal = position_at(history, at)
@@ -210,6 +212,8 @@ def _app_for_keys(app: str | None, address: str | None, directory: Path) -> App 
 
 
 def _ask(address: Address, actor: str, key: str, path: str, app: App | None) -> Line:
+    """Ask a running replica for the actor. If the key's encoding is in doubt, as it is without the
+    app, each possible one is tried."""
     if app is not None:
         type_ = actor_named(app, actor)
         keys = [encode_key(type_.key, parse_key(type_, key))]

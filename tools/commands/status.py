@@ -56,6 +56,7 @@ from ..terminal.plurals import counted
 
 REPLY_TIMEOUT_S = 1.0
 RATE_S = 0.5
+"""How long the metrics are observed to measure the rates."""
 WATCH_S = 1.0
 RATES = (
     ("consensus", "commands", "commands"),
@@ -63,11 +64,13 @@ RATES = (
     ("gateway", "frames_in", "frames in"),
     ("journal", "syncs", "syncs"),
 )
+"""For each rate that is shown: the process, its counter, and the label."""
 INDICES = (
     ("journal", "durable_index", "durable"),
     ("consensus", "commit_index", "committed"),
     ("logic", "applied_index", "applied"),
 )
+"""For each log index that is shown: the process, its counter, and the label."""
 
 
 EXIT_NOT_RUNNING, EXIT_NOT_SERVING = 3, 4
@@ -307,6 +310,7 @@ def show(report: dict[str, Any], *, verbose: bool = False) -> Group:
 
 
 def _migration(record: dict[str, Any]) -> dict[str, Any] | None:
+    """Describe the migration that is running, if any, from the supervisor's record."""
     if not (running := record.get("migration")):
         return None
     elapsed_s = round(max(0.0, time.time() - running["started_s"]), 1)
@@ -314,6 +318,7 @@ def _migration(record: dict[str, Any]) -> dict[str, Any] | None:
 
 
 def _headline(report: dict[str, Any]) -> Text:
+    """Word the report: everything except the tables of --verbose."""
     state = report["state"]
     if not report["alive"] and state not in FINAL_STATES:
         state = f"dead (it was {state})"

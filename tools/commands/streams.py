@@ -94,6 +94,8 @@ def streams(
 
 
 def _release(client: SystemClient, name: str, *, drop_posts: bool) -> None:
+    """Release a hold. If it keeps posts to another cluster that have not been sent, this needs
+    `drop_posts`, since they are then lost."""
     overview = client.query(NO_KEY, ReadOverview())
     hold = overview.holds.get(name)
     if hold is None:

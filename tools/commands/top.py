@@ -44,9 +44,11 @@ from .status import ask_replica, other_offer
 HANDLERS_SHOWN, HANDLERS_SHOWN_SHORT = 8, 4
 """How many handlers are shown along with other tables, in a tall and in a short terminal."""
 SHORT_LINES = 40
+"""A terminal with fewer lines than this counts as short."""
 BUILD_POLL_S = 5.0
 """How often the replica is asked for its active build."""
 QUIT = b"qQ\x03\x1b"
+"""The keys that quit: q, Q, Ctrl-C and Escape."""
 TABLES = {
     "h": "handlers",
     "w": "waits",

@@ -114,7 +114,8 @@ def trace(
 
 
 def _log_with(replica: Path, session: bytes, request: int) -> History:
-    """The journal if it can replay this command, and otherwise all of the history."""
+    """Open the journal alone if that suffices to replay this command, and otherwise the whole
+    history that is kept."""
     history = open_history(replica)
     entry, _, _ = next(find_copies(history, session, request), (None, None, None))
     if entry is not None and entry.index > (history.earliest or 0):
@@ -148,6 +149,7 @@ def _replicas_in(directory: Path) -> list[Path]:
 
 
 def _show_recent(directory: Path, trails: list[Trails], *, as_json: bool) -> None:
+    """Show the paths of the median and the slowest of the recent entries, and then the slow log."""
     durations = by_duration(trails)
     if not durations:
         open_history(_replicas_in(directory)[0])  # Raises a better error if the path is wrong.
@@ -166,7 +168,8 @@ def _show_recent(directory: Path, trails: list[Trails], *, as_json: bool) -> Non
                 "to reply"
             )
             stdout_console().print(title, waterfall(hops), "")
-    # The slowest entry has often only waited, and the trails have neither queries nor old entries.
+    # The slowest entry has often only waited for something else, such as a query or an older entry.
+    # The trails record neither, so the slow log is shown too.
     leader = max(trails, key=lambda trail: max(trail.sequenced_ns, default=0)).directory
     status = read_status(leader)
     if as_json:
@@ -229,6 +232,7 @@ def find_copies(
         if entry.kind != EntryKind.COMMANDS or session not in bytes(body):
             continue
         for ordinal, (kind, _, slot) in enumerate(slots_of(body)):
+            # The fields 3 and 4 are the session and the request's number.
             fields = COMMAND.unpack_from(slot) if kind == SlotType.COMMAND else None
             if fields is not None and fields[3] == session and fields[4] == request:
                 yield entry, body, ordinal

@@ -11,7 +11,8 @@ from ..terminal.option_ranges import REPLICA_ID_MAX, between
 from ..terminal.spellings import Connect, Directory
 
 LINK_WAIT_S = 2.0
-"""A target that the leader has no link to is down, unless it has only just started."""
+"""How long to wait if the leader has no connection to the target. The wait is short, since such a
+target is down, unless it has only just started."""
 
 
 def transfer(

@@ -85,6 +85,7 @@ class Declarations:
     schema: dict[str, Any]
     bigint: bool
     _names: dict[tuple[str, str], str] = field(factory=dict[tuple[str, str], str], init=False)
+    """The TypeScript name of each declaration, by its kind and its id or name in the schema."""
     _undeclared: list[tuple[str, bool]] = field(factory=list[tuple[str, bool]], init=False)
     """Classes that are referenced but not yet declared, and whether pages send them."""
 
@@ -142,7 +143,9 @@ class Declarations:
         return "\n".join(parts)
 
     def _pending_calls(self) -> str:
-        """A page may read any command's field without checking which command it has."""
+        """Declare `PendingCall`, the union of all commands. Each command's type lists the other
+        commands' fields as optional, so that a page can read any field without first checking which
+        command it has."""
         calls: list[str] = []
         field_names: set[str] = set()
         for id, message in self.schema["messages"].items():
@@ -160,7 +163,8 @@ class Declarations:
         )
 
     def _name(self, of: tuple[str, str], preferred: str) -> str:
-        """A unique TypeScript name."""
+        """Return the TypeScript name of the declaration `of`. The first call chooses it:
+        `preferred`, with underscores added until it is unique."""
         unique = self._names.get(of)
         if unique is None:
             unique = re.sub(r"\W", "_", preferred)
@@ -171,6 +175,8 @@ class Declarations:
         return unique
 
     def _interface(self, of: tuple[str, str], name: str, fields: list[Any], sent: bool) -> str:
+        """Declare an interface. Each of `fields` is a name, a type, and whether the field has a
+        default."""
         lines = [
             f"{field_name}{'?' if sent and optional else ''}: {self._type(type_, sent=sent)};"
             for field_name, type_, optional in fields
@@ -186,6 +192,7 @@ class Declarations:
         return self._name(("message", str(id)), message["name"])
 
     def _calls(self, actor: str) -> Iterator[str]:
+        """Yield the members of an actor's interface through which pages call it."""
         commands: list[str] = []
         queries: list[str] = []
         for id, message in self.schema["messages"].items():
@@ -212,6 +219,7 @@ class Declarations:
         yield f'readonly "~queries"?: {{ {"; ".join(queries)} }};'  # For the hooks of react.d.ts.
 
     def _events(self, actor: str, key: str) -> Iterator[str]:
+        """Yield the members of an actor's interface through which pages receive its events."""
         events: list[str] = []
         for id, message in self.schema["messages"].items():
             if actor in message.get("emitted", ()):
@@ -233,6 +241,8 @@ class Declarations:
             yield text
 
     def _type(self, type_: Any, *, sent: bool) -> str:
+        """Translate a type of the schema, which is a name or a list of a kind and its parameters.
+        `sent` says that pages send the value, for which more forms are accepted."""
         kind, *of = cast(list[Any], type_) if isinstance(type_, list) else [type_]
         match kind:
             case "int" if self.bigint:

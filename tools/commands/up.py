@@ -172,6 +172,7 @@ class ClusterRunner:
     exited_s: dict[int, float] = field(factory=dict[int, float], init=False)
     """When each killed replica exited."""
     failed: set[int] = field(factory=set[int], init=False)
+    """The replicas that have exited by themselves. Unlike killed ones, they are not restarted."""
     began_s: float = field(factory=time.monotonic, init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -211,6 +212,7 @@ class ClusterRunner:
             live.update(show(self.members.layout, [*self.lines], live.console.width), refresh=True)
 
     def _watch(self, live: Live | None) -> None:
+        """Show the replicas' events and restart killed ones, until all have failed."""
         due_s = 0.0
         while len(self.failed) < len(self.members.members):
             for id, event in self.members.wait(REFRESH_S):
@@ -281,6 +283,7 @@ class ClusterRunner:
         self._announce(0, fields["line" if event == "output" else "sentence"])
 
     def _announce(self, id: int, text: str) -> None:
+        """Show a message about the replica `id`, or about the whole cluster if `id` is 0."""
         at_s = time.monotonic() - self.began_s
         self.lines.append(f"{at_s:8.2f} s  {f'replica {id}  ' if id else ''}{text}")
         if self.as_json or not self.on_terminal:

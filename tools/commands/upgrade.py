@@ -213,7 +213,8 @@ def _check(
 
 
 def _default_schema(warnings: list[str]) -> dict[str, Any] | None:
-    """A file of that name need not be leftfold's, so an unreadable one only adds to the warnings."""
+    """Read schema.json, if it exists. A file of that name need not be leftfold's, so an unreadable
+    one only adds to `warnings`."""
     try:
         return read_schema(DEFAULT_FILE) if DEFAULT_FILE.exists() else None
     except OperatorError as error:
@@ -381,6 +382,8 @@ def _need_earlier_build(leader: Address, members: dict[str, Any]) -> list[int]:
 
 
 def _report(members: dict[str, Any]) -> dict[str, Any]:
+    """Return the fields that the command prints. "next" says what has to happen before another
+    build takes effect."""
     offers, preparing = _offers(members), _preparing(members)
     others = set(offers.values()) - {members["build"], ""}
     is_refused = members["refused_build"] in others

@@ -265,6 +265,7 @@ def web(
 
 
 def _require_rereadable(token_file: Path | None) -> None:
+    """Raise OperatorError if the token file is a pipe, which only one process could read."""
     if token_file is not None and token_file.exists() and not token_file.is_file():
         raise OperatorError(
             f"Each of the --processes reads the --token-file, so {token_file} cannot be a pipe: "
@@ -273,7 +274,8 @@ def _require_rereadable(token_file: Path | None) -> None:
 
 
 def _notices(policy: Policy, config: WebConfig) -> Iterator[tuple[str, dict[str, list[str]]]]:
-    """What is more closed than the operator may think; each with its JSON fields."""
+    """Yield a notice, with its JSON fields, for each option or guard that does not work as the
+    operator probably expects."""
     if config.caller_of is None:
         if guarded := policy.closed_to_guests():
             notice = (

@@ -146,7 +146,8 @@ def work(
 def _start_for_trials(
     arguments: list[str], folder: Path, needed_bytes: int, descriptor: int
 ) -> subprocess.Popen[bytes]:
-    """Start this command again, as the process in which a worker tries suspects."""
+    """Start this command again, as the separate process that runs *suspects*: effects that may have
+    killed earlier workers (runtime/worker/trials.py)."""
     if available_bytes() < needed_bytes:  # The kernel might kill the worker too.
         raise OperatorError(f"it needs {needed_bytes >> 20:,} MiB of free memory")
     command = [sys.executable, "-P", "-m", "leftfold.tools", "work", *arguments]
@@ -162,6 +163,8 @@ def _start_for_trials(
 async def _run(
     worker: Worker, resources: AsyncExitStack, grace_s: float, trials_fd: int | None
 ) -> None:
+    """Run the worker under its watchdog. With `trials_fd`, this is the process for suspects, and it
+    runs only the effects that arrive on that descriptor."""
     cluster = worker.cluster
     # With Python's few threads, one effect's slow calls would hold up those of all others.
     install_pool(worker.concurrency + SPARE_THREADS)
@@ -186,6 +189,8 @@ async def _run(
 def _webhook_function(
     resources: AsyncExitStack, file: Path | None, allowed: list[str], service: Service
 ) -> Function:
+    """Return the built-in function that sends webhooks. Its HTTP client is closed with
+    `resources`."""
     try:
         from ...runtime.worker import webhook
         from ...runtime.worker.webhook_secrets import SECRET_VARIABLE, Secrets, signing_keys

@@ -169,8 +169,8 @@ class ClusterLink:
     _liveness: Liveness = field(factory=Liveness, init=False)
     _watcher: Watcher = field(init=False)
     _lookout: Lookout = field(init=False)
-    """Decides when to leave a silent replica, and where to go. `_watcher` makes its connections
-    (runtime/client/reconnecting/)."""
+    """Decides when to leave a silent replica, and where to go. `_watcher` makes the checks when
+    they are due (runtime/client/reconnecting/)."""
     _waiting: bool = field(default=False, init=False)
     """Whether a request was sent since the last answer."""
     _tls: ClientTls = field(init=False)

@@ -43,6 +43,7 @@ HIGH_HALF, LOW_HALF = rb"\\ud[89ab][0-9a-f]{2}", rb"\\ud[c-f][0-9a-f]{2}"
 LONE_SURROGATE = re.compile(
     b"%s(?!%s)|%s(?<!%s)" % (HIGH_HALF, LOW_HALF, LOW_HALF, HIGH_HALF + LOW_HALF), re.IGNORECASE
 )
+"""Matches a JSON escape that is half of a surrogate pair, without its other half."""
 PLAIN_INTEGER = re.compile(r"0|-?[1-9][0-9]{0,17}")
 ZLIB_OR_GZIP, BARE_DEFLATE = 32 + zlib.MAX_WBITS, -zlib.MAX_WBITS
 
@@ -181,6 +182,7 @@ def _field_kinds(cls: type) -> dict[str, type] | None:
 
 
 def _parsed(text: str, kind: inspect.Type) -> object:
+    """Read the text of one parameter as a plain value for a field of this type."""
     members = alternatives(kind)
     has_nested = any(isinstance(member, NESTED) for member in members)
     if is_json(kind) or (has_nested and text.startswith(("[", "{")) and not _takes_text(members)):
@@ -198,6 +200,7 @@ def _takes_text(members: list[inspect.Type]) -> bool:
 
 
 def _validated(decode: Callable[P, Any], *arguments: P.args, **options: P.kwargs) -> Any:
+    """Call a decoder, and turn its errors into a Problem with status 400."""
     try:
         return decode(*arguments, **options)
     except Rejected:
@@ -211,6 +214,7 @@ def _validated(decode: Callable[P, Any], *arguments: P.args, **options: P.kwargs
 
 
 def _check_fields(plain: Any, cls: type) -> None:
+    """Raise Problem if the plain values have a field, at any depth, that their class lacks."""
     is_flat = plain.__class__ is dict and NESTING.isdisjoint(map(type, plain.values()))
     if is_flat and plain.keys() <= parameter_forms(cls).keys():
         return

@@ -53,9 +53,8 @@ class PageTimes:
 
     def _end_refused(self, frame: bytes) -> None:
         _, _, tag, _, number = frames.REFUSED.unpack_from(frame)
-        kind = ANSWER_KINDS.get(
-            tag >> 8
-        )  # The tag's upper byte is the kind of the refused request.
+        # The tag's upper byte is the kind of the refused request.
+        kind = ANSWER_KINDS.get(tag >> 8)
         if kind is not None and (read_ns := self._read_ns.pop((kind, number), 0)):
             self.metrics.answered("refused", read_ns)
 

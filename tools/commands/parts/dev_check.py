@@ -147,6 +147,9 @@ def main() -> int:
 
 
 def _answers(app: str, directory: Path, last: int, skips: list[str]) -> Iterator[bytes]:
+    """Yield the checking process's answers as JSON lines. The first is the verdict: why the saved
+    code cannot continue the log, or "" if it can. The second is the report on the last commands,
+    which is computed only once a line on stdin asks for it."""
     requests, flush = worker.take_stdin(), b""
     load_app(app)
     # Its files stay open. A restart takes snapshots, after which the replica may remove them.

@@ -199,6 +199,8 @@ class Processes:
         self._follow_stuck(event, fields)
 
     def _follow_stuck(self, event: str, fields: dict[str, Any]) -> None:
+        """Note from the replica's events whether it is stuck, and whether it is stopping. If it is
+        both, hurry it, since it would wait in vain for the stuck command."""
         if event == "draining":
             self._is_draining = True
         elif event == "warning" and STUCK in fields["sentence"]:

@@ -39,11 +39,11 @@ class DevProxy:
     _stopping: threading.Event = field(factory=threading.Event, init=False)
 
     def start(self) -> None:
-        """Return at once."""
+        """Start accepting connections, in a thread."""
         threading.Thread(target=self._accept, name="proxy", daemon=True).start()
 
     def stop(self) -> None:
-        """Open connections end with their servers."""
+        """Stop accepting connections. Those that are open end when their servers do."""
         self._stopping.set()
         self.listener.shutdown(socket.SHUT_RDWR)  # This interrupts `accept`.
 
@@ -84,6 +84,8 @@ def _read_head(client: socket.socket) -> bytes:
 
 
 def _as_last_request(head: bytes) -> bytes:
+    """Change a request's head so that the server closes the connection after its response. The
+    request for a WebSocket is left as it is."""
     return head if WEBSOCKET.search(head) else CONNECTION.sub(b"", head) + b"\r\nConnection: close"
 
 
@@ -110,7 +112,8 @@ def _copy(source: socket.socket, sink: socket.socket) -> None:
 
 
 def _discard_input(client: socket.socket) -> None:
-    """Closing a socket with unread input resets it, which can destroy the response."""
+    """Read and drop what the client still sends. Closing a socket with unread input would reset it,
+    which can destroy the response."""
     with suppress(OSError):
         while client.recv(CHUNK_BYTES):
             pass

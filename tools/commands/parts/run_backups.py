@@ -74,9 +74,10 @@ def _without_backups(
 
 
 def guard_founding(config: ReplicaConfig, location: str, cluster: str) -> ReplicaConfig:
-    """Keep a replica without a log from founding a cluster beside these backups, and from consenting
-    to that. One with peers still starts, since they may have the log. Raises OperatorError for one
-    without."""
+    """Keep a replica that has no log from starting a new, empty cluster where backups show that an
+    earlier one had data. A replica with peers still starts, since they may have the log: the
+    returned config only withholds its consent to a new cluster. For a replica without peers, this
+    raises OperatorError."""
     directory, members = config.directory, config.members
     if (directory / IDENTITY_NAME).exists():
         identity = load_identity(directory)

@@ -105,6 +105,7 @@ def bootstrap_cluster(
 
 
 def _require_initial_member(peer_address: str, initial_members: dict[int, str]) -> None:
+    """Raise OperatorError if this replica's address is missing from the initial members."""
     if peer_address and initial_members and peer_address not in initial_members.values():
         raise OperatorError(
             f"{peer_address} is not among the cluster's initial members. To add this replica to "
@@ -213,10 +214,10 @@ def _remove_journal(directory: Path) -> None:
 def _member_without_data(
     members: list[dict[str, Any]], peer_address: str, rejoin: bool
 ) -> int | None:
-    """The id that `leftfold members add` reserved for this address, if that member has no data yet.
-
-    The new replica takes its place. With `rejoin`, any member at this address has lost its data.
-    """
+    """Return the id of the member that the new replica replaces, or None if no member has this
+    address. That is a member which `leftfold members add` has reserved and which has no data yet.
+    With `rejoin`, it is any member at this address, since the operator says that it has lost its
+    data. Raises OperatorError for any other member at this address."""
     for member in members:
         if member["address"] != peer_address:
             continue

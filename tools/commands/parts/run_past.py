@@ -21,6 +21,7 @@ class Past(NamedTuple):
 
     has_entries: bool
     has_term: bool
+    """Whether it has an entry or a vote, or has learned a Raft term from a peer."""
 
 
 NO_PAST = Past(has_entries=False, has_term=False)

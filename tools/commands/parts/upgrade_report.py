@@ -20,6 +20,7 @@ from ...terminal.plurals import counted
 from ..diff import print_fields
 
 SHOWN_MAX = 40
+"""The most ranges of entries that are listed in which the replay gives other answers."""
 LISTED_MAX = 10
 """The most changes to stored data that are listed. More are only counted, by class and field."""
 LONG_WAIT_S = 0.5
@@ -74,6 +75,8 @@ def print_check(result: UpgradeCheck) -> None:
 
 
 def _print_comparison(console: Console, result: UpgradeCheck, report: dict[str, Any]) -> None:
+    """Print how the new code's answers and states differ from the active build's, when both replay
+    the last commands."""
     if result.not_compared:
         console.print(f"error: Its answers could not be compared. {result.not_compared}")
         return
@@ -127,6 +130,7 @@ def _print_comparison(console: Console, result: UpgradeCheck, report: dict[str, 
 
 
 def _print_versions(console: Console, result: UpgradeCheck) -> None:
+    """Say if the release also raises the cluster version, or leaves the app's code as it is."""
     if not result.is_known:
         return
     if result.rules < NEWEST:
@@ -158,6 +162,8 @@ def _print_drops(console: Console, report: dict[str, Any]) -> None:
 
 
 def _print_conversion(console: Console, report: dict[str, Any]) -> None:
+    """Print the errors and warnings about the switch, and what its upcasters and migrations
+    change."""
     for finding in sorted(report["findings"], key=lambda finding: not finding["breaks"]):
         console.print(f"{'error' if finding['breaks'] else 'warning'}: {finding['sentence']}")
     for error in report["errors"]:
@@ -182,6 +188,7 @@ def _print_conversion(console: Console, report: dict[str, Any]) -> None:
 
 
 def _print_trial(console: Console, report: dict[str, Any]) -> None:
+    """Print the results of running the backfills and invariants on a copy of the state."""
     if failure := report["trial_failure"]:
         console.print(f"error: Its backfills and invariants could not be tried. {failure}")
     backfills = [Backfill(**fields) for fields in report["backfills"]]
@@ -218,6 +225,8 @@ def _print_invariants(console: Console, results: list[InvariantResult]) -> None:
 
 
 def _print_changes(console: Console, changes: dict[str, Any], a: str, b: str) -> None:
+    """Print the fields that differ between two states, which are labeled `a` and `b`. If there are
+    many, print their counts and a few examples."""
     if not changes["different_actors"]:
         return
     if len(changes["differences"]) > LISTED_MAX:
@@ -280,6 +289,8 @@ def _print_replay(console: Console, replay: ReplayCheck) -> None:
 
 
 def _print_span(console: Console, span: Span) -> None:
+    """Print a range of entries whose replay gives other answers, with the commands that may be the
+    cause."""
     where = (
         f"entry {span.last}" if span.first == span.last else f"entries {span.first} to {span.last}"
     )

@@ -50,6 +50,8 @@ def check_start(name: str, history: History) -> list[str]:
 
 
 def _import_as_replica(name: str, file: SettingsFile, hash_seed: int) -> None:
+    """Import the app in a new process, with the clean environment and the hash seed of a logic
+    process. Raises OperatorError if that fails."""
     done = subprocess.run(
         [*command_for("upgrade_import", "commands.parts"), name],
         input=json.dumps(file.app_values()).encode(),
@@ -64,8 +66,9 @@ def _import_as_replica(name: str, file: SettingsFile, hash_seed: int) -> None:
 
 
 def _check_web_server(app: App, settings: dict[str, Setting]) -> list[str]:
-    """Check that the web server would start, since a replica is not ready without it. A login may
-    need secrets that this shell lacks."""
+    """Raise OperatorError if the web server would not start, since a replica is not ready without
+    it. If only the caller function cannot be loaded, return a warning instead, since that function
+    may need secrets that this shell lacks."""
     try:
         import_module("leftfold.runtime.web.process")
     except ModuleNotFoundError as error:
@@ -80,6 +83,7 @@ def _check_web_server(app: App, settings: dict[str, Setting]) -> list[str]:
 
 
 def _obstacle_to_loading(caller: str) -> str:
+    """Return why the caller function cannot be loaded, or "" if it can."""
     try:
         load_function(caller, "--caller")
     except OperatorError as error:
@@ -97,6 +101,8 @@ def _require_files(settings: dict[str, Setting]) -> None:
 
 
 def _is_missing(path: Path) -> bool:
+    """Tell whether a file is missing. One that this user may not look at counts as present, since
+    the replica may run as another user."""
     try:
         path.stat()
     except OSError as error:

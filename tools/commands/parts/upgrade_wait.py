@@ -65,7 +65,8 @@ def wait_for_build(cluster: Target, build: Build, timeout_s: float) -> str:
 
 
 def _not_offered_notice(build: Build, members: dict[str, Any], timeout_s: float) -> str:
-    """Explain a wait that may be a mistake. It goes on, since a pipeline may be restarting the replicas."""
+    """Word the notice that no replica offers the build, whose name may be mistyped. The wait still
+    goes on, since a pipeline may be restarting the replicas."""
     notice = (
         f"leftfold: No replica offers a build named {str(build)!r}; the active build is "
         f"{members['build']}. Waiting up to {timeout_s:g} s for the replicas to be started with it."
@@ -76,7 +77,8 @@ def _not_offered_notice(build: Build, members: dict[str, Any], timeout_s: float)
 
 
 def obstacle_to(build: Build, members: dict[str, Any]) -> tuple[str, bool]:
-    """What the leader's member list says against the build, and whether the wait is over."""
+    """Return why the build is not active, or "" if it is, and whether the wait is over. `members`
+    is the leader's reply about the cluster and its builds."""
     name = str(build)
     if members.get("is_switching"):
         return "the leader is still applying the log, so raise --timeout", False
