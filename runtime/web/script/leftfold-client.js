@@ -84,6 +84,7 @@ export class Client {
   get session() { return this.outbox.session; }
   get cluster() { return this.session.cluster ?? ""; }
 
+  /** Takes over what the page before a reload has stored, connects, and starts watching the network and the tab. */
   async begin() {
     const { signal } = this.listening;
     globalThis.addEventListener?.("pagehide", () => this.outbox.setLeaving(true), { signal });
@@ -120,10 +121,10 @@ export class Client {
     }
   }
 
-  /** Whether only `renew` can connect it again. */
+  /** Whether the client has given up, so that only `renew` can connect it again. */
   get hasEnded() { return this.state === "lost" && !this.refusals; }
 
-  /** Whether the page is logged out, and keeps its commands for their author. */
+  /** Whether the page is logged out, and keeps its commands until their user logs in again. */
   get isWaitingForLogin() { return this.refusals > 0 && Boolean(this.options.waitForLogin); }
 
   async connect() {
@@ -165,8 +166,9 @@ export class Client {
     });
   }
 
-  /** A browser does not say why a WebSocket has failed to open. The web server may only just have started, so its
-   *  answer counts once the next attempt has failed too. */
+  /** Finds out whether a proxy blocks the WebSocket, since a browser does not say why one has failed to open. If the
+   *  web server answers plain HTTP at the same address, that is noted. The server may only just have started, so the
+   *  proxy is blamed only once the next attempt has failed too. */
   async tryHttp(url) {
     const options = { method: "HEAD", signal: AbortSignal.timeout(ATTEMPT_MS) };
     const response = await globalThis.fetch?.(String(url).replace(/^ws/, "http"), options).catch(() => null);
@@ -189,7 +191,8 @@ export class Client {
     old?.close();
   }
 
-  /** A page that is logged out stays "lost" while it tries. */
+  /** Schedules the next attempt to connect, after a growing pause. A page that is logged out keeps the state "lost"
+   *  while it tries. */
   retry(reason) {
     if (this.hasEnded) return;
     const [first_ms, longest_ms] = this.refusals ? LOGIN_PAUSE_MS : PAUSE_MS;
@@ -203,7 +206,8 @@ export class Client {
     if (!this.refusals) this.setState("reconnecting", reason);
   }
 
-  /** The page says that its login has changed. New requests wait until the web server has named the caller. */
+  /** Connects again because the page says that its login has changed. New requests wait until the web server has named
+   *  the caller. */
   renew() {
     if (this.closed) return;
     this.outbox.endLogin();
@@ -215,7 +219,8 @@ export class Client {
     if (this.hasBegun) this.retry("the login has changed");
   }
 
-  /** The login has ended, or may have: nothing that was received under it may stay on the screen. */
+  /** Resets all subscriptions because the login has ended, or may have. Nothing that was received under that login may
+   *  stay on the screen. */
   forgetCaller() {
     this.identified = false;
     this.endedLogins++;
@@ -223,7 +228,8 @@ export class Client {
     for (const subscription of this.subscriptions.all()) subscription.reset();
   }
 
-  /** A token function is asked again later, since its service may have answered with an error page. */
+  /** Handles a refused token. A token function is asked again later, since its service may only have answered with an
+   *  error page. */
   logOut(reason) {
     if (this.isTokenKept && typeof this.options.token === "function") {
       this.token = undefined;   // It may just have expired.
@@ -237,19 +243,23 @@ export class Client {
     if (typeof this.options.token === "function" && this.refusals) this.retry(reason);
   }
 
-  /** It stays subscribed. Being logged out is no failure, so it is never reported as uncaught. */
+  /** Tells a subscription's `error` callback that the page is logged out, unless it has a `reset` callback. The
+   *  subscription stays in place for the next login. Being logged out is no failure, so it is never reported as
+   *  uncaught. */
   tellLoggedOut({ options: { error, reset } }) {
     if (this.refusals && error && !reset) guarded(() => error(new LeftfoldError("Disconnected", this.reason)));
   }
 
-  /** The token expires soon. If there is no new one, the web server closes the connection then. */
+  /** Sends a new token, since the current one expires soon. If there is no new one, the web server closes the
+   *  connection at the expiry. */
   async sendNewToken() {
     const { socket } = this;
     const token = await this.currentToken().catch(() => this.token);
     if (this.socket === socket && token !== this.token) this.text({ type: "token", token: this.token = token });
   }
 
-  /** A browser is slow to notice that the network is gone, so ping the web server. */
+  /** Pings a web server that has been silent, and reconnects if the ping or a reply is overdue. A browser by itself is
+   *  slow to notice that the network is gone. */
   checkLiveness() {
     const now = Date.now();
     const unanswered = [...this.outbox.waiting.values(), ...this.requests.queries.values()];
@@ -272,8 +282,9 @@ export class Client {
     }
   }
 
-  /** How many checks in a row have found this request unanswered while all seemed well. Replies go to the web server
-   *  that has last sent a frame of the session, which may be one that the page has left. */
+  /** Counts how many checks in a row have found this request unanswered while the connection seemed healthy. A reply
+   *  can be lost even then: it goes to the web server that has last sent a frame of the session, which may be one that
+   *  the page has left. */
   countWait(request) {
     if (!request || request !== this.oldest?.request || this.state !== "live") this.oldest = { request, checks: 0 };
     return ++this.oldest.checks;
@@ -288,6 +299,7 @@ export class Client {
 
   setConnected() { this.setState(this.behind ? "behind" : "live"); }
 
+  /** Handles a JSON message from the web server. */
   control(message) {
     switch (message.type) {
       case "welcome": this.welcome(message); break;
@@ -320,6 +332,8 @@ export class Client {
     }
   }
 
+  /** Handles the web server's greeting, which names the cluster and the caller, and has the schema. It then starts the
+   *  subscriptions, and sends whatever is unanswered. */
   welcome(message) {
     if (!message.features?.includes(NEEDED_FEATURE)) return this.giveUp(SERVER_TOO_OLD);
     if (this.refusals) {
@@ -364,7 +378,8 @@ export class Client {
     this.setConnected();
   }
 
-  /** It was restored from a backup, perhaps: it knows nothing of this session, and its events are others. */
+  /** Starts over with another cluster, such as one that was restored from a backup. That cluster does not know the
+   *  page's session, and the positions of earlier events mean nothing to it. */
   changeCluster(cluster) {
     this.session.cluster = cluster;
     this.requests.written = 0;
@@ -374,6 +389,7 @@ export class Client {
     for (const subscription of this.subscriptions.all()) subscription.startOver?.();
   }
 
+  /** Starts over in a new session, since the web server has named another user than the session's. */
   changeCaller(caller) {
     this.outbox.changeCaller(caller);
     for (const query of this.requests.queries.values()) {
@@ -384,7 +400,7 @@ export class Client {
     this.retry("another user has logged in");
   }
 
-  /** All calls fail, except for commands that wait for the next login. */
+  /** Disconnects, and fails all calls, except for commands that wait for the next login. */
   end(reason) {
     this.disconnect();
     clearTimeout(this.retryTimer);
@@ -399,7 +415,7 @@ export class Client {
     this.setState("lost", reason);
   }
 
-  /** Another token would not help. */
+  /** Ends the connection for good, for a reason that another token would not change. */
   giveUp(reason) {
     this.refusals = 0;
     this.end(reason);
@@ -424,7 +440,7 @@ export class Client {
 
   // For requests and subscriptions
 
-  /** A frame in the connection's session. */
+  /** Builds a frame in the session that this connection has last named. */
   request(type, id, number, call, unanswered) {
     const session = this.requests.namedSession;
     if (this.decoded?.id !== session) this.decoded = { id: session, bytes: unhex(session) };
@@ -440,6 +456,8 @@ export class Client {
     if (this.state === "lost") throw new LeftfoldError("Disconnected", this.reason);
   }
 
+  /** Formats a log position for the page. It begins with a part of the cluster's id, so that a position from another
+   *  cluster is recognized. */
   position(numbers) { return `${this.cluster.slice(0, 8)}:${numbers.join(".")}`; }
 
   /** A function that decodes a message anew at each call, with the schema that it arrived under. */
@@ -469,6 +487,7 @@ export class Client {
     if (answers.length && this.socket === socket) this.live.takeAnswers(answers);
   }
 
+  /** Parses a reply. If it is a rejection, the `next` frame may hold the name and fields of the exception. */
   replyOf(frame, next) {
     const reply = parseReply(frame);
     if (reply.error?.name === "Rejected" && next?.type === TYPE.REJECTION) {

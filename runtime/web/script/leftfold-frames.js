@@ -24,7 +24,7 @@ export const PING = new Uint8Array([16, 0, 0, 0, TYPE.PING, 0, 0, 0, 0, 0, 0, 0,
 
 const viewOf = bytes => new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
 
-/** Avoids BigInt. Request numbers and log indexes stay below 2^53. */
+/** Reads a little-endian 64-bit integer without BigInt. Request numbers and log indexes stay below 2^53. */
 function getUint64(view, at) { return view.getUint32(at, true) + view.getUint32(at + 4, true) * 2 ** 32; }
 
 /** The frame of a command or a query. `session` is the bytes of the session's id. */

@@ -3,7 +3,8 @@
 const HASH_FACTOR = 31;         // an odd prime, as in most hashes of strings
 const HASH_DEPTH = 3;           // a page may have added cycles to an answer that it has drawn
 
-/** A "scalar" is a value whose inside is left alone. That includes a Date or a File from an optimistic change. */
+/** Classifies a value for copying and comparing. A "scalar" is a value whose inside is left alone. That includes a Date
+ *  or a File from an optimistic change. */
 export function kindOf(value) {
   if (value === null || typeof value !== "object") return "scalar";
   if (Array.isArray(value)) return "array";
@@ -87,7 +88,8 @@ export function reuse(old, fresh) {
   return fresh;
 }
 
-/** The items that have changed are paired in their order, since their parts may not have. */
+/** Does the work of `reuse` for arrays. An item that equals an old one becomes that one. The remaining old and new
+ *  items are paired in their order, since a changed item may still have unchanged parts. */
 function reuseItems(old, fresh) {
   const matches = matchItems(old, fresh);
   const matched = new Set(matches);

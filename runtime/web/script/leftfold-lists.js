@@ -22,6 +22,7 @@ function checkCount(count) {
 
 /** Whether the error may be the app's way of bounding `limit`. */
 const isRefusal = error => ["Rejected", "BadRequest"].includes(error?.name);
+/** Turns a cursor into a string, so that cursors can be compared and used as the keys of a Map. */
 const keyOf = cursor => JSON.stringify(pack(cursor));
 
 /** A feed of some consecutive items of a list. */
@@ -73,7 +74,7 @@ class List extends View {
   /** @abstract Returns to the state in which it has had no items. */
   forget() {}
 
-  /** As an event handler, it gets the event in place of a count. */
+  /** Loads `given` more items, or one page. A page may use it as an event handler, and `given` is then the event. */
   loadMore = given => {
     const count = typeof given === "number" ? given : this.pageSize;
     if (!this.answer?.hasMore || this.answer.isLoading) return;
@@ -108,7 +109,7 @@ class List extends View {
     };
   }
 
-  /** The next user starts with the first page. */
+  /** Drops everything when the login ends, so that the next user starts with the first page. */
   reset() {
     for (const part of this.feeds.slice(1)) this.closeFeed(part);
     this.loading = this.loadError = null;
@@ -116,7 +117,8 @@ class List extends View {
     super.reset();
   }
 
-  /** The changes also get the following item, so that what they put behind it stays out of sight. */
+  /** Returns the items with the optimistic changes applied. The changes also see the item that follows the list, so
+   *  that whatever they insert behind that item stays out of sight. */
   changedValue(answer, changes) {
     const items = answer.error ? null : answer.read();
     // A change that cuts its result to `limit` must not push out an item that the list would keep.
@@ -159,13 +161,15 @@ export class LimitList extends List {
     this.isBounded = false;
   }
 
-  /** Whole pages leave room to grow, and let more users share a query. One item more says whether there are more. */
+  /** Opens a part for at least `needed` items. The count is rounded up to whole pages, which leaves room to grow and
+   *  lets more users share a query. One extra item is requested, to learn whether there are more. */
   request(needed, spare = 0) {
     const count = Math.ceil((needed + spare) / this.pageSize) * this.pageSize;
     this.openPart({ needed, count, limit: count + 1 });
   }
 
-  /** The part can show `count` items, and is of no use with fewer than `needed`. */
+  /** Opens a part whose query has this `limit`. It can show `count` items, and is of no use with fewer than
+   *  `needed`. */
   openPart({ needed, count, limit }) {
     this.openFeed(Object.assign(new Part(this, { limit }), { needed, count, similar: this.feeds[0]?.number }));
   }
@@ -262,7 +266,8 @@ export class CursorList extends List {
 
   openAfter(after, limit) { return this.openFeed(new Part(this, { after, limit })); }
 
-  /** `isFull` stands in for `hasMore` until the new end is answered. */
+  /** Makes the list end after this item, by opening a part of one item there. Until that part is answered, `isFull` is
+   *  the guess for whether more items follow. */
   endAfter(item, isFull) {
     if (this.end) this.closeFeed(this.end);
     const end = Object.assign(this.openAfter(this.cursor(item), 1), { hasItem: isFull });
@@ -305,7 +310,8 @@ export class CursorList extends List {
     else if (!isEmpty) this.closeFeed(page);
   }
 
-  /** Returns whether there is something to wait for. If the gap cannot be filled, the list now ends before it. */
+  /** Requests the items that are missing after this chain, and returns whether there is something to wait for. If the
+   *  gap cannot be filled, the list now ends before it. */
   fillGap({ items, parts }) {
     if (this.end && !this.end.answer) return true;
     const error = this.feeds.find(part => part.answer?.error)?.answer.error;
@@ -342,7 +348,7 @@ class GapFiller {
 
   get isExhausted() { return this.firstEnds.length >= FILLS_MAX; }
 
-  /** It takes the items and the parts before the gap. */
+  /** Opens a part that begins near the end of `items`. `items` and `parts` are those before the gap. */
   fillAfter(items, parts) {
     const isNewGap = this.firstEnds.length === 0;
     const firstEnd = parts[0].keys.at(-1);
@@ -365,13 +371,15 @@ class GapFiller {
     this.list.openFeed(part);
   }
 
-  /** Only a part at the top can have the items that arrive while its request travels. */
+  /** Doubles the width of further parts, and opens one of that width at the top. Only a part at the top can have the
+   *  items that arrive while its request travels. */
   widen() {
     this.pages = Math.min(2 * this.pages, FILL_PAGES_MAX);
     if (!this.list.feeds.some(part => part.isAtTop && part.limit === this.limit)) this.open({});
   }
 
-  /** The page has not asked for so many items at once, so the app's refusal is no error. */
+  /** Closes the wide parts that have failed, and returns to single pages. The page has not asked for so many items at
+   *  once, so the app's refusal is not reported. */
   dropFailedWideParts() {
     for (const part of this.list.feeds.filter(part => part.isWide && part.answer.error)) {
       this.list.closeFeed(part);
@@ -411,7 +419,8 @@ class Chain {
     }
   }
 
-  /** Whether the query has no items after this part, since it is known to return more at a time. */
+  /** Whether the query has no items after this part: the part is empty, or shorter than both its limit and the longest
+   *  part seen so far. */
   isLast({ items, limit }) { return items.length === 0 || items.length < Math.min(limit, this.list.longest); }
 
   /** The position of a part's first item; undefined if there is a gap before it. */

@@ -49,7 +49,8 @@ export class Live {
     this.isCatchingUp = false;
   }
 
-  /** The indexes of another cluster mean something else, and it knows nothing of the commands that were sent. */
+  /** Forgets the log indexes, which mean something else in another cluster. It also drops the optimistic changes of
+   *  numbered commands, which that cluster will never run. */
   changeCluster() {
     this.shownIndex = 0;
     this.changes = this.changes.filter(({ command }) => !command.number);
@@ -78,7 +79,8 @@ export class Live {
     this.takeIndex(index);
   }
 
-  /** The index is 0 for answers that do not depend on the state. */
+  /** Notes the log index of the answers that have arrived, and draws. The index is 0 for answers that do not depend on
+   *  the state. */
   takeIndex(index) {
     if (index > 0) this.receivedIndex = index;
     this.update();
@@ -116,6 +118,7 @@ export class Live {
     return views.every(view => view.isReady);
   }
 
+  /** Moves all views to the answers at `receivedIndex`, and resolves the calls of `synced` that have been reached. */
   advance() {
     this.shownIndex = this.receivedIndex;
     for (const view of this.views) view.advance();
@@ -138,6 +141,7 @@ export class Live {
 
   // Optimistic updates
 
+  /** Calls the page's `optimistic` function for a command, and returns the changes that it has asked for. */
   changesOf(command, optimistic) {
     const changes = [];
     optimistic((actor, query, change) => {
@@ -154,7 +158,8 @@ export class Live {
     return changes;
   }
 
-  /** They last until the command fails, or until the live queries reflect it, which may not change their answers. */
+  /** Shows a command's optimistic changes until the command fails, or until the live queries reflect it. The command
+   *  may leave their answers as they are, so the page asks the web server when that point is reached. */
   showChanges(command, changes) {
     const { resolve, reject } = command;
     const remove = () => {

@@ -39,7 +39,8 @@ export class Pending {
     return () => { this.watchers.delete(watcher); };
   }
 
-  /** It waits for a microtask, so that no watcher finds the outbox halfway through a change. */
+  /** Updates the warning and the watchers. It waits for a microtask, so that no watcher finds the outbox halfway
+   *  through a change. */
   checkSoon() {
     if (this.isCheckDue) return;
     this.isCheckDue = true;
@@ -52,7 +53,8 @@ export class Pending {
     });
   }
 
-  /** It listens only while it must, since some browsers do not cache a page that has such a listener. */
+  /** Turns the warning before the tab closes on or off. The listener is installed only while it is needed, since some
+   *  browsers do not cache a page that has one. */
   setWarning(isWarning) {
     if (isWarning === this.isWarning) return;
     this.isWarning = isWarning;

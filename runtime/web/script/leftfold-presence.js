@@ -17,6 +17,8 @@ export class Leaving {
     this.client = client;
   }
 
+  /** Registers a leave command, which the protocol calls a will. Resolves to the function that cancels it, and so puts
+   *  the previous registration back into effect. */
   async onLeave(actor, key, command, fields) {
     const { client, registrations } = this;
     const { login } = client.outbox;
@@ -59,7 +61,8 @@ export class Leaving {
     };
   }
 
-  /** Nobody reports the old page as connected any more, so its user leaves unless this one enters again. */
+  /** Takes a new page id when the login ends. Nobody reports the old id as connected any more, so its user leaves,
+   *  unless the same user enters again. */
   forgetCaller() {
     this.page = randomId();
     for (const place of this.places.values()) {
@@ -68,15 +71,17 @@ export class Leaving {
     }
   }
 
-  /** The page was out of touch with the cluster, perhaps for longer than the grace period. */
+  /** Repeats all enter commands. The page was out of touch with the cluster, perhaps for longer than the grace
+   *  period. */
   enterAgain() {
     for (const place of this.places.values()) place.isStale = true;
     this.reconcile();
   }
 
-  /** Not at once, so that an effect which React runs twice enters once. */
+  /** Reconciles in a microtask, so that an effect which React runs twice enters only once. */
   reconcileSoon() { queueMicrotask(() => this.reconcile()); }
 
+  /** Leaves the places that have no call left, and enters the others if their newest call is not in effect yet. */
   reconcile() {
     const { client } = this;
     for (const [name, place] of this.places) {
@@ -91,7 +96,8 @@ export class Leaving {
     }
   }
 
-  /** `isRetry`: the guard has just admitted the user, who was refused before. */
+  /** Registers the leave command and sends the enter command. `isRetry` says that the guard has just admitted the user,
+   *  who was refused before. Below, a leave command `isMarked` if it has `leaves=True`. */
   async enter(place, call, isRetry = false) {
     const { client } = this;
     const { actor, key } = place;
@@ -119,7 +125,8 @@ export class Leaving {
     }
   }
 
-  /** Enter once the guard admits the user. After a retry it must refuse first, or else something else is in the way. */
+  /** Enters once the guard admits the user. If a retry has just failed although the guard had admitted the user,
+   *  something else is in the way. So the guard must then refuse once before the next attempt. */
   awaitAccess(place, call, isMarked, isRetry) {
     let mayRetry = !isRetry;
     if (isMarked) this.leave(place);
@@ -129,6 +136,7 @@ export class Leaving {
     });
   }
 
+  /** Calls `tell(isAllowed)` with each verdict of the enter command's guard. */
   watch(place, call, tell) {
     place.stopWatching?.();
     place.stopWatching = this.client.subscriptions.watchAccess(place.actor, place.key, { command: call.enter }, tell);
@@ -139,7 +147,8 @@ export class Leaving {
     place.attempt = place.stopWatching = null;
   }
 
-  /** If this fails, the command still runs when the page is gone. */
+  /** Reports that the page has left this place. A failure is ignored, since the leave command still runs once the page
+   *  is gone. */
   leave(place) {
     const { actor, key, entered } = place;
     if (!entered || place.hasLeft) return;

@@ -35,6 +35,7 @@ export class Requests {
     this.client = client;
   }
 
+  /** Encodes a call as { id, version, key, body }. Throws if the schema lacks it, or if it is invalid or too large. */
   encode(kind, actor, key, name, fields) {
     const entry = this.client.routes.get(`${kind} ${actor} ${name}`);
     if (!entry) {
@@ -115,7 +116,7 @@ export class Requests {
     query.reject(error);
   }
 
-  /** A microtask runs before the page can unload. */
+  /** Flushes in a microtask, which still runs before the page can unload. */
   flushSoon() {
     if (this.flushing) return;
     this.flushing = true;
@@ -180,7 +181,7 @@ export class Requests {
 
   get isSessionConfirmed() { return this.confirmedSession === this.client.session.id; }
 
-  /** A connection begins in the visitor's first session. */
+  /** Returns the session in which a new connection begins: the user's first one, by which web servers know a guest. */
   beginConnection() { return this.namedSession = this.confirmedSession = this.client.session.visitor; }
 
   /** Move the connection to the current session. */
@@ -191,7 +192,8 @@ export class Requests {
     this.client.text({ type: "session", id });
   }
 
-  /** The answers to the queries of the former session may be lost. */
+  /** Moves the connection to the current session, and sends the unanswered queries again, since their answers in the
+   *  former session may be lost. */
   changeSession() {
     this.nameSession();
     for (const query of [...this.queries.values()]) this.sendQuery(query);
@@ -202,7 +204,8 @@ export class Requests {
     this.resend();
   }
 
-  /** A presence does not report an unknown outcome, but repeats its commands. */
+  /** Replaces a session that is gone. If commands fail for that, the presences enter again, since they repeat their
+   *  commands instead of reporting an unknown outcome. */
   expire(reason, mayHaveRun) {
     const hasFailed = this.client.outbox.expire(reason, mayHaveRun);
     this.changeSession();
@@ -225,6 +228,7 @@ export class Requests {
     else if (command) this.answer(command, reply);
   }
 
+  /** Handles the reply to OPEN. */
   opened(error) {
     const { outbox, session } = this.client;
     if (session.state === "OPEN") return;  // It answers an OPEN that was sent twice.
@@ -234,6 +238,8 @@ export class Requests {
     this.flush();
   }
 
+  /** Handles the reply to a command. Usually that settles its promise, but the reply may also show that the session is
+   *  gone, or that the command must be sent again. Outbox, in leftfold-session.js, explains trials. */
   answer(command, { id, index, ordinal, error, body }) {
     const { outbox, session } = this.client;
     const status = error?.name;
@@ -275,6 +281,7 @@ export class Requests {
     return isConfirmed || (index > 0 && index <= command.triedAfter);
   }
 
+  /** Handles a temporary refusal, by sending the request again later. */
   takeRefusal({ number, type, reason }) {
     if (type === TYPE.QUERY) {
       const query = this.queries.get(number);

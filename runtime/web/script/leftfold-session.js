@@ -172,7 +172,7 @@ export class Outbox {
     for (const name of lost) this.resumed({ name }).reject(unknown("the page had no room to store its commands"));
   }
 
-  /** The promise of a stored command is gone, so the `resumed` option gets its outcome. */
+  /** Turns a stored command into a live one. Its promise is gone, so the `resumed` option gets its outcome. */
   resumed(stored) {
     const { client } = this;
     const command = { type: TYPE.COMMAND, ...stored, isResumed: true };
@@ -233,19 +233,20 @@ export class Outbox {
     return { ...stored, opened: state === "OPEN", previous, left, waiting, unnumbered };
   }
 
+  /** The locks that the next page of this tab may take over. There are none until this page is about to unload. */
   locksToLeave() {
     if (!this.isLeaving) return [];
     if (!this.inherited) return [this.session.id];
     return [this.session.id, ...locksLeftBy(this.inherited)];
   }
 
-  /** The page is about to unload, or is back from the browser's cache. */
+  /** Notes that the page is about to unload, or is back from the browser's cache. */
   setLeaving(isLeaving) {
     this.isLeaving = isLeaving;
     this.save();
   }
 
-  /** Unanswered commands stay stored, for the page's next connection. */
+  /** Closes the store. Unanswered commands stay in it, for the page's next connection. */
   close() {
     this.setLeaving(true);
     if (!this.inherited && this.waiting.size + this.unnumbered.length === 0) this.store.remove();
@@ -254,18 +255,20 @@ export class Outbox {
 
   // Whose commands they are
 
-  /** It is false while the page cannot tell. */
+  /** Whether a command was issued by the current user. It is false while the page cannot tell. */
   isOfCurrentUser({ login }) {
     return login === this.login || (this.login.caller !== undefined && isSameUser(login, this.login));
   }
 
-  /** Whether a command waits for its author to log in again. A guest is not another user. */
+  /** Whether a command waits for its author to log in again. It does so only while a guest has the page: if another
+   *  user logs in, it fails. */
   awaitsAuthor({ call, login, sent }) {
     const isGuest = this.login.caller === "";
     return Boolean(this.client.options.waitForLogin && isGuest && call && !sent && login.caller);
   }
 
-  /** The page connects with this token. Unless a web server has named the user of the last one, it may be another's. */
+  /** Notes that the page connects with this token. If the token has changed before a web server has named its user, the
+   *  new one may be another user's, so a new login begins. */
   useToken(token) {
     const { login } = this;
     const digest = digestOf(token);
@@ -283,7 +286,7 @@ export class Outbox {
     );
   }
 
-  /** A web server has named the caller. */
+  /** Notes the caller that a web server has named. Another name than before begins a new login. */
   useCaller(caller) {
     const { login } = this;
     if (login.caller !== undefined && login.caller !== caller) this.login = { token: login.token, previous: null };
@@ -291,7 +294,9 @@ export class Outbox {
     this.save();
   }
 
-  /** The user has changed, or may have. A cookie may have named the one before, unless tokens come from a function. */
+  /** Begins a new login, since the user has changed or may have. If no web server has named the former user, that
+   *  user's unnumbered commands fail, unless a token from a function still identifies them. With any other token, a
+   *  cookie may have decided who the user was. */
   endLogin() {
     const { login } = this;
     this.login = { previous: null };
@@ -342,6 +347,7 @@ export class Outbox {
     this.number(Object.assign(command, this.client.requests.encodeCommand(command)));
   }
 
+  /** Gives a command the session's next number, after which it waits for its reply. */
   number(command) {
     if (this.session.since === undefined) this.session.since = this.client.requests.index;
     command.number = ++this.session.last;
@@ -364,8 +370,9 @@ export class Outbox {
     return oldest - 1;
   }
 
-  /** Whether commands should move to a new session before they are sent. In an expired one, a lost connection would
-   *  put them in doubt. A resumed command stays, since a duplicate of this tab may have sent it. */
+  /** Whether the session has been idle for so long that commands should move to a new one before they are sent. If it
+   *  had expired, a lost connection would leave their outcome unknown. A resumed command cannot move, since a duplicate
+   *  of this tab may have sent it. */
   get needsNewSession() {
     const { state, used_ms = -Infinity } = this.session;
     if (state !== "OPEN" || this.waiting.size === 0 || Math.abs(Date.now() - used_ms) < IDLE_MS) return false;
@@ -401,7 +408,7 @@ export class Outbox {
     return bytes;
   }
 
-  /** The estimate rises at once, and falls slowly. */
+  /** Updates the expected size of a reply. The estimate rises at once, and falls slowly. */
   noteReply(body) {
     const decayed = this.reply_bytes - this.reply_bytes / ESTIMATE_DECAY;
     this.reply_bytes = Math.max(REPLY_OVERHEAD_BYTES + body.length, decayed);
@@ -412,7 +419,8 @@ export class Outbox {
     this.unnumbered = this.unnumbered.filter(command => !isDropped(command));
   }
 
-  /** The page's calls fail. Commands that were sent, or stored by the page before, stay for their user's next login. */
+  /** Fails the page's calls. Commands that were sent, or stored by the page before, also stay in the outbox for their
+   *  user's next login. */
   disconnect(reason) {
     const error = new LeftfoldError("Disconnected", reason);
     this.dropUnnumbered(({ isResumed }) => !isResumed, error);
@@ -461,12 +469,15 @@ export class Outbox {
     return doubtful.length > 0;
   }
 
-  /** Even an unsent command fails: it may name a key that the new cluster has given to something else. */
+  /** Fails all numbered commands, and begins a new session. Even an unsent command fails: it may name a key that the
+   *  new cluster has given to something else. */
   changeCluster() {
     const unsent = new LeftfoldError("Disconnected", "the cluster was replaced before this command was sent");
     this.replaceSession(({ sent }) => (sent ? unknown("the cluster was replaced") : unsent));
   }
 
+  /** Begins a session for another caller. The numbered commands fail, except those that wait for their author, which
+   *  lose their numbers. */
   changeCaller(caller) {
     const kept = [...this.waiting.values()].filter(command => this.awaitsAuthor(command));
     for (const command of kept) {
@@ -478,7 +489,7 @@ export class Outbox {
     this.replaceSession(({ sent }) => (sent ? unknown("another user has logged in") : callerChanged()), caller);
   }
 
-  /** The cluster has not opened the session. */
+  /** Fails all numbered commands, since the cluster has refused to open the session. */
   refuse(error) {
     this.advance("NO_ROOM");
     for (const { reject } of this.waiting.values()) reject(error);

@@ -7,7 +7,7 @@
 const LOCK_MS = 3_000;          // how long the page before a reload may take to unload
 const RELOAD_MS = 1_000;        // how long another tab may take to get its lock back
 
-/** Workers and Node.js may have locks, but no page that is reloaded. */
+/** Whether the outbox can be stored. Workers and Node.js may have locks, but no page that is reloaded. */
 const storable = () => Boolean(globalThis.document && navigator.locks);
 
 /** A Web Lock that this page holds until `release`, or null if another page has it. */
@@ -53,7 +53,8 @@ export class Store {
     return item;
   }
 
-  /** Whether the page has got this lock. It keeps it until `close`, since a duplicated tab may be waiting for it. */
+  /** Takes this lock, and returns whether that has succeeded. The lock is kept until `close`, since a duplicated tab
+   *  may be waiting for it. */
   async hold(id) {
     const release = this.isActive && await lock(id, LOCK_MS);
     if (release && this.closed) release();
@@ -71,7 +72,8 @@ export class Store {
     return await isFree() && await new Promise(done => setTimeout(done, RELOAD_MS)).then(isFree);
   }
 
-  /** Whether there was room. If not, no item is better than an outdated one. */
+  /** Stores the item, and returns whether there was room. If not, the old item is removed, since an outdated item is
+   *  worse than none. */
   write(item) {
     try {
       sessionStorage.setItem(this.name, JSON.stringify(item));

@@ -59,6 +59,7 @@ export class Subscriptions {
     return this.subscribe(subscription);
   }
 
+  /** Subscribes to an event, and returns the function that stops the subscription. */
   on(actor, key, name, listener, options = {}) {
     const { last = 0, gap, error, reset, access } = options;
     let { after } = options;
@@ -112,7 +113,8 @@ export class Subscriptions {
     };
   }
 
-  /** Names are looked up on each connection, since the app may have been upgraded. */
+  /** Asks the web server for a subscription. Its names are looked up anew on each connection, since the app may have
+   *  been upgraded. */
   start(subscription) {
     // A callback may just have stopped it, or changed the login.
     if (!this.byNumber.has(subscription.number) || !this.client.subscribing) return;

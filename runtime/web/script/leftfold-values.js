@@ -20,7 +20,7 @@ export class LeftfoldError extends Error {
   }
 }
 
-/** An exception in the page's own callback is reported as uncaught, and affects no other. */
+/** Runs one of the page's own callbacks. An exception in it is reported as uncaught, and affects no other callback. */
 export function guarded(action) {
   try { action(); } catch (error) { (globalThis.reportError ?? console.error)(error); }
 }
@@ -98,7 +98,8 @@ export class Writer {
   i64(value) { const at = this.reserve(8); this.view.setBigInt64(at, value); }
   f64(value) { const at = this.reserve(8); this.view.setFloat64(at, value); }
 
-  /** The header of a string, bytes, a list or a map. */
+  /** Writes the header of a string, bytes, a list or a map. A length below `limit` is combined with the byte `short`.
+   *  Otherwise, `long` has the first bytes for lengths of 8 bits (if the type has that form), 16 bits and 32 bits. */
   head(length, short, limit, long) {
     if (length < limit) this.u8(short | length);
     else if (long.length === 3 && length < 256) { this.u8(long[0]); this.u8(length); }
@@ -137,13 +138,15 @@ export class Writer {
 }
 
 const TEXTS = new Set(["str", "date", "datetime", "time", "timedelta", "UUID", "ZoneInfo", "Decimal"]);
+/** A type of the schema as an array: its kind, followed by its parameters. */
 const parts = type => (Array.isArray(type) ? type : [type]);
 const LISTS = ["list", "sequence", "tuple", "set", "frozenset"];
 const isSet = kind => kind === "set" || kind === "frozenset";
-/** In a union, an array or a Map must not pass for an object that has no fields. */
+/** Whether a value is an object with fields. In a union, an array or a Map must not pass for an object that has no
+ *  fields. */
 const isRecord = value => typeof value === "object" && value !== null &&
   ![Array, Map, Set, Date, Uint8Array].some(kind => value instanceof kind);
-/** A field may be called `constructor` or `valueOf`, which every object inherits. */
+/** Reads a field, and ignores what every object inherits, since a field may be called `constructor` or `valueOf`. */
 const fieldOf = (value, name) => (name in Object.prototype && !Object.hasOwn(value, name) ? undefined : value[name]);
 /** A constant of a Literal or an Enum. JSON would round a large integer, so the schema has it as text. */
 const constantOf = value => (value?.bigint ? BigInt(value.bigint) : value);
@@ -156,7 +159,7 @@ function isCombination(value, flags) {
 
 class BrokenText extends TypeError {}
 
-/** Throws for half of a surrogate pair, which the encoder would replace with U+FFFD. */
+/** Whether a value is a string. Throws for half of a surrogate pair, which the encoder would replace with U+FFFD. */
 function isText(value, where) {
   if (typeof value !== "string") return false;
   const at = value.search(/\p{Surrogate}/u);
@@ -323,6 +326,7 @@ function givenName(value, names) {
   return given.filter(name => Object.hasOwn(value, name)).at(-1) ?? given[0];
 }
 
+/** Writes a record. Each of `fields` is [name, type, whether it is optional, all its names if it was renamed]. */
 export function writeFields(out, fields, record, where, schema) {
   const known = typesOf(fields);
   const value = reconciled(record, known);
@@ -363,6 +367,7 @@ export class Reader {
     this.bigint = bigint;
   }
 
+  /** Moves past `count` bytes, and returns where they begin. */
   take(count) { return (this.at += count) - count; }
 
   /** The length of 8, 16 or 32 bits that follows the first byte. */
@@ -371,6 +376,8 @@ export class Reader {
     return bits === 16 ? this.view.getUint16(this.take(2)) : this.view.getUint32(this.take(4));
   }
 
+  /** Converts an integer to a number or a BigInt, as its type and the option `bigint` demand. It never rounds an
+   *  int. */
   integer(big, type) {
     if (typeof big === "number" && !this.bigint) return big;
     const kinds = parts(type)[0] === "union" ? parts(type).slice(1) : [type];
@@ -534,7 +541,8 @@ export function pack(value, parents = []) {
   return ["object", packAll(Object.entries(value)), packAll(inheritedEntries(value))];
 }
 
-/** Those of the browser's own objects are left out, since an element leads to the whole document. */
+/** The properties that an object inherits, such as getters. Those of the browser's own objects are left out, since an
+ *  element leads to the whole document. */
 function inheritedEntries(object) {
   const entries = new Map();
   if (Object.prototype.toString.call(object) !== "[object Object]") return entries;

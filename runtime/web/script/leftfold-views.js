@@ -115,7 +115,7 @@ export class View {
 
   advance() { this.answer = this.prepared ?? this.answer; }
 
-  /** The login has ended. */
+  /** Drops the answer and erases it, since the login has ended. */
   reset() {
     this.prepared = this.answer = null;
     this.erase();
@@ -139,8 +139,9 @@ export class View {
     else if (this.isSupplied) this.erase();
   }
 
-  /** The changes that make a value without an answer: from the first one on whose function has no parameter for it.
-   *  A guard usually refuses an actor that does not exist yet, so its refusal does not count as the first answer. */
+  /** The optimistic changes that make up a value before the first answer has arrived. They begin at the first change
+   *  whose function takes no parameter, and so needs no answer. A guard usually refuses an actor that does not exist
+   *  yet, so its refusal does not count as the first answer. */
   supplyingChanges() {
     const hasDrawnAnswer = this.drawn && !this.isSupplied && this.drawn.answer !== PREVIOUS;
     const hasAnswer = this.answer && this.answer.error?.name !== "Forbidden";
@@ -201,7 +202,8 @@ export function applyChanges(value, changes, fields) {
   return value;
 }
 
-/** A change that modifies its answer may return something by accident, as `all => all.push(item)` does. */
+/** Whether a change has returned a new value for the answer. One that modifies its answer may return something else by
+ *  accident, as `all => all.push(item)` does. */
 function isReplacement(returned, draft) {
   if (returned === undefined) return false;
   return returned === null || kindOf(draft) === "scalar" || kindOf(returned) === kindOf(draft);
