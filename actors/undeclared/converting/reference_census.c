@@ -1,20 +1,27 @@
-/* Counts the places of each entry of a heap, by writing it and dropping the bytes. It keeps alive all that it has met.
+/* Counts how many references lead to each object of an actor. The result is a *census*.
  *
- * It runs only between commands, so no undo log is active.
+ * sharing.py takes one census before the upcasters of a release run, and one after. If an object had two references
+ * and has fewer now, an upcaster has replaced it in one location, and the sharing would be lost. The tools also use
+ * a census to ask whether an actor leads to an object.
+ *
+ * To walk the actor, it runs the writer of serialized graphs and drops the bytes. So a census counts exactly the
+ * references that a snapshot would store. It keeps alive every object that it has met. It runs only between
+ * commands, so no undo log is active.
  */
 #include "serialized_graph.h"
 
 enum { CAPACITY_FIRST = 64 };
 
+/* An instance of `_native.Census`. */
 struct census {
     PyObject_HEAD
     struct writer writer;
-    struct object_map values; /* see `struct writer` */
-    size_t *locations;           /* by number */
+    struct object_map values; /* the values without identity that it has met; see `struct writer` */
+    size_t *locations;           /* for each entry's number, how many references lead to it */
     size_t count, capacity;
 };
 
-/* The writer's `on_reference`. */
+/* Count one reference to the entry with this number. This is the writer's `on_reference`. */
 static int count_reference(void *context, size_t number)
 {
     struct census *self = context;
@@ -34,6 +41,7 @@ static int count_reference(void *context, size_t number)
     return 1;
 }
 
+/* Take the census of all that `root` leads to. The object `barrier`, which may be NULL, is counted but not entered. */
 static int count_references(struct census *self, PyObject *root, PyObject *forms, PyObject *barrier)
 {
     struct writer *writer = &self->writer;
@@ -49,6 +57,7 @@ static int count_references(struct census *self, PyObject *root, PyObject *forms
     return done;
 }
 
+/* Return how many references to an object the census has counted. */
 static size_t locations_of(const struct census *self, PyObject *object)
 {
     const struct mapped *entry = find_object(&self->writer.numbers, object, 0, NULL);
@@ -113,7 +122,7 @@ int add_reference_census(PyObject *module)
 {
     static PyMethodDef methods[] = {
         {"has", has_met, METH_O, "(value that is no leaf): whether the root leads to it."},
-        {"entries", list_entries, METH_NOARGS, "In the order of a heap."},
+        {"entries", list_entries, METH_NOARGS, "The objects with an identity, in the order of a serialized graph."},
         {"displaced_in", displaced_in, METH_VARARGS, "(later census): the shared entries that have lost references, each with how many."},
         {NULL, NULL, 0, NULL},
     };
