@@ -11,6 +11,8 @@ static PyObject *not_a_message(void) { return PyErr_Format(PyExc_ValueError, "th
 
 /* Writing */
 
+/* Return whether an entry of a message is an argument that was omitted and still holds its default. `defaults` has
+ * the encoded entry of each argument's default, and `omitted` a bit for each argument. */
 static int is_omitted(struct reader entry, PyObject *defaults, uint64_t omitted)
 {
     Py_ssize_t length = entry.end - entry.at;
@@ -24,6 +26,7 @@ static int is_omitted(struct reader entry, PyObject *defaults, uint64_t omitted)
     return 0;
 }
 
+/* Copy all that a reader has left, and return the end of the copy. */
 static uint8_t *copy_rest(uint8_t *to, struct reader from)
 {
     size_t length = (size_t)(from.end - from.at);
@@ -31,6 +34,7 @@ static uint8_t *copy_rest(uint8_t *to, struct reader from)
     return to + length;
 }
 
+/* Copy an entry, with the mark on its name. A name that is too long for one stays as it is. */
 static uint8_t *copy_marked(uint8_t *to, struct reader entry)
 {
     struct reader rest = {entry.at + 1, entry.end};
@@ -43,7 +47,7 @@ static uint8_t *copy_marked(uint8_t *to, struct reader entry)
     return copy_rest(to + sizeof head, (struct reader){name, entry.end});
 }
 
-/* Returns the end of the copy; NULL if an entry is incomplete. */
+/* Copy a map's entries, and mark the omitted ones. Returns the end of the copy, or NULL if an entry is incomplete. */
 static uint8_t *copy_entries(uint8_t *to, struct reader *reader, uint64_t count, PyObject *defaults, uint64_t omitted)
 {
     for (uint64_t at = 0; at < count; at++) {

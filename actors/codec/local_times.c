@@ -1,4 +1,8 @@
-/* Finds the datetimes that are not in UTC: in a value, and in the bytes of a request. datetimes.py does all the rest.
+/* Finds the datetimes that are not in UTC, in a value or in the bytes of a request. datetimes.py does all the rest.
+ *
+ * msgpack's timestamp holds only an instant, so encoding a datetime loses its zone. Python handles such datetimes,
+ * but looking for them there would slow down every message. These functions are the quick tests that come first.
+ * They may say yes in vain, but never miss one.
  *
  * No code of the app runs here.
  */
@@ -17,12 +21,15 @@ int has_fold(PyObject *moment) { return PyDateTime_DATE_GET_FOLD(moment); }
 
 int is_outside_utc(PyObject *value) { return PyDateTime_Check(value) && !is_in_utc(value); }
 
-/* A cycle ends here too. */
+/* The search says yes at this depth, which also ends it in a cycle. */
 enum { DEPTH_MAX = 64 };
 
-/* Code, such as an instance's class, leads to all of its module. An object with a `__call__` is still data. */
+/* Return whether a value is a class, a function or a module. The search does not enter those, since they lead to all
+ * of their module. */
 static int is_code(PyObject *value) { return PyType_Check(value) || PyFunction_Check(value) || PyModule_Check(value); }
 
+/* Return whether a value may be or hold a datetime outside of UTC. This is a `visitproc`, whose context is the
+ * depth. */
 static int may_be_local(PyObject *value, void *depth)
 {
     if (PyUnicode_CheckExact(value) || PyLong_CheckExact(value))
@@ -38,6 +45,7 @@ static int may_be_local(PyObject *value, void *depth)
 
 static PyObject *may_hold_local_time(PyObject *Py_UNUSED(module), PyObject *value) { return PyBool_FromLong(may_be_local(value, NULL)); }
 
+/* The extension type of msgpack's timestamps. Bytes without it have none. */
 enum { TIMESTAMP_TYPE = 0xff };
 
 static PyObject *may_have_lost_zone(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_ssize_t count)
@@ -49,6 +57,8 @@ static PyObject *may_have_lost_zone(PyObject *Py_UNUSED(module), PyObject *const
     return PyBool_FromLong(may_have_timestamp && may_be_local(value, NULL));
 }
 
+/* A *marked* timestamp is one of 12 bytes under the header ext 16, which no encoder uses by itself. datetimes.py
+ * says what the mark means. */
 static const uint8_t MARKED_HEAD[] = {0xc8, 0, 12, TIMESTAMP_TYPE};
 enum { MARKED_BYTES = sizeof MARKED_HEAD + 12 };
 
@@ -57,7 +67,8 @@ static int starts_with_mark(const uint8_t *at, const uint8_t *end)
     return end - at >= MARKED_BYTES && memcmp(at, MARKED_HEAD, sizeof MARKED_HEAD) == 0;
 }
 
-/* Faster than reading the values, but it also finds such bytes inside one. */
+/* Search the bytes for a marked timestamp. That is faster than reading the values, but may find such bytes inside
+ * another value. */
 static int may_have_mark(const uint8_t *at, const uint8_t *end)
 {
     for (; at < end && (at = memchr(at, MARKED_HEAD[0], (size_t)(end - at))); at++)
@@ -66,6 +77,7 @@ static int may_have_mark(const uint8_t *at, const uint8_t *end)
     return 0;
 }
 
+/* Read the values, and return a list of the offsets of the marked timestamps. */
 static PyObject *new_offsets_of_marks(const uint8_t *start, const uint8_t *end)
 {
     PyObject *new_offsets = PyList_New(0);

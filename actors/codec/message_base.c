@@ -1,24 +1,28 @@
-/* The base of all message classes. When a class is called with all its fields by position, C sets them here.
+/* Implements the base of all message classes, which makes building a message cheap.
  *
- * Otherwise each reply and event would cost a Python function call, about 8 % of a transfer. Any other
- * call (fields by name, defaults, a wrong number of them) goes to the __init__ that attrs has written, under the name
- * __attrs_init__. message.py says which classes are made in this way.
+ *     return Balance(self.cents)
  *
- * Most messages live for one command. So each class keeps two unreferenced instances for reuse: a send needs one
- * for the sender and one for the receiver.
+ * Calling attrs' `__init__` for each reply and event would cost about 8% of a transfer. So when a class is called
+ * with all its fields by position, C allocates the instance and fills its slots directly. Any other call, such as
+ * one with keywords or defaults, goes to the method that attrs has written, under the name `__attrs_init__`.
+ * message.py says which classes are made in this way.
+ *
+ * Most messages live for one command. So each class keeps two emptied instances, its *spares*, for reuse: a send
+ * needs one for the sender and one for the receiver. Invariant: an instance becomes a spare only if nothing else
+ * refers to it.
  */
 #include "message_base.h"
 
 enum { RECENT_CLASSES = 509 };
 
-/* The address of each class's struct. It holds references to the classes until they are forgotten, so that none can take
- * the address of another. */
+/* Maps each message class to the address of its `struct message_class`. The dict keeps the classes alive until they
+ * are forgotten, so that no other class can get the address of one in `recent_classes`, which is a cache. */
 static PyObject *classes;
 static struct message_class *recent_classes[RECENT_CLASSES];
 static newfunc object_new;
 static PyObject *argument_names;
 
-/* NULL, without an exception, if C does not construct this class. */
+/* Return the struct of a class, or NULL without an exception if C does not construct it. */
 static inline struct message_class *find_class(PyTypeObject *type)
 {
     struct message_class **recent = &recent_classes[(uintptr_t)type % RECENT_CLASSES];
@@ -39,6 +43,7 @@ void release_message(PyObject *message)
         Py_DECREF(message);
 }
 
+/* Record which arguments the constructor of a command or a query was not given. */
 static int note_omissions(PyObject *self, PyObject *arguments, PyObject *names)
 {
     PyObject *new_names = PyObject_GetAttr(self, argument_names);
@@ -80,7 +85,7 @@ static int message_init(PyObject *self, PyObject *arguments, PyObject *names)
     return 0;
 }
 
-/* What Python does when a class is called: __new__, then __init__. */
+/* Call a class in the usual way: `__new__`, and then `__init__`. */
 static PyObject *call_as_type(PyObject *type, PyObject *const *arguments, Py_ssize_t count, PyObject *names)
 {
     PyObject *new_named, *new_arguments = pack_arguments(NULL, arguments, count, names, &new_named);
@@ -91,7 +96,8 @@ static PyObject *call_as_type(PyObject *type, PyObject *const *arguments, Py_ssi
     return new_message;
 }
 
-/* The same without an argument tuple, unless one of the two methods has been replaced. */
+/* The vectorcall slot of a message class. It makes the instance without a tuple of arguments, unless the call is
+ * unusual, or `__new__` or `__init__` has been replaced. */
 static PyObject *call_class(PyObject *type, PyObject *const *arguments, size_t count, PyObject *names)
 {
     const struct type_object *parts = (struct type_object *)type;
@@ -155,7 +161,8 @@ static PyObject *message_classes(PyObject *Py_UNUSED(module), PyObject *Py_UNUSE
     return classes ? PyDict_Keys(classes) : PyList_New(0);
 }
 
-/* The struct stays, since a codec may point to it. That codec also keeps the class alive. */
+/* Stop constructing a class in C, so that it can be freed. Its struct is never freed, since a codec may still point
+ * to it. */
 static PyObject *forget_message_class(PyObject *Py_UNUSED(module), PyObject *type)
 {
     struct message_class *class = PyType_Check(type) ? find_class((PyTypeObject *)type) : NULL;

@@ -1,5 +1,12 @@
-/* The codec of message_codec.h. It reads and writes the memory in which an object keeps its slots, as attribute access
- * does. A new object is made without __init__, as msgspec does.
+/* Decodes and encodes messages as msgpack maps, for the classes and values that message_codec.h describes.
+ *
+ * A codec lists the fields of one class, each with its encoded name and the offset of its slot. To decode, it makes
+ * an instance without calling `__init__`, as msgspec does, and stores each value straight into its slot. The names
+ * usually come in the codec's own order, so each is found by one comparison.
+ *
+ * Invariant: the bytes and the values are exactly those that msgspec would give. A function that meets anything else
+ * *declines*: it returns NULL or 0 without an exception, and the caller passes the whole message to msgspec, which
+ * also words any error.
  */
 #include "message_codec.h"
 
@@ -13,17 +20,18 @@
 
 /* Reading */
 
+/* Read a scalar of one of the kinds in `holds`, or decline. */
 static inline PyObject *read_value(struct reader *reader, unsigned int holds)
 {
     const uint8_t *head_at = next(reader, 1);
     if (!head_at)
         return NULL;
     uint8_t head = *head_at;
-    if (head == 0xc0)
+    if (head == 0xc0) /* nil */
         return holds & HOLDS_NONE ? Py_NewRef(Py_None) : NULL;
-    if (head == 0xc2 || head == 0xc3)
+    if (head == 0xc2 || head == 0xc3) /* false, true */
         return holds & HOLDS_BOOL ? PyBool_FromLong(head & 1) : NULL;
-    if (head == 0xcb)
+    if (head == 0xcb) /* float 64 */
         return holds & HOLDS_FLOAT ? read_float(reader) : NULL;
     PyObject *value = NULL;
     if (holds & HOLDS_STR)
@@ -35,7 +43,7 @@ static inline PyObject *read_value(struct reader *reader, unsigned int holds)
     return value;
 }
 
-/* A value nested in this many lists. */
+/* Read a field's value, which is nested in this many lists. */
 static PyObject *read_nested(const struct message_codec *codec, const struct codec_field *field, struct reader *reader,
                              unsigned int lists)
 {
@@ -63,8 +71,8 @@ PyObject *read_field(const struct message_codec *codec, const struct codec_field
     return read_nested(codec, field, reader, field->lists);
 }
 
-/* As `read_name`, for an argument that holds its default (default_marks.h). A former name is left to Python, since the
- * rules decide whether it is found with a mark. */
+/* Like `read_name`, for a name with the mark of an argument that holds its default (default_marks.h). A renamed
+ * field is left to Python, since the rules decide whether its former name is found with a mark. */
 static const struct codec_field *read_marked_name(const struct message_codec *codec, struct reader *reader, size_t expected)
 {
     uint64_t length;
@@ -77,7 +85,8 @@ static const struct codec_field *read_marked_name(const struct message_codec *co
     return NULL;
 }
 
-/* Read the name of a field; NULL: the class has no such field. Usually it is the expected one. */
+/* Read a field's name, and return that field, or NULL if the class has none of that name. The search begins at the
+ * field `expected`. */
 static const struct codec_field *read_name(const struct message_codec *codec, struct reader *reader, size_t expected)
 {
     if (reader->at < reader->end && *reader->at == MARKED_NAME_HEAD)
@@ -93,6 +102,8 @@ static const struct codec_field *read_name(const struct message_codec *codec, st
     return NULL;
 }
 
+/* Read a msgpack map into the slots of an empty message, and give the missing fields their defaults. It declines a
+ * repeated field, and a missing one without a default. */
 static int read_fields(const struct message_codec *codec, struct reader *reader, PyObject *message)
 {
     const uint8_t *head = next(reader, 1);
@@ -114,6 +125,7 @@ static int read_fields(const struct message_codec *codec, struct reader *reader,
     return 1;
 }
 
+/* Read one message. `is_last` says that no bytes may follow it. */
 static inline PyObject *read_message(const struct message_codec *codec, struct reader *reader, int is_last)
 {
     PyObject *message = empty_message(codec->class, codec->type);
@@ -223,6 +235,7 @@ static int is_table_and_function(PyObject *pair)
     return PyTuple_Check(pair) && PyTuple_GET_SIZE(pair) == 2 && PyDict_Check(PyTuple_GET_ITEM(pair, 0));
 }
 
+/* Record how a field that is not a scalar is read and written. */
 static int set_form(struct message_codec *codec, size_t at, PyObject *description)
 {
     struct typed_field *field = &codec->typed[at];
@@ -363,7 +376,8 @@ static PyObject *encode_declared(PyObject *self, PyObject *message)
     return body_of(self, message, AS_DECLARED);
 }
 
-/* Python raises the error of a wrong value again, with more to say. Any other error, such as an interrupt, stays. */
+/* Return None to decline a call from Python. An error about a value is cleared, since Python raises it again with
+ * more to say. Any other, such as an interrupt, stays set, and the result is NULL. */
 static PyObject *declined(void)
 {
     if (PyErr_Occurred() && (!PyErr_ExceptionMatches(PyExc_Exception) || PyErr_ExceptionMatches(PyExc_MemoryError)))
@@ -372,7 +386,8 @@ static PyObject *declined(void)
     Py_RETURN_NONE;
 }
 
-/* A codec without slots stands for its only part here, which is a model that is a message itself. */
+/* Write a message, and return its length, or 0 to decline. If the message is a model, its codec has no slots, and
+ * describes the whole model as its only field. */
 static size_t write_whole(const struct message_codec *codec, PyObject *message, uint8_t *text, size_t capacity, enum integers integers)
 {
     if (!codec->is_in_dict)

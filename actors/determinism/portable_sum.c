@@ -1,8 +1,13 @@
-/* The built-in `sum` with the results of a chosen version of Python, whichever one is running.
+/* Computes the built-in `sum` with the results of a chosen version of Python, whichever version is running.
  *
- * Python 3.11 adds floats one by one. 3.12 also collects the rounding errors (Neumaier's method), and 3.14 does so for
- * integers among floats and for complex numbers too. In each, the total is an integer of 64 bits, then a float, then a
- * complex number; once it has left that sequence, the rest is added with `+`. The results are replicated state.
+ *     sum([0.1] * 10)  # 0.9999999999999999 in Python 3.11, and 1.0 since 3.12.
+ *
+ * A log must replay with its old results, so the rounding is replicated state. Python 3.11 adds floats one by one.
+ * 3.12 also collects the rounding errors (Neumaier's method), and 3.14 does so for integers among floats and for
+ * complex numbers too.
+ *
+ * In each version, the total is first an integer of 64 bits, then a float, and then a complex number. Once it has
+ * left that sequence, the rest is added with `+`. This file follows the same stages.
  */
 #include "handler_calls.h"
 
@@ -34,7 +39,8 @@ static PyObject *plus(PyObject *new_total, PyObject *new_item)
     return new_sum;
 }
 
-/* Each of these three adds items up to the first one that it cannot take itself, and then that one with `+`. */
+/* `add_integers`, `add_floats` and `add_complex` each run one stage. They add items up to the first that they cannot
+ * take, and then add that one with `+`. */
 
 static PyObject *add_integers(long long total, struct items *items)
 {

@@ -1,8 +1,16 @@
-/* Makes sets and frozensets give their members in sorted order, in the mode SORTED_SETS; see codec/set_order.py.
+/* Makes sets and frozensets give their members in sorted order while a handler runs in the mode SORTED_SETS.
+ * codec/set_order.py has the rules.
  *
- * Up to Python 3.12, replacing their iterator is nearly enough. From 3.13 on, whatever makes a list of a set reads its
- * table directly, so the slots that do this are replaced too. handler_calls.c does the same for built-in functions.
- * The instruction for `*members` has no slot, so it stays an exception.
+ *     winner = next(iter({"ann", "bob"}))
+ *
+ * The order of a plain set depends on hashes, addresses and its history, so this line could pick another winner on
+ * each replica. This file replaces the slot by which a set is iterated, so that a loop gets a sorted list instead.
+ *
+ * That is not enough, since whatever makes a list of a set reads its table directly. So the slots for
+ * `list(members)`, `items += members`, the assignment to a slice and `repr` are replaced too, and handler_calls.c
+ * does the same for built-in functions. The instruction for `*members` has no slot, and stays an exception.
+ *
+ * Outside of that mode, each replacement calls the original slot.
  */
 #include "handler_calls.h"
 #include "tracked.h"
@@ -51,6 +59,8 @@ PyObject *in_reading_order(PyObject *items)
 
 /* The slots of sets */
 
+/* Return whether a test has asked for unsorted sets to be read backward, to reveal a handler that depends on their
+ * order. */
 static int may_be_reversed(void) { return (running_mode() & (SORTED_SETS | REVERSED_SETS)) == REVERSED_SETS; }
 
 static PyObject *iterate_reversed(PyObject *set)

@@ -1,13 +1,3 @@
-/* Gives a handler the same number of nested calls wherever it runs, so that a RecursionError is deterministic.
- *
- * Python's recursion limit counts from the bottom of the stack, and a live replica, a replay, a test and each tool
- * call handlers from different depths. So the limit is moved while handlers run: once for an entry or a batch of
- * queries, and again wherever Python code of leftfold comes between that point and the handler.
- *
- * The public API can set the limit, but does not tell the depth. That is read from the thread's state, where the
- * number of remaining calls precedes the limit. The offset of this pair is found by changing the limit and seeing
- * which words change. The pair is never written directly.
- */
 #include "stack_allowance.h"
 
 #include "type_object.h"
@@ -21,8 +11,9 @@ struct recursion_counter {
 };
 
 static size_t counter_offset;
-/* The highest limit that a handler has set. A module that a handler imports sets it only once in each process, so
- * taking it back would make the first command after a restart differ from all others. */
+/* The highest recursion limit that the app's code has set, or 0. All later handlers get at least that many calls. A
+ * module that calls `sys.setrecursionlimit` when a handler imports it does so only once in each process. If that
+ * were forgotten, the first command after a restart would have more room than the same command on another replica. */
 static int raised_calls;
 
 static struct recursion_counter counter_at(size_t offset)
@@ -32,6 +23,7 @@ static struct recursion_counter counter_at(size_t offset)
     return counter;
 }
 
+/* Find the offset of the recursion counter in a thread's state. */
 static int find_counter(void)
 {
     int limit = Py_GetRecursionLimit(), step = limit < INT_MAX ? 1 : -1;
@@ -48,6 +40,8 @@ static int find_counter(void)
 
 struct stack_limits allow_stack(int calls)
 {
+    /* An allowance of 0 leaves the limit alone. A `before` of 0 tells the other functions that there is nothing to
+     * restore. */
     if (!calls)
         return (struct stack_limits){0, 0};
     calls = calls < raised_calls ? raised_calls : calls;

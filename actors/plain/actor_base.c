@@ -15,6 +15,7 @@ struct actors *actors_of(struct transaction *transaction, PyObject *instance)
     return transaction->current && transaction->current->class == class ? transaction->current : actors_for(transaction, class);
 }
 
+/* The getter of `key`, which decodes the stored bytes by the class's key type. */
 static PyObject *actor_key(PyObject *self, void *unused)
 {
     (void)unused;
@@ -52,6 +53,7 @@ static int is_same_key(PyObject *key, PyObject *other)
                             memcmp(PyBytes_AsString(key), PyBytes_AsString(other), (size_t)Py_SIZE(key)) == 0);
 }
 
+/* The getter of `context`. The running actor gets the context itself, and any other a view that is bound to it. */
 static PyObject *actor_context(PyObject *self, void *unused)
 {
     (void)unused;
@@ -92,6 +94,7 @@ static PyObject *note_remedy(void)
     return NULL;
 }
 
+/* Implement `Actor.at`: return the actor with this key, which joins the transaction. */
 static PyObject *actor_at(PyObject *class, PyObject *key)
 {
     struct transaction *transaction = active_transaction();
@@ -219,6 +222,8 @@ static PyObject *reach_actors(PyObject *module, PyObject *arguments)
     return new_instances;
 }
 
+/* Call a function as if it were a command of this actor, behind a savepoint. The arguments are the actor, the
+ * function, and the function's own. */
 static PyObject *call_as(PyObject *module, PyObject *const *arguments, Py_ssize_t count, PyObject *names)
 {
     (void)module;
@@ -233,6 +238,7 @@ static PyObject *call_as(PyObject *module, PyObject *const *arguments, Py_ssize_
     return end_call(transaction, &savepoint, PyObject_Vectorcall(arguments[1], arguments + 2, (size_t)count - 2, names), 0);
 }
 
+/* Call a guard's function as if it were a query of the actor with this class and key. Its writes are rolled back. */
 static PyObject *read_as(PyObject *module, PyObject *arguments)
 {
     (void)module;

@@ -13,9 +13,11 @@
 
 enum { ARGUMENTS_MAX = 64, LINES_NOTED_MAX = 1000 };
 
+/* An instance of `_native.Method`. */
 struct method {
     PyObject_HEAD
     PyObject *(*call)(PyObject *, PyObject *const *, size_t, PyObject *);
+    /* the function; its message class; the function that binds it to an actor; its __dict__ */
     PyObject *function, *message, *bind, *attributes;
     int is_query, lines_noted;
 };
@@ -50,6 +52,7 @@ static PyObject *build_message(struct method *self, PyObject *const *arguments, 
     return new_message;
 }
 
+/* Call the method if the first argument is an actor, and otherwise build its message. */
 static PyObject *call_method(PyObject *object, PyObject *const *arguments, size_t flagged_count, PyObject *names)
 {
     struct method *self = (struct method *)object;
@@ -103,7 +106,7 @@ static PyObject *method_new(PyTypeObject *type, PyObject *arguments, PyObject *n
 
 static PyObject *method_repr(PyObject *self) { return PyType_GetQualName((PyTypeObject *)((struct method *)self)->message); }
 
-/* There is no tp_clear: every cycle also passes through a function or a class. */
+/* Methods have no `tp_clear`, since every cycle through one also passes through a function or a class. */
 static int method_traverse(PyObject *object, visitproc visit, void *arg)
 {
     struct method *self = (struct method *)object;
@@ -158,6 +161,7 @@ PyType_Spec method_spec = {
 
 /* From a message to a call */
 
+/* An instance of `_native.Unpacking`, which is the handler for one method's messages. */
 struct unpacking {
     PyObject_HEAD
     PyObject *(*call)(PyObject *, PyObject *const *, size_t, PyObject *);
@@ -171,6 +175,8 @@ struct unpacking {
     int takes_actor, takes_context;
 };
 
+/* Call the method with a message's fields as its arguments, and box its reply. `passed` is (actor, message,
+ * context). */
 PyObject *call_unpacked(PyObject *self, PyObject *const *passed, size_t flagged_count, PyObject *names)
 {
     const struct unpacking *unpacking = (struct unpacking *)self;

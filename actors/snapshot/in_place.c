@@ -1,4 +1,16 @@
-/* See in_place.h. */
+/* Encodes values of the state for a snapshot without writing to their memory. in_place.h states the guarantees.
+ *
+ * A forked child writes the snapshot, and shares its pages with the replica until one of them writes. msgspec
+ * changes the reference count of each object that it encodes, which would make the child copy most of the state.
+ * This walk only borrows.
+ *
+ * It follows a *layout* from layouts.py, which is made of tuples. The layout of a location, which that file calls a
+ * place, has the kinds of scalar that it may hold, and maps each other class to a *form*. A form says how a value of
+ * that class is written, and has the layouts of its parts.
+ *
+ * Each `write_` function returns 0 to decline a value, or with an exception. If the walk has no buffer, it only
+ * checks that the value could be written.
+ */
 #include "in_place.h"
 
 #include "local_times.h"
@@ -40,7 +52,8 @@ static int write_encoded(struct in_place *walk, PyObject *bytes)
 
 /* Scalars */
 
-/* `write_value` would store the UTF-8 in a string that is not ASCII. */
+/* Write a string through a temporary copy. `write_value` would cache the UTF-8 inside a string that is not ASCII,
+ * which is a write. */
 static int write_text(struct in_place *walk, PyObject *text)
 {
     PyObject *new_utf8 = PyUnicode_AsUTF8String(text);
@@ -89,7 +102,7 @@ static int write_decimal(struct in_place *walk, PyObject *decimal)
     return done;
 }
 
-/* msgspec would take a reference to the UUID's number. */
+/* Write a UUID as text, given its number. msgspec would take a reference to that number. */
 static int write_uuid(struct in_place *walk, PyObject *number)
 {
     if (!number || !PyLong_CheckExact(number))
@@ -169,7 +182,7 @@ static int write_container(struct in_place *walk, PyObject *form, PyObject *cont
     if (!count)
         return write_head(walk, kind, 0);
 
-    /* The copy is a second holder of each item. */
+    /* A set, a deque or a Table is listed first. That copy has a second reference to each item. */
     PyObject *new_copy = PyObject_Vectorcall(convert, &container, 1, NULL);
     int done = 0;
     if (new_copy && new_copy != Py_None)
@@ -180,6 +193,7 @@ static int write_container(struct in_place *walk, PyObject *form, PyObject *cont
 
 /* Records */
 
+/* Return a record's __dict__, if possible without changing its reference count. */
 static PyObject *borrow_dict(PyObject *record)
 {
     PyObject **dict = _PyObject_GetDictPtr(record);

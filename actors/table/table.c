@@ -371,7 +371,7 @@ struct iterator {
     PyObject_HEAD
     PyObject *table; /* NULL: it has ended */
     uint64_t changes;
-    int64_t at; /* x */
+    int64_t at; /* the position of the next record */
     int step, part;
 };
 

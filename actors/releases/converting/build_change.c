@@ -1,7 +1,12 @@
-/* Gives actors the classes of another build, field by field. That takes 100 ns per object, whereas encoding and decoding
- * take a microsecond. kept_types.py says which classes allow it. The old actors are only read.
+/* Converts the actors of one build to the classes of another, by copying them field by field.
  *
- * The other functions here serve preparation.py, which converts a few actors at a time.
+ * A new build defines new classes, so every stored object has to be made again, even if its class looks the same.
+ * Encoding and decoding an object takes about a microsecond, and copying its fields about 100 ns. kept_types.py says
+ * for which classes that gives the same result, and makes a *plan* for each: the new class, and where each of its
+ * fields comes from. The old actors are only read, so a release that is refused leaves them intact.
+ *
+ * The rest of the file serves preparation.py, which converts a few actors at a time while commands go on. It lists
+ * the next keys, estimates the size of an actor, and marks the actors that commits have changed since.
  */
 #include "graph.h"
 #include "table.h"
@@ -14,6 +19,7 @@ struct origin {
     PyObject *value; /* of a field that the old class lacks; otherwise NULL */
 };
 
+/* How the instances of one old class are converted. */
 struct class_plan {
     PyTypeObject *type;
     PyObject *members;      /* of an enum: the new member, by the address of the old one */
@@ -25,10 +31,10 @@ struct plans {
     PyObject *numbers; /* of the plans, by old class */
     struct class_plan *all;
     Py_ssize_t count;
-    int moves; /* plain containers are not copied */
+    int moves; /* whether containers that hold no object of the app's classes pass to the new actor without a copy */
 };
 
-/* The slot may be inherited. */
+/* Return the offset of a slot that a class has or inherits, or 0 with an exception. */
 static size_t find_slot(PyTypeObject *type, const char *name)
 {
     size_t offset;
@@ -37,7 +43,7 @@ static size_t find_slot(PyTypeObject *type, const char *name)
     return offset;
 }
 
-/* `owner` is a class with that slot, or the shape of any class. */
+/* Find where objects keep a field. `owner` is a class that has it as a slot, or the shape of any class. */
 static int find_field(struct part *field, PyObject *owner, PyObject *name)
 {
     if (PyType_Check(owner)) {
@@ -223,6 +229,7 @@ static PyObject *convert_instances(PyObject *module, PyObject *arguments)
 
 /* Batches */
 
+/* Return a list of up to `count` keys of a Table that follow the key `last`, or of its first keys if that is None. */
 static PyObject *keys_after(PyObject *module, PyObject *arguments)
 {
     (void)module;
@@ -261,7 +268,7 @@ static void count_in_place(const struct shape *declared, PyObject *value, Py_ssi
         count_inside(shape, value, left, depth + 1);
 }
 
-/* Subtract the number of its fields or items, at any depth, until none is left. */
+/* Subtract the number of a value's fields and items, at any depth, from `*left`. It stops once none is left. */
 static void count_inside(const struct shape *shape, PyObject *value, Py_ssize_t *left, size_t depth)
 {
     *left -= shape->kind == OBJECT ? shape->count : PyObject_Size(value);
@@ -307,6 +314,7 @@ static Py_ssize_t left_after_graph(const struct shape *shape, PyObject *instance
     return self.left;
 }
 
+/* Return how many values an actor holds, or `enough` if it has at least that many. */
 static PyObject *count_values(PyObject *module, PyObject *arguments)
 {
     (void)module;
@@ -327,8 +335,9 @@ static PyObject *count_values(PyObject *module, PyObject *arguments)
 
 /* Changes */
 
-/* Whether a visit's actor was there before the transaction, if any with its key was. A later one may have been created
- * by a call that was rolled back. */
+/* Return whether no earlier visit of this transaction has the same key. Only the first is certain to have met the
+ * actor that existed before. A later one may have met an actor that was created by a call which was then rolled
+ * back. */
 static int is_first_visit(const struct transaction *self, const struct visit *visit)
 {
     for (const struct visit *earlier = self->touched.all; self->has_rolled_back && earlier < visit; earlier++)
