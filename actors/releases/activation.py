@@ -1,4 +1,20 @@
-"""What an entry that names a build does to a machine: the build takes over the state, or is refused.
+"""Activates a build: at the log entry that names a new version of the app, the new code takes over
+the state, or is refused.
+
+Suppose that the new build renames `Account.euros` to `cents`, and has a migration that opens a fee
+account. Every stored `Account` has to be converted and the migration has to run, at the same entry
+on every replica. If the migration raises, clients must go on with the old code and the old actors,
+as if nothing had happened.
+
+So the work is ordered by what can be undone. First a *judge* decides whether any stored value would
+be lost or misread (judges.py), and the actors are converted into a second state. The migrations
+then run on that state as one transaction. Only after that do the changes follow that cannot be
+undone, such as rewriting the stored messages that both states share. A *preparation* may have
+converted most actors in advance (converting/preparation.py).
+
+A *rollback* is an operator's return to the previous build, and takes the same steps. Any other
+change of build is a *rollout*. A build that was refused or rolled back is *withdrawn*: it is not
+tried again until an operator asks.
 
 `Activation.run` lists the steps, whose order is replicated. They guarantee:
 
@@ -61,7 +77,8 @@ ABORTED = "an operator has aborted its activation"
 REFUSAL_MAX = 4_000
 """The maximum stored length of the reason why a build could not load the state."""
 REFUSED_EARLIER = "it was refused earlier, and `leftfold upgrade --check` with its code shows why"
-"""What the state keeps instead of that reason, which may quote an exception or personal data."""
+"""The reason that the state stores for a refusal. The real reason is not stored, since it may quote
+an exception or personal data."""
 
 
 class Upgradable(Protocol):
@@ -115,7 +132,8 @@ class Request:
     previous one."""
 
     def is_rollback_of(self, state: State) -> bool:
-        """Tell whether the switch counts as a rollback."""
+        """Tell whether the switch counts as a rollback: an operator has said so, or the build is
+        the previous one."""
         return self.undoes_migrations or goes_back(self.record, state)
 
     @property
@@ -138,7 +156,8 @@ def change_build(machine: Upgradable, kind: int, body: BuildBody, *, is_skipped:
 
 
 def _request_in(machine: Upgradable, kind: int, body: BuildBody) -> Request | None:
-    """What an entry asks for; None if it leaves the active build in place."""
+    """Return the change of build that an entry asks for, or None if it leaves the active build in
+    place."""
     state = machine.state
     record, build, withdrawn = body.record, body.text, ""
     if body.is_rollback and machine.build is not None:
@@ -166,9 +185,10 @@ def _abort(machine: Upgradable, record: BuildRecord | None) -> None:
 def _note_refusal(
     machine: Upgradable, record: BuildRecord, reason: str, *, is_rollout: bool
 ) -> None:
-    """Report a refusal. A build that was being rolled out waits for an operator from now on."""
+    """Report a refusal. If the build was being rolled out, also mark it as withdrawn."""
     active = machine.build
-    # A leader's refusal has no cluster version of its own.
+    # The record of a build that the leader has refused has no cluster version, so use the active
+    # one to choose its name.
     name = evolve(record, rules=machine.active_rules.version).name_beside(active)
     machine.refused_name = name
     machine.refused_build = reason[:REFUSAL_MAX]
@@ -176,7 +196,7 @@ def _note_refusal(
     if is_rollout and is_other and Rules(record.rules).refusals_remembered:
         state = machine.state
         state.withdrawn_build = name
-        # An older snapshot has no field for the refusal.
+        # Under older rules, snapshots have no field for the reason.
         if machine.active_rules.refusals_remembered:
             state.build_refusal = ABORTED if reason == ABORTED else REFUSED_EARLIER
 
@@ -193,8 +213,8 @@ class Activation:
     old_state: State
     old_indexes: Indexes | None
     transfer: Transfer | None = None
-    """The transfer, which has the judge. None if nothing is converted, or under rules that judge no
-    values."""
+    """The transfer, which holds the judge and carries out its plan. It is None if nothing is
+    converted, and under rules that judge no values."""
     verdict: Verdict | None = None
     """The judge's verdict; None until it has accepted the build."""
     rewrites: MessageRewrites | None = None
@@ -204,6 +224,7 @@ class Activation:
     migrations: list[str] = Factory(list[str])
     """The names of the migrations that have to run."""
     undone: UndoneMigrations = Factory(UndoneMigrations)
+    """The result of the inverses of migrations, if this is a rollback that has run any."""
 
     def run(self) -> None:
         """Activate the build, or refuse it."""
@@ -244,6 +265,8 @@ class Activation:
         self._report_changes()
 
     def _report_changes(self) -> None:
+        """Fill in the machine's report of what the activation has converted, migrated and
+        dropped."""
         machine = self.machine
         old, new = self.old_app, machine.app
         report = machine.release
@@ -260,7 +283,8 @@ class Activation:
         report.changes_values = any((*changes, *losses)) or self._may_hide_changes()
 
     def _may_hide_changes(self) -> bool:
-        """Whether other code has taken over under rules that let values change unreported."""
+        """Return whether other code has taken over under rules that let values change without a
+        report."""
         if self.transfer is None or self._is_same_build():
             return False
         rules = self.request.rules
@@ -277,7 +301,8 @@ class Activation:
         machine.release = ReleaseReport()
 
     def _take_over(self, app: App) -> None:
-        """Give the machine the new App, and the state as that App reads it. Raises ActorsError."""
+        """Judge the new App, convert the state, and give both to the machine. Raise ActorsError to
+        refuse the build."""
         machine = self.machine
         request = self.request
         if self.old_record is not None:
@@ -288,6 +313,8 @@ class Activation:
         is_same_app = app.written is self.old_app.written
         resets_fields = build_change.resets_fields(app, machine.active_rules, request.rules)
         moves_instants = build_change.changed_zone_files(self.old_state.build, request.build)
+        # The same code needs no conversion, unless new rules reset fields or new time zone files
+        # change what its datetimes mean.
         if is_same_app and not (resets_fields or moves_instants):
             self._check_datetimes(app)
             return
@@ -322,7 +349,7 @@ class Activation:
             pending.put_into(machine.state.timers)
         if judge is not None:
             self.migrations = judge.pending
-        elif self.old_record is not None:  # The first build has no data to migrate.
+        elif self.old_record is not None:  # A log's first build has no data to migrate.
             self.migrations = app.migrations_after(self.old_state.ids)
 
     def _undo_migrations(self, older: App) -> State:
@@ -348,7 +375,8 @@ class Activation:
         return copy
 
     def _judge(self, transfer: Transfer, prepared: Prepared) -> State:
-        """Obtain the verdict, and return the state to convert. Raises ActorsError."""
+        """Obtain the judge's verdict, and return the state to convert. Raise ActorsError if it
+        refuses."""
         judge = transfer.judge
         transfer.drop_timers_of(self.request.dropped_classes)
         try:
@@ -371,6 +399,8 @@ class Activation:
             raise BuildRefused(fault)
 
     def _plan_rewrites(self, judge: Judge) -> None:
+        """Plan how stored messages are rewritten for the new classes. The plan is applied in step
+        4."""
         rules = self.request.rules
         if compares_values(self.old_state, rules):
             is_going_back = self.request.is_rollback_of(self.old_state)
@@ -380,21 +410,24 @@ class Activation:
             self.rewrites = MessageRewrites(builds)
             self.rewrites.plan(judge.state)
             self.machine.release.warnings += skipped_hook_warnings(builds, judge.state)
-            if is_going_back:  # Nothing screens an operator's rollback.
+            # A rollout gets these warnings before its entry is written, but a rollback does not.
+            if is_going_back:
                 self.machine.release.warnings += retyping_warnings(builds, judge.state)
 
     def _finish_preparation(self, app: App) -> Prepared:
-        """End this replica's preparation. Its result is empty unless it was for this build."""
+        """End this replica's preparation, and return what it has converted. The result is empty
+        unless the preparation was for this build."""
         preparation = self.machine.preparation
         self.machine.stop_preparing()
         if preparation is None or not preparation.is_for(app, self.request.build):
             return Prepared()
-        if self.request.undoes_migrations:  # It may have judged the actors as in a release.
+        # The preparation has judged the actors as for a rollout, and this counts as a rollback.
+        if self.request.undoes_migrations:
             return Prepared()
         return preparation.finish()
 
     def _new_indexes(self) -> Indexes | None:
-        """The indexes for the new build; None if its executor has to fill them."""
+        """Return the indexes for the new build, or None if its executor has to fill them."""
         if self.takeover is not None:
             return self.takeover.indexes
         rules = self.request.rules
@@ -408,7 +441,7 @@ class Activation:
         return self.machine.state.timers.checkpoint(with_schedules=with_schedules)
 
     def _record_build(self) -> Switch:
-        """Note in the state which build is active, and to which one a rollback would return."""
+        """Record in the state which build is active, and to which build a rollback would return."""
         request = self.request
         state = self.machine.state
         switch = Switch(
@@ -470,8 +503,8 @@ class Activation:
             machine.renew_executor()
 
     def _reason_for(self, refused: ActorsError) -> str:
-        """Word a refusal. A strict judge leaves some values to the decoder, whose error has no
-        remedy, so one is added here."""
+        """Word a refusal. The strict judge does not check values that the decoder would refuse
+        anyway. The decoder's error names no remedy, so one is added here."""
         is_strict = self.transfer and self.transfer.judge.new.is_strict_under(self.request.rules)
         if isinstance(refused, ActorDoesNotFit) and is_strict:
             is_going_back = self.request.is_rollback_of(self.old_state)
@@ -519,6 +552,8 @@ def _run_in_active_build(
     routes: list[Route],
     review: Callable[[Iterable[Output]], None],
 ) -> str:
+    """Run these functions as one transaction, for undoing.py. Return why it was rolled back, or
+    ""."""
     assert isinstance(executor, TransactionExecutor), "only later rules have inverses"
     machine.on_migrations({route.message_id: route.method.name for route in routes})
     failure = executor.migrate(routes, review)
@@ -529,6 +564,8 @@ def _run_in_active_build(
 def _run_migrations(
     machine: Upgradable, executor: Executor, names: list[str], transfer: Transfer | None
 ) -> str:
+    """Run these migrations as one transaction, with access to the previous build's values. Return
+    why it was rolled back, or ""."""
     if not isinstance(executor, TransactionExecutor):
         return f"the migration {names[0]} needs cluster version 6 or later"
     routes = [machine.app.migrations[name] for name in names]
@@ -567,8 +604,8 @@ def _review(
     dropped: list[str],
     outputs: Iterable[Output],
 ) -> None:
-    """Add to `dropped` what the migrations that have led to this state lose. Raises BuildRefused if
-    they must be rolled back."""
+    """Review the migrations' work before it commits, and add to `dropped` the values that they have
+    not carried over. Raise BuildRefused if the migrations must be rolled back."""
     former.check_reads()
     replaced = successors.replaced_schedules()
     dropped += judge.judge_migrations(MigrationRun(state, list(outputs), former.seen, replaced))
@@ -596,7 +633,8 @@ def _transfer(
     is_rollout: bool = False,
     undone: UndoneMigrations | None = None,
 ) -> Transfer | None:
-    """Create the transfer to this build. Older rules have none."""
+    """Create the judge and the transfer for this build. Return None under older rules, which have
+    neither."""
     record = request.record
     newer_rules = Rules(max(machine.active_rules.version, record.rules))
     if machine.build is None or not newer_rules.values_kept:
@@ -620,7 +658,8 @@ def _transfer(
 def preparation_for(machine: Upgradable, build: bytes, may_drop: bool) -> Preparation | None:
     """Begin to prepare for an entry with this build record. Returns None if that is not needed.
 
-    With `may_drop`, lost values and classes are no failure; the entry still decides about them.
+    With `may_drop`, the preparation does not fail because values or classes would be lost. The
+    entry itself still decides whether that loss is allowed.
     """
     record = BuildRecord.read(build)
     state = machine.state
@@ -631,11 +670,13 @@ def preparation_for(machine: Upgradable, build: bytes, may_drop: bool) -> Prepar
         if app.written is machine.app.written or not is_worthwhile(machine.app, state, build):
             return None
         new = app.numbered(build_change.ids_with(app, machine.app, state))
-        if invertible_migrations(machine.app, new):  # Their inverses would change what is prepared.
+        # The inverses of migrations run first, and would change the actors that are prepared.
+        if invertible_migrations(machine.app, new):
             return None
         classes = tuple(actor.name for actor in machine.app.actor_types.values() if may_drop)
         request = Request(record, build, "", may_drop, classes)
-        # Timers are judged at the switch, since that may take a look at each of them.
+        # Hide the timers from this judge. They are judged at the entry, since that may mean
+        # examining each of them.
         transfer = _transfer(machine, new, request, evolve(state, timers=Timers()))
         return Preparation(
             machine.app,
@@ -648,7 +689,8 @@ def preparation_for(machine: Upgradable, build: bytes, may_drop: bool) -> Prepar
             machine.load,
             None if may_drop else RefusalReasons.of(machine.app, new, state, record, machine.load),
         )
-    except ActorsError:  # The entry is refused before it converts anything.
+    # The entry will be refused before it converts anything, so there is nothing to prepare.
+    except ActorsError:
         return None
     finally:
         machine.load(machine.build)

@@ -1,11 +1,17 @@
 """Runs the inverses of migrations, before an older build takes over the state.
 
-They are the active build's code, so they run as one transaction of that build. The judge may refuse the
-older build afterwards, so they run on a copy of the state, which the activation then converts.
+Suppose that a release moved `User.city` into a list `User.cities`. After a rollback, the older code
+expects `city` again. The migration's `@inverse` refills it, with
+`former(user).city = user.cities[0]`.
+
+The inverses are the active build's code, so they run as one transaction of that build. The judge
+may refuse the older build afterwards, so they run on a copy of the state, which the activation then
+converts.
 
 To find what the inverses lose, the migrations run once more on the result, in a transaction that is
-always rolled back. Each stored actor and timer should then be as it was. That includes one that the
-inverses have skipped: the older build would misread it, and the next release would convert it twice.
+always rolled back. Each stored actor and timer should then be as it was. A user with two cities is
+not, so that is reported as a loss. This also catches an actor that the inverses have skipped: the
+older build would misread it, and the next release would convert it twice.
 """
 
 from collections import Counter
@@ -46,10 +52,12 @@ Owner = tuple[int, bytes]
 
 
 class RunTransaction(Protocol):
-    """Runs functions as one transaction of the active build, on the copy of the state."""
+    """A function that runs commands as one transaction of the active build, on the copy of the
+    state."""
 
     def __call__(self, routes: list[Route], review: Callable[[Iterable[Output]], None], /) -> str:
-        """Return why it was rolled back, if it was. `review` may raise BuildRefused."""
+        """Return why the transaction was rolled back, or "". `review` gets its outputs before the
+        commit, and may raise BuildRefused."""
         ...
 
 
@@ -85,16 +93,18 @@ def _signs_of_newer_code(active: App, incoming: App, state: State) -> Iterator[s
 def undo(
     names: list[str], active: App, older: App, stored: State, copy: State, run: RunTransaction
 ) -> UndoneMigrations:
-    """Run the inverses of these migrations on the copy of the `stored` state, latest first. Raises
-    BuildRefused."""
+    """Run the inverses of these migrations on the copy of the `stored` state, latest first, and
+    find what they lose. Raise BuildRefused if an inverse fails."""
     inverses = _Inverses(*_arguments(active, active, copy), older=older)
     with serving_former_state(inverses):
         failure = run([active.inverses[name] for name in reversed(names)], inverses.review)
     if failure:
         raise BuildRefused(failure)
+    # Keep the timers from `restore_timer` that were really taken, and whose actor still exists.
     restored = inverses.restored_timers.values()
     timers = [each for each in restored if each.timer.id not in copy.timers.by_id]
     timers = [each for each in timers if each.timer.key in copy.actors[each.timer.actor_type]]
+    # Run the migrations again, on the state as the older build would have it.
     returned = evolve(copy, timers=Timers())
     kept = map(FormerTimers(copy).with_details, timers_with(copy, older.timers))
     for pending in (*kept, *timers):
@@ -116,7 +126,8 @@ def _arguments(old: App, new: App, state: State) -> tuple[Any, ...]:
 
 
 class _AssignableFields:
-    """The result of `former` in an inverse."""
+    """The object that `former(actor)` returns in an inverse. It can be assigned to, but not
+    read."""
 
     def __init__(self, assign: Callable[[str, object], None]) -> None:
         vars(self)["_assign"] = assign
@@ -130,7 +141,7 @@ class _AssignableFields:
 
 @define(eq=False, slots=False)
 class _Inverses(FormerState):
-    """Serves `former`, `take_timers` and `restore_timer` while the inverses run."""
+    """The implementation of `former`, `take_timers` and `restore_timer` while the inverses run."""
 
     older: App = field(kw_only=True)
     fields: dict[int, RestoredFields] = Factory(dict[int, RestoredFields])
@@ -175,7 +186,8 @@ class _Inverses(FormerState):
         raise ContextMisuse(f"this actor has no timer method {method!r} in the older build")
 
     def review(self, outputs: Iterable[Output]) -> None:
-        """Refuse whatever would leave the state, since the older build may yet be refused."""
+        """Refuse any output that would be visible outside the state, since the older build may yet
+        be refused."""
         self.check_reads()
         for output in outputs:
             is_effect = type(output) in (Timer, SetTimer) and _timer_of(output).message_id == EFFECT
@@ -188,7 +200,8 @@ class _Inverses(FormerState):
 
 @define(eq=False, slots=False)
 class _Rerun(FormerState):
-    """Shows the migrations what the older build would hold after the inverses."""
+    """The implementation of `former` and `take_timers` while the migrations run again. It shows
+    them what the older build would hold after the inverses."""
 
     fields: dict[int, RestoredFields] = field(kw_only=True)
 
@@ -213,7 +226,7 @@ class _Rerun(FormerState):
 
 
 class _RoundTrip:
-    """Compares what the migrations make of the copy with the stored state."""
+    """A comparison of the stored state with what the migrations make of the copy."""
 
     def __init__(self, app: App, stored: State, copy: State, restored: list[PendingTimer]) -> None:
         """`restored` has the timers that the older build gets besides those of the copy."""
@@ -253,7 +266,8 @@ class _RoundTrip:
 
     def _lost_values(self, replaced_ids: set[int]) -> Iterator[str]:
         def is_timer_id(value: object) -> bool:
-            """Tell whether an actor keeps a timer's id here, which each run of a migration renews."""
+            """Tell whether a value is the id of a timer that the migrations have replaced. Each run
+            of a migration gives new ids, so that difference is no loss."""
             return type(value) is int and value in replaced_ids
 
         counts, examples = Counter[tuple[str, str]](), dict[tuple[str, str], str]()

@@ -1,7 +1,8 @@
-"""The timers of the previous build, while another one takes over.
+"""Sets aside timers of the previous build while a new build takes over the state.
 
 The new build must not load a timer that it cannot read, but a migration may still take it, and a
-refusal must leave it pending. So such timers are set aside, with their schedules and their parking.
+refusal must leave it pending. So such timers are set aside, with their schedules and, if they are
+parked after a failure, the record of that.
 """
 
 from collections.abc import Collection, Iterable
@@ -29,7 +30,7 @@ class TimerMeaning(NamedTuple):
 
 @frozen
 class PendingTimer:
-    """A timer, with what the state holds besides it."""
+    """A timer, with the state's other records about it."""
 
     timer: Timer
     parked: Parked | None
@@ -65,7 +66,7 @@ class FormerTimers:
     _aside: dict[int, PendingTimer] = Factory(dict[int, PendingTimer])
 
     def with_messages(self, messages: Collection[int]) -> list[Timer]:
-        """The timers with these messages, including those that were set aside."""
+        """Return the timers with these message ids, including those that were set aside."""
         aside = (each.timer for each in self._aside.values() if each.timer.message_id in messages)
         return [*timers_with(self._state, messages), *aside]
 
@@ -95,7 +96,7 @@ class FormerTimers:
             self.set_aside([each for each in timers.values() if each.actor_type in actor_types])
 
     def restore(self) -> None:
-        """Put back all that were set aside."""
+        """Put back all timers that were set aside."""
         for pending in self._aside.values():
             pending.put_into(self._state.timers)
         self._aside.clear()

@@ -3,9 +3,10 @@
     def __init__(self):
         configure(self)  # This now sets `unit`, which no stored object has.
 
-The judge sees only the attributes that a class names. This file observes real objects instead: those
-that the actors' default factories build, and those that a check's replay of commands builds. These are
-samples, so only screening and the checks use them.
+The judge of a release sees only the attributes that a class's own code names, so it would miss
+`unit`. This file observes real objects instead: those that the actors' default factories build, and
+those that a check's replay of commands builds. These are only samples, so no replicated verdict
+uses them: they serve screening.py and `leftfold upgrade --check`.
 
 Conversely, the judge keeps an attribute that the new methods no longer assign by name. A trial of the
 new constructor shows whether the attribute is really gone.
@@ -48,8 +49,8 @@ def holds_objects(app: App) -> bool:
 
 @contextmanager
 def watching_constructors(app: App) -> Generator[Attributes]:
-    """Collect the attributes that the App's own objects have when their `__init__` returns, apart
-    from those for which the class has a fallback."""
+    """Within this block, collect the attributes that the App's own objects have when their
+    `__init__` returns. An attribute that has a default on its class is left out."""
     built: Attributes = defaultdict(set)
     monitoring, anatomy = sys.monitoring, Anatomy(app.shapes)
     classes = app.shapes.names.classes.values() if holds_objects(app) else ()
@@ -57,10 +58,11 @@ def watching_constructors(app: App) -> Generator[Attributes]:
     calls_left = dict.fromkeys(constructors.values(), SAMPLES_MAX)
 
     def on_return(code: CodeType, *_: object) -> object:
-        with suppress(Exception):  # Watching must not change what the constructor does.
+        with suppress(Exception):  # An error here must not change what the constructor does.
             instance = sys._getframe(1).f_locals[code.co_varnames[0]]  # pyright: ignore[reportPrivateUsage]
             cls = instance.__class__
-            if constructors.get(cls) is code:  # Otherwise the constructor of a subclass goes on.
+            # Otherwise this is a base's constructor, and the subclass's has yet to finish.
+            if constructors.get(cls) is code:
                 names = (name for name, _ in anatomy.attributes(instance))
                 built[cls.__qualname__].update(
                     n for n in names if not kinds.has_class_default(cls, n)
@@ -68,6 +70,7 @@ def watching_constructors(app: App) -> Generator[Attributes]:
         calls_left[code] -= 1
         return monitoring.DISABLE if calls_left[code] <= 0 else None
 
+    # `sys.monitoring` has six ids for tools. Take the highest free one.
     tool = next((id for id in range(5, -1, -1) if monitoring.get_tool(id) is None), None)
     if tool is None or not constructors:
         yield built
@@ -83,15 +86,17 @@ def watching_constructors(app: App) -> Generator[Attributes]:
 
 
 def _constructor_of(cls: Any, app: App) -> CodeType | None:
-    """Return the code of `__init__`, unless the judge knows the attributes or none can be missed."""
+    """Return the code of a class's `__init__`, or None if it need not be watched: a declared class
+    has a schema, and a class with `__getattr__` never lacks an attribute."""
     if cls in app.shapes.classes or hasattr(cls, "__getattr__"):
         return None
     return getattr(inspect.unwrap(cls.__init__), "__code__", None)
 
 
 def built_by_factories(app: App, watch: ModuleWatch | None = None) -> Attributes:
-    """Return the attributes of the objects that a new actor starts with. The App must be loaded. If it
-    may run commands later, give its `watch`, which undoes what the factories change in its modules."""
+    """Return the attributes of the objects that a new actor starts with. The App must be loaded. If
+    the App may run commands later, pass its `watch`, which undoes what the factories change in its
+    modules."""
     with watching_constructors(app) as built:
         for actor in app.actor_types.values():
             if actor.graph_codec.may_hold_undeclared:
@@ -268,6 +273,7 @@ def factory_differences(builds: BuildPair, state: State) -> Iterator[str]:
 def _differences_of(
     builds: BuildPair, state: State, old: ActorType, new: ActorType
 ) -> Iterator[str]:
+    """Compare a new actor of the old build, once converted, with a new actor of the new build."""
     shapes = builds.new.shapes
     with builds.way_back.in_active_build():
         watch = builds.old.watch_modules(rules_of(state.build))
@@ -276,7 +282,9 @@ def _differences_of(
         first, second = (new.graph_codec.take_over(each, old.graph_codec)[0] for each in earlier)
         watch = builds.new.watch_modules(builds.rules)
         later, _ = new.graph_codec.take_over(_new_actor(new, watch), new.graph_codec)
-    drawn = differences(first, second, shapes)  # These come from the clock or from randomness.
+    # Whatever differs between two actors of the same build comes from the clock or from randomness,
+    # and is no change.
+    drawn = differences(first, second, shapes)
     declared = {cls.__name__: cls for cls in shapes.classes}
     for (owner, name), (before, after) in differences(first, later, shapes).items():
         is_declared = owner in declared and not shapes.is_open(declared[owner], name)

@@ -1,7 +1,9 @@
-"""Proves the way back before a release: it compares the state from before with what a rollback returns.
+"""Tests the rollback of a release in advance, by comparing the state from before the release with
+the state after its rollback.
 
-The checks use it on a copy, right after they have activated a build with inverses. The rollback's own
-round trip begins with the newer values, so it cannot see what the upcasters themselves have lost.
+`Folded.upgrade` and the checks use this on a copy, right after they have activated a build that has
+inverses. A rollback checks its own results too, but it starts from the newer values. So it cannot
+see what the upcasters have lost on the way there, as when they round 10.50 euros to 10.
 """
 
 from collections import Counter
@@ -43,7 +45,7 @@ class StoredValues:
 
     @classmethod
     def of(cls, app: App, state: State) -> StoredValues:
-        """Encode the values. Call it under the rules of that state's machine."""
+        """Encode the values of a state. Call this under the rules of that state's machine."""
         actors = {
             id: {
                 key: actor.encode(each)
@@ -99,5 +101,6 @@ class StoredValues:
             yield method, "pending timer", f"one of {owner} differs or is gone"
 
     def _is_timer_id(self, value: object) -> bool:
-        """Tell whether an actor keeps a timer's id here, which a migration may have renewed."""
+        """Tell whether a value is the id of a timer. A migration may have replaced that timer, so a
+        difference there is no loss."""
         return type(value) is int and value in self.timers

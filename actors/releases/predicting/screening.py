@@ -1,7 +1,11 @@
-"""Looks for the mistakes in a build that only its code, or a trial on samples, can show.
+"""Screens a new build: looks for the mistakes that only its code, or a trial on samples, can show.
 
-These are guesses, so no entry depends on them. The leader asks before it proposes a build, and puts
-an objection into the log as a plain refusal, which replays without any rule.
+An example is an upcaster that counts its calls in a global, and so would give each replica other
+results. Finding that takes guesswork, which a later leftfold or Python may do differently. So no
+replay may depend on it.
+
+Instead, the leader screens a build before it proposes the build's entry. If it objects, it writes a
+plain refusal into the log, which replays without screening anything.
 """
 
 from collections.abc import Callable, Generator, Iterator, Mapping
@@ -38,24 +42,28 @@ from .skipped_hooks import skipped_hook_mistakes
 
 
 def objection_to(machine: Upgradable, record: BuildRecord) -> str:
-    """Why this build should not be proposed; empty if screening finds nothing."""
+    """Return why this build should not be proposed, or "" if screening finds nothing."""
     return with_other_reasons(machine, record, mistakes_in(machine, record))
 
 
 def mistakes_in(machine: Upgradable, record: BuildRecord, saved: Schema | None = None) -> list[str]:
-    """What screening finds in this build. It looks at hardly any stored value. `saved` is the
-    schema that was frozen for it, which tells whether this cluster would skip releases."""
+    """Return the mistakes that screening finds in this build. It looks at hardly any stored value.
+    `saved` is the schema that was saved with the build's code, which tells whether this cluster
+    would skip releases."""
     if machine.load is None or machine.build is None:
         return []
     old, state, rules = machine.app, machine.state, Rules(record.rules)
-    schema = old.shared_schema()  # Each build is described while its own modules are loaded.
+    # Describe the active build now, while its own modules are still loaded.
+    schema = old.shared_schema()
     mistakes: list[str] = []
-    # The entry refuses the build for any other error.
+    # Any other error is left to the entry, which refuses the build for it.
     with suppress(ActorsError), _loaded(machine, record) as new:
         if new.written is old.written or not new.is_strict_under(rules):
             return []
         new = new.numbered(ids_with(new, old, state))
-        new.watch_modules(rules)  # What a trial leaves in them would be on this replica alone.
+        # Undo what the trials change in the build's modules, or it would stay on this replica
+        # alone.
+        new.watch_modules(rules)
         try:
             upcaster_trials.try_upcasters(old, new, rules)
         except UpcastFailed as failure:
@@ -75,7 +83,9 @@ def mistakes_in(machine: Upgradable, record: BuildRecord, saved: Schema | None =
         )
         if new.has_computed_fields and not is_rollback:
             mistakes += skipped_hook_mistakes(builds, state)
-        if not invertible_migrations(old, new):  # Their inverses may change any value first.
+        # Skip these checks if inverses of migrations will run, since those may change any value
+        # first.
+        if not invertible_migrations(old, new):
             mistakes += retyped_attributes(builds, state)
             has_migrations = bool(MigrationRules(builds, state).pending)
             mistakes += unconverted_attributes(builds, state, has_migrations)
@@ -98,8 +108,9 @@ def with_other_reasons(
     mistakes: list[str],
     on_batch: Callable[[], None] = lambda: None,
 ) -> str:
-    """The objection for these mistakes, if there are any, with all that the judge would refuse the
-    build for. That takes as long as its check does."""
+    """Word the objection for these mistakes, or return "" if there are none. It includes everything
+    that the judge would refuse the build for, so this takes as long as the judge's check of all
+    actors."""
     if not mistakes:
         return ""
     old, state = machine.app, machine.state
@@ -150,7 +161,8 @@ def _stateful_inverses(app: App) -> Iterator[Incompatibility]:
 def repeated_migrations(
     new: App, ids: Mapping[str, int], applied: Mapping[str, AppliedMigration]
 ) -> Iterator[Incompatibility]:
-    """Yield the new migrations that seem to be applied ones under another name."""
+    """Yield the new migrations that seem to be migrations that have already run, under another
+    name."""
     for name in new.migrations_after(ids):
         migration = described(new, new.migrations[name])
         if problem := repeated_migration(new, name, migration, applied):
@@ -158,7 +170,8 @@ def repeated_migrations(
 
 
 def _some_actors(app: App, state: State, rules: Rules, actor_type: int) -> list[Fields]:
-    """The plain values of up to two actors, for an upcaster that rejects made-up ones."""
+    """Return the plain values of up to two stored actors, as samples for an upcaster that rejects
+    made-up ones."""
     instances = state.actors.get(actor_type) or {}
     keys = [key for key in islice(instances, 2) if (actor_type, key) not in state.quarantined]
     with converting(app.shared_schema(), rules, sorts_sets=app.sorts_sets(rules)):
