@@ -1,8 +1,16 @@
-/* Reads and writes messages of simple fields, without Python; see message_codec.py.
+/* Decodes and encodes messages in C, without msgspec and without calling Python. message_codec.py makes a codec for
+ * each class that allows it.
  *
- * The bytes and the values are the same as msgspec's. Anything unusual is left to msgspec: an unknown field,
- * a repeated one, a value of another type, text that is not UTF-8, a large message. So this code never has to say what
- * is wrong with a message; it only reports that it did not read or write it.
+ * A command's message is decoded, and its reply encoded, on every replica. For a small message, calling msgspec
+ * costs more than the work itself. A codec knows one class's fields in advance, and reads and writes their slots
+ * directly.
+ *
+ * A *plain* value is None, a bool, an int, a float, a str or bytes. Any other value that a codec supports has a
+ * *form*.
+ *
+ * Invariant: the bytes and the values are the same as msgspec's. Anything unusual is left to msgspec: an unknown or
+ * repeated field, a value of another type, text that is not UTF-8, or a large message. So this code never has to say
+ * what is wrong with a message. It only reports that it did not read or write it.
  */
 #pragma once
 #include "table.h"
@@ -59,7 +67,7 @@ static inline PyObject **field_address(PyObject *message, const struct codec_fie
     return (PyObject **)((char *)message + field->offset);
 }
 
-/* One of HOLDS_; 0: the value is not plain. */
+/* Return the HOLDS_ bit of a plain value, or 0 for any other, including an instance of a subclass. */
 static inline unsigned int kind_of(PyObject *value)
 {
     PyTypeObject *type = Py_TYPE(value);
@@ -77,7 +85,8 @@ extern PyType_Spec message_codec_spec;
 
 int prepare_typed_values(void);
 
-/* The message with this body; NULL: it is left to msgspec, or an exception is set. */
+/* Return a new message from this body. Returns NULL without an exception to leave it to msgspec, or with one that
+ * concerns the process. */
 PyObject *codec_decode(const struct message_codec *codec, const uint8_t *body, size_t length);
 /* The hashes that this body's fields of one kind would have as keys of `key_kind` (table/table.h). Returns their count.
  * It allocates no objects, and stops at anything unusual. */

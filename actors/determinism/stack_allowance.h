@@ -5,6 +5,7 @@
 /* Python's default recursion limit. */
 enum { STACK_CALLS_MIN = 1000 };
 
+/* The recursion limit before `allow_stack`, and the one that it has set. Both are 0 if it has set none. */
 struct stack_limits {
     int before, allowed;
 };

@@ -1,16 +1,21 @@
-/* An index of an actor type: (value, key) of every actor, in order. It is derived from the state. The value of a compound
- * index is a tuple of its fields. An index without fields orders the actors by key alone. If a field is a collection, an
- * actor has an entry for each item (item_rows.c).
+/* An index lets a lookup find the actors of one type by the values of their fields.
  *
- * A write to the field costs nothing at once. Before a lookup and before a commit, the indexes catch up with the undo
- * log; their own changes go into that log too, so they roll back with everything else. sortable.py defines the bytes of
- * a value, and index_entries.c repeats that for integers, booleans and strings. Other types take one call.
+ *     class Order(Actor[int]):
+ *         status: str = index("open")
  *
- * In a large index, moving an entry mostly waits for memory. So a small transaction leaves the moves of a non-unique
- * index in a queue, and they are applied a few commits later, or before the index is next read.
+ * The index has an *entry* (value, key) for every actor, in sorted order (sorted_entries.h). The value of a
+ * *compound* index is a tuple of its fields. An index without fields orders the actors by key alone. If a field is a
+ * collection, an actor has an entry for each item (item_rows.c). sortable.py defines the bytes of a value.
  *
- * Only the files named below include this header. Unless it says otherwise, a function fails by returning 0 or NULL with
- * an exception set.
+ * A write to an indexed field costs nothing at once. Before a lookup and before a commit, the indexes catch up with
+ * the undo log (index_updates.c). Their own changes go into that log too, so they are rolled back with everything
+ * else. A small transaction leaves the moves of a non-unique index in a queue (index_moves.c).
+ *
+ * Invariant: an index is derived from the state, and is never stored. A lookup gives the same result as in an index
+ * that was just filled.
+ *
+ * Only the files named below include this header. Unless its comment says otherwise, a function fails by returning 0
+ * or NULL with an exception set.
  */
 #pragma once
 #include "index_reads.h"
@@ -22,31 +27,33 @@ enum { INDEX_FIELDS_MAX = 8, NO_COLLECTION = -1 };
 enum { SMALL_TRANSACTION_CHANGES = 16, BATCH_MOVES = 4, DEFERRED_MAX = 128 };
 _Static_assert(DEFERRED_MAX >= (GUESS_STEPS + 1) * (BATCH_MOVES + SMALL_TRANSACTION_CHANGES), "the queue cannot overflow");
 
-/* An entry to remove, and one to add. */
+/* The move of an actor within an index. Each array has the entry to remove at 0, and the entry to add at 1. */
 struct move {
     struct entry entries[2];
-    size_t guesses[2];
+    size_t guesses[2]; /* the guessed number of each entry's leaf */
     int has_entry[2];
 };
 
+/* An instance of `_native.Index`. */
 struct index {
     PyObject_HEAD
     struct sorted_entries tree;
-    PyObject *encode, *refuse; /* the bytes of any value; raises for a duplicate */
-    PyObject *rank;            /* of a tuple key (keys.py); None if the keys sort as they are stored */
+    PyObject *encode, *refuse; /* Python functions: one returns the bytes of any value, and one raises for a duplicate */
+    PyObject *rank;            /* the function that ranks a tuple key (keys.py); None if the keys sort as they are stored */
     PyObject *changes;         /* a set that collects the entries which are added or removed; NULL until a live query reads it */
     Py_ssize_t changes_max;
     Py_ssize_t fields_count;
     Py_ssize_t collection_at; /* the position of the field that is a collection, or NO_COLLECTION */
-    PyObject *get_items;      /* its `IndexedField.items` */
-    size_t offsets[INDEX_FIELDS_MAX];
+    PyObject *get_items;      /* that field's `IndexedField.items` */
+    size_t offsets[INDEX_FIELDS_MAX]; /* of each field's slot in an actor */
     unsigned int holds[INDEX_FIELDS_MAX]; /* one of HOLDS_, if the field's type is plain */
     PyObject *constants[INDEX_FIELDS_MAX]; /* `IndexedField.constants` */
     PyObject *kinds[INDEX_FIELDS_MAX];     /* the type of the field's values */
     PyObject *reducers[INDEX_FIELDS_MAX];  /* turns such a value into its bytes, or into an integer that sorts as it does */
     int is_unique, has_int_keys;
-    int had_duplicates; /* when it was filled; no commit adds any */
-    /* How many moves were ever deferred, are committed, have passed each step of the guess, and are applied. */
+    int had_duplicates; /* whether it had any when it was filled; no commit adds one */
+    /* Positions in the queue, which only grow: how many moves were ever deferred, how many are committed, how many
+     * have passed each step of prefetching, and how many are applied. */
     size_t end, committed, guessed[GUESS_STEPS], applied;
     struct move deferred[DEFERRED_MAX];
 };
@@ -64,7 +71,8 @@ static inline PyObject *field_value(const struct index *self, PyObject *instance
     return *(PyObject **)((char *)instance + self->offsets[at]);
 }
 
-/* What an actor is indexed by. NULL, without an exception, if one of the fields has no value yet. */
+/* Return a new reference to the value by which an actor is indexed. Returns NULL without an exception if one of the
+ * fields has no value yet. */
 static inline PyObject *new_value_of(const struct index *self, PyObject *instance)
 {
     if (self->fields_count == 1)
@@ -78,7 +86,7 @@ static inline PyObject *new_value_of(const struct index *self, PyObject *instanc
     return new_values;
 }
 
-/* Whether a value may occur twice in a unique index. */
+/* Return whether a value is or contains None. Such a value may occur twice even in a unique index. */
 static inline int has_none(const struct index *self, PyObject *value)
 {
     for (Py_ssize_t at = 0; self->fields_count > 1 && at < self->fields_count; at++)
@@ -91,16 +99,17 @@ static inline int has_none(const struct index *self, PyObject *value)
 
 /* Make the entry for a row and a key. The caller frees it. */
 int entry_of(const struct index *self, PyObject *value, const uint8_t *key, size_t key_length, struct entry *entry);
-/* The actor's key as it is stored. It points into `buffer` or into the entry. */
+/* Return the actor's key in an entry, in its stored form. It points into `buffer` or into the entry. */
 const uint8_t *key_in_entry(const struct index *self, const struct entry *entry, uint8_t buffer[ENTRY_INLINE_BYTES], size_t *length);
 PyObject *key_of_entry(const struct index *self, const struct entry *entry);
 PyObject *bytes_of_entry(const struct entry *entry);
 /* Whether two entries have the same value. */
 int are_duplicates(const struct entry *entry, const struct entry *neighbor);
-/* A neighbor with the same value as the entry at `cursor`, or NULL. */
+/* Return a neighbor of the entry at `cursor` that has the same value, or NULL. */
 const struct entry *find_duplicate(struct index *self, const struct entry *entry, struct cursor cursor);
 typedef int (*row_visitor)(struct index *self, PyObject *row, void *argument);
-/* Visit what each of an actor's entries is made of. Without a collection, its value is the only row. */
+/* Call `visit` with each of an actor's *rows*, which are the values that its entries are made from. Without a
+ * collection, there is one. */
 int visit_rows(struct index *self, PyObject *instance, row_visitor visit, void *argument);
 PyObject *index_encoding(PyObject *object, PyObject *arguments);
 
@@ -117,7 +126,7 @@ void clear_index(struct index *self);
 
 /* index_updates.c */
 
-/* Follow the writes since the last update. `is_final`: the commit comes next. */
+/* Apply the writes since the last update to the indexes. `is_final` says that the commit comes next. */
 int update_indexes(struct transaction *transaction, int is_final);
 
 /* index_filling.c and index_reads.c: methods of the class, which index.c describes. */

@@ -6,7 +6,8 @@
 enum { PRESENT = 0x01, END = 0xff, TEXT_END_BYTES = 2 };
 enum { SHORT_BYTES = 128 };
 
-/* The length of a string's bytes. 0: it is long or unusual, and takes Python. */
+/* Encode a string, and return the length. Returns 0 if it is long or has a zero byte or a surrogate, which takes
+ * Python. */
 static inline size_t encode_text(PyObject *value, uint8_t bytes[SHORT_BYTES])
 {
     Py_ssize_t length = 0;
@@ -28,13 +29,15 @@ struct span {
     PyObject *start, *end;
 };
 
-/* The bytes of a value of the field at this position. NULL, without an exception: it needs `IndexedField.encode`. */
+/* Return the bytes of a value of the field at this position. Returns NULL without an exception if that takes
+ * `IndexedField.encode`. */
 PyObject *new_encoding(const struct index *self, Py_ssize_t field, PyObject *value);
-/* `prefix_end` in sortable.py. */
+/* Return the least bytes that are greater than all with this prefix, as `prefix_end` in sortable.py does. */
 PyObject *new_prefix_end(PyObject *prefix);
-/* A list of the first keys. If it has all `count`, and `new_last` is not NULL, that gets the bytes of the last entry. */
+/* Return a list of the first `count` keys in a span, or of all if it has fewer. If it has that many, and `new_last`
+ * is not NULL, that receives the bytes of the last entry. */
 PyObject *new_keys_in(struct index *self, struct span span, int is_backward, Py_ssize_t count, PyObject **new_last);
-/* The number of entries, up to `enough`; -1: an exception is set. */
+/* Count the entries in a span, up to `enough`. Returns -1 with an exception. */
 Py_ssize_t count_in(struct index *self, struct span span, Py_ssize_t enough);
 
 /* item_rows.c: a list of rows. With several fields, `value` is a tuple of them. `get_items` is `IndexedField.items`. */

@@ -1,6 +1,6 @@
 /* Gives an actor one entry in an index for each item of a collection.
  *
- *     tags: frozenset[str] = index()  # `find(tags="red")` finds each actor that has this tag.
+ *     tags: frozenset[str] = index(frozenset())  # `find(tags="red")` finds each actor that has this tag.
  *
  * An entry is made from a *row*: the indexed value, with one item in place of the collection. In a compound index, a
  * row is a tuple with the other fields too. The rows come in no particular order, and those of a tuple may repeat.

@@ -1,5 +1,8 @@
-/* A plan as reader.c keeps it, and one of its lookups. A function that returns 0 or NULL without an exception has
- * declined the lookup.
+/* Declares a lookup's plan as C keeps it, and the state of one call. reader.c explains plans, terms and outlines,
+ * and reader_ranges.c explains ranges.
+ *
+ * A function here that returns 0 or NULL without an exception has *declined* the lookup, which Python then runs
+ * itself.
  */
 #pragma once
 #include "conditions.h"
@@ -8,12 +11,13 @@
 enum { READER_PARTS_MAX = 16, NO_OUTLINE = -1 };
 #define NO_LIMIT PY_SSIZE_T_MAX
 
-/* Positions among the terms or the outlines. */
+/* A list of indexes into a reader's terms or outlines. */
 struct positions {
     const uint8_t *all;
     Py_ssize_t count;
 };
 
+/* One condition of a plan, such as `price__lt`, without its value. */
 struct term {
     PyObject *name, *field;
     int operation;
@@ -21,15 +25,18 @@ struct term {
     PyObject *select;                      /* for a condition on the key: makes its `KeySet`, or None. Otherwise None */
 };
 
+/* How one index can serve a plan. */
 struct outline {
     struct index *index;
     PyObject *name;
     Py_ssize_t fields_count;
+    /* the terms that fix its leading fields, that limit the next field, and that concern the key */
     struct positions fixed, limits, on_keys;
-    int is_exact;
-    int has_order; /* the whole order, and in one direction */
+    int is_exact; /* whether every actor in its ranges is a match */
+    int has_order; /* whether it gives the lookup's whole order, in one direction */
 };
 
+/* An instance of `_native.Reader`, which runs the lookups of one plan. */
 struct reader {
     PyObject_HEAD
     PyObject *owned; /* everything below points into this */
@@ -45,7 +52,7 @@ struct reader {
     struct outline outlines[READER_PARTS_MAX];
 };
 
-/* One call. */
+/* The state of one call. */
 struct lookup {
     const struct reader *reader;
     struct transaction *transaction;
@@ -62,7 +69,7 @@ struct lookup {
 
 enum { RANGE_BASE, RANGE_START, RANGE_END, RANGE_ITEMS };
 
-/* Returns the object as a reference that lasts until the end of the call. */
+/* Have the lookup own a new reference until the call ends, and return the object. It passes NULL on. */
 static inline PyObject *keep(struct lookup *lookup, PyObject *new_object)
 {
     int is_kept = new_object && PyList_Append(lookup->new_kept, new_object) == 0;
@@ -82,7 +89,7 @@ static inline struct span span_at(PyObject *ranges, Py_ssize_t at)
 int prepare_bounds(void);
 /* Fill in `values` and `tests`. */
 int make_tests(struct lookup *lookup, PyObject *filters);
-/* At most one of the fixed fields has several values. */
+/* Return the list of an outline's ranges. At most one of its fixed fields may have several values. */
 PyObject *ranges_of(struct lookup *lookup, const struct outline *outline);
 /* Cut off what the cursor has passed. The order's fields must be those of the index that are not fixed. */
 int skip_to_cursor(struct lookup *lookup, const struct outline *outline, PyObject *base, struct span *span);

@@ -1,4 +1,13 @@
-/* Declarations shared by the command loop (command_loop.c) and command execution (execution.c). */
+/* Declares the command loop, and the fast paths that it calls.
+ *
+ * The path of a command through C is: entry_loop.c takes an entry, command_loop.c checks each of its commands
+ * against its session, execution.c decodes and runs the command, and transaction.c commits it. machine/__init__.py
+ * lists the Python that each file repeats.
+ *
+ * A *slot* is one record of the protocol, such as a command or a reply (protocol/slot_layout.h). A *system request*
+ * is a command that the machine answers itself. "Left to Python" means that C has changed nothing, and that Python
+ * handles the case from its start.
+ */
 #pragma once
 #include "transaction.h"
 
@@ -10,26 +19,27 @@ struct table_path {
     PyTypeObject *classes[TABLE_DEPTH_MAX]; /* the fields' classes; the target holds references to them */
 };
 
-/* `GuardKind` of targets.py. */
+/* Who may send a message; the same as `GuardKind` in targets.py. */
 enum guard { ALLOWS_ANYONE, ALLOWS_USERS, ALLOWS_OWNER, ALLOWS_LISTED, ALLOWS_LISTED_BY_ACTOR };
 
 /* The destination of a message that clients may send. It is created once, with the machine. */
 struct target {
-    uint16_t id, version, actor_type, row; /* row: of handlers */
+    uint16_t id, version, actor_type, row; /* `row` is the handler's row in the table of handler times */
     PyObject *decode, *instances, *replies, *actor, *table_paths;
     const struct message_codec *codec; /* reads the message; NULL: only `decode` does */
     PyObject *reply_codecs;            /* reply encoders, by class */
-    PyTypeObject *reply_type;        /* the class of the last reply, one of `replies`; NULL: none yet */
+    PyTypeObject *reply_type; /* the class of the last reply, which is a key of `replies`; NULL if there was none yet */
     uint16_t reply_id;               /* its id */
     const struct message_codec *reply_codec; /* and its encoder; NULL: only `encode` writes it */
-    const struct route *route;               /* of the transaction; NULL: under older rules */
-    int may_name_actors;                     /* a field of the message has the type of the actor's key, */
-    unsigned int key_kind;                   /* which is this kind (table.h) */
+    /* the transaction's route for the message; NULL under a cluster version without transactions */
+    const struct route *route;
+    int may_name_actors; /* whether a field of the message has the type of the actor's key, for prefetch.c */
+    unsigned int key_kind;                   /* that type, as a KEY_ constant of table.h */
     enum guard guard;
     PyObject *allow;     /* the guard's function, or None */
-    int leaves;          /* it never creates its actor */
-    int is_function;     /* its actor is the one without a key */
-    uint8_t key_type[8]; /* its name in an EncodedCommand */
+    int leaves;          /* whether the message never creates its actor */
+    int is_function;     /* whether it is for the actor without a key, which has the app's plain functions */
+    uint8_t key_type[8]; /* the name of the key's type in an EncodedCommand */
     size_t key_type_bytes;
     size_t tables_count;
     struct table_path tables[TARGET_TABLES_MAX]; /* where an actor keeps its first tables */
@@ -47,6 +57,7 @@ struct live_calls {
     size_t live_reads_at; /* a slot of the context */
 };
 
+/* An instance of `_native.CommandLoop`. */
 struct command_loop {
     PyObject_HEAD
         /* What `Executor` has, see execution.py. */
@@ -68,7 +79,7 @@ struct command_loop {
     struct slots *slots;
     struct target *targets;
     size_t targets_count;
-    uint16_t *target_of;          /* by message id, its place in `targets` plus one; 0: it has none */
+    uint16_t *target_of;          /* for each message id, its index in `targets` plus 1, or 0 if it has no target */
     uint8_t *versions;            /* by message id; NULL: every message is of version 0 */
     Py_buffer position;           /* index, ordinal, message id: three words, which others read */
     uint64_t window, replies_bytes_max, large_replies_bytes_max, reply_bytes_max;
@@ -77,10 +88,10 @@ struct command_loop {
     PyObject *exposed;            /* a frozenset of message ids */
     PyObject *is_withdrawn;       /* of withdrawn_methods.py; it takes a message id and a stamp */
     Py_ssize_t reason_bytes_max;
-    int slow;                    /* every command in Python, for strict mode and for watchers */
-    int has_failures;            /* a reply of this entry says FAILED */
-    int ran_system_request;      /* it may have set a deadline (entry_loop.c) */
-    int running;                 /* an entry is being applied */
+    int slow;                    /* whether Python runs every command, as in strict mode or while a tool watches */
+    int has_failures;            /* whether a reply of this entry says FAILED */
+    int ran_system_request;      /* whether one has run, which may have set a deadline (entry_loop.c) */
+    int running;                 /* whether an entry is being applied */
     PyObject *context_key;               /* the key of the latest command; NULL: there was none */
     struct key table_key;                /* the same, for the table of actors */
     const struct execution *enclosing;   /* the system request that Python is running, if C may run the command in it */
@@ -88,7 +99,7 @@ struct command_loop {
     PyObject *weak_references;           /* the executor has one */
 };
 
-/* UTF-8. An anonymous caller has the length 0. */
+/* The name of a caller in UTF-8. An anonymous caller has the length 0. */
 struct caller_name {
     const char *text;
     size_t length;
@@ -102,17 +113,19 @@ struct execution {
     struct session *session;
     struct caller_name caller;
     const struct execution *wrapper; /* the AskAs or QueryAs in which it came, or NULL */
-    int is_enclosed;                 /* Python has called web_calls.c, and gets (status, id, text) in place of a slot */
-    PyObject **enclosed_answer;      /* where that goes, for a command */
-    uint64_t index;
-    uint32_t ordinal;
+    int is_enclosed; /* whether Python has called web_calls.c, and wants (status, id, text) instead of a slot */
+    PyObject **enclosed_answer;      /* receives that tuple, for a command */
+    uint64_t index; /* of the log entry */
+    uint32_t ordinal; /* the command's position within the entry */
     int64_t time_ns, clock_ns;
 };
 
-/* All slots of an entry; `skips` is a set or None. 0: an exception is set. */
+/* Apply all slots of an entry. `skips` is None, or a set of the (index, ordinal) of the commands that an operator
+ * has had skipped. */
 int apply_commands(struct command_loop *self, struct execution *execution, const uint8_t *slots, size_t bytes,
                    PyObject *skips);
-/* `is_withdrawn` of withdrawn_methods.py; -1: an exception is set. */
+/* Return whether a release has withdrawn this message from the page that sends it (withdrawn_methods.py). Returns -1
+ * with an exception. */
 int is_withdrawn(const struct command_loop *self, uint16_t message_id, uint32_t stamp);
 
 /* entry_loop.c */
@@ -221,7 +234,7 @@ PyObject *run_query(struct command_loop *self, struct target *target, const stru
 /* Send and keep the reply to a command that was applied. */
 int answer(struct command_loop *self, const struct execution *execution, enum status status, uint16_t id,
            const uint8_t *text, size_t text_bytes);
-/* The same with the fixed text of this status. */
+/* Like `answer`, with the fixed text of this status. */
 int answer_fixed(struct command_loop *self, const struct execution *execution, enum status status);
 /* Send the reply to a request that changes nothing, without keeping it. */
 int refuse(struct command_loop *self, const struct execution *execution, enum status status);

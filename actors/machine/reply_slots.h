@@ -1,4 +1,9 @@
-/* Makes the REPLY to a command and the ANSWER to a query, for execution.c. */
+/* Writes the slots that answer a client: a REPLY for a command, and an ANSWER for a query. Both have the layout
+ * `struct reply` (protocol/slot_layout.h), followed by the encoded result or the text of the error.
+ *
+ * A slot is padded to a multiple of 8 bytes. Replicas hash their outputs, so the padding must be zeros: each
+ * function first clears the slot's last 8 bytes.
+ */
 #pragma once
 #include "command_loop.h"
 
@@ -36,12 +41,13 @@ static inline const uint8_t *put_reply(struct command_loop *self, const struct e
     return room;
 }
 
-/* An `Answer` of answers.py. */
+/* Return a new `Answer` of answers.py, which is the tuple (status, id, text). */
 static inline PyObject *answer_parts(enum status status, uint16_t id, const uint8_t *text, size_t text_bytes)
 {
     return Py_BuildValue("iHy#", (int)status, id, text, (Py_ssize_t)text_bytes);
 }
 
+/* Return a new ANSWER slot as bytes. For an enclosed query (web_calls.c), return its parts instead. */
 static inline PyObject *make_answer(const struct command_loop *self, const struct execution *execution, enum status status,
                                     uint16_t id, const uint8_t *text, size_t text_bytes)
 {
@@ -68,7 +74,8 @@ static inline PyObject *make_answer(const struct command_loop *self, const struc
     return new_answer;
 }
 
-/* The same from (status, id, text), as Python returns it. Steals the reference; NULL: an exception is set. */
+/* Like `make_answer`, from the tuple (status, id, text). This steals the tuple, which is NULL if making it has
+ * failed. */
 static inline PyObject *make_answer_from(const struct command_loop *self, const struct execution *execution, PyObject *new_parts)
 {
     unsigned short status, id;

@@ -1,8 +1,23 @@
 /* Runs handlers as one transaction over all the actors that they touch.
  *
- * A transaction is: begin, run one handler, deliver its sends, check what was written, and commit; or a rollback at any
- * of these steps. execution.c takes these steps for the common case, and transaction_executor.py for all others. This is the
- * only place that calls a handler under cluster version 6. Rare cases are left to methods of the context
+ *     def transfer(self, to, cents):
+ *         self.cents -= cents
+ *         Account.at(to).deposit(cents)  # If this raises, the first account must keep its money.
+ *
+ * One thread runs all handlers, so a transaction needs no locks, only an undo log (undo_log.h). It takes these
+ * steps:
+ *
+ * 1. `begin_transaction` makes the log active.
+ * 2. `run_route` runs the first handler. That may call others, each behind a savepoint (savepoints.c).
+ * 3. `prepare_commit` delivers the messages that were sent, and checks what was written.
+ * 4. `commit_transaction` makes the writes final. If an earlier step has failed, `roll_back_transaction` undoes them
+ *    instead.
+ *
+ * Events, timers and effects are *outputs*. They wait in the transaction, and the caller applies them after the
+ * commit.
+ *
+ * execution.c takes these steps for the common case, and transaction_executor.py for all others. Since cluster
+ * version 6, no handler is called in any other way. Rare cases are left to methods of the context
  * (transaction_context.py), so that each rule has one definition.
  */
 #pragma once
@@ -10,28 +25,30 @@
 #include "shape.h"
 #include "timer_table.h"
 
-/* The limit on nested calls. It is replicated state, and far below Python's own limit, which is not. */
+/* CALL_DEPTH_MAX limits nested calls. It is replicated state, and lies far below Python's own limit, which is not.
+ * The other three are the sizes of arrays in `struct transaction`. */
 enum { CALL_DEPTH_MAX = 64, DECIMAL_BYTES_MAX = 112, LOOKUP_CACHE_BITS = 8, SPENT_MAX = 4 };
 /* While a handler holds this many unsent messages, further ones are not followed. It is replicated state. */
 enum { UNSENT_MAX = 64 };
 
-/* The actors of one type. */
+/* What a transaction knows about the actors of one type. The objects are borrowed from its `owned`. */
 struct actors {
+    /* the ActorType, its id, its class, the Table of actors by key, and the function that makes one */
     PyObject *actor, *id, *class, *instances, *create;
     PyObject *indexes; /* a tuple (indexes/index.h) */
-    uint64_t indexed_slots; /* the fields in those */
-    PyObject *emits; /* by the class of an event: (message id, codec or None) */
+    uint64_t indexed_slots; /* the slots that those indexes read, as a bit set */
+    PyObject *emits; /* maps the class of each event to (message id, codec or None) */
     PyObject *timers; /* the same for timers */
     PyObject *field_names; /* a tuple */
     PyTypeObject *key_type;
     PyObject *key_parts, *encode_json; /* `TextKey.plain_parts`, and the function that encodes such a tuple */
-    int needs_owner;  /* they are always graphs (undeclared/tracking/graph.h) */
-    int is_inspected; /* their depth has no bound, so it has to be watched */
-    int keeps_key;    /* they are a struct keyed_actor */
-    int is_created_explicitly; /* only by a route that `creates` */
+    int needs_owner;  /* whether they are always graphs (graph.h) */
+    int is_inspected; /* whether their declared depth has no bound, so that it has to be watched */
+    int keeps_key;    /* whether each is a `struct keyed_actor` */
+    int is_created_explicitly; /* whether only a route that `creates` may make one */
     int has_text_keys, posts;
-    int has_audience;   /* their events are private by default, */
-    int emits_to_owner; /* and go to the caller whose name is the key */
+    int has_audience;   /* whether their events are private by default */
+    int emits_to_owner; /* whether those events go to the caller whose name is the key */
 };
 
 /* The base of actors that know their key. */
@@ -40,13 +57,14 @@ struct keyed_actor {
     PyObject *key; /* as bytes; set whenever a transaction reaches the actor */
 };
 
+/* The handler for one class of message. */
 struct route {
     struct actors *actors;
-    PyObject *call, *replies;
+    PyObject *call, *replies; /* the function to call; a dict whose keys are the classes that it may return */
     const struct message_codec *codec; /* NULL: only Python copies its messages */
-    size_t row;
+    size_t row; /* its row in the table of handler times */
     int is_query, is_command, is_boxed; /* is_boxed: its reply is the one field of a message */
-    int creates;
+    int creates; /* whether it creates its actor explicitly */
     int is_guarded; /* a query whose guard the context may check before a nested call */
 };
 
@@ -77,7 +95,7 @@ struct buffered_timer {
     int64_t id, deadline_ns, tick;
 };
 
-/* An attrs class whose instances C adds to the outputs. */
+/* An attrs class whose instances C makes without calling it, and the offsets of its `count` slots. */
 struct output_class {
     PyTypeObject *type;
     size_t count, offsets[10];
@@ -128,6 +146,8 @@ struct unsent_message {
     int line, call_depth;
 };
 
+/* An instance of `_native.Transaction`. A machine has one, and reuses it for every command and query. The members
+ * whose names end in `_at` are the offsets of slots in Python objects. */
 struct transaction {
     PyObject_HEAD
     struct undo_log log;
@@ -138,7 +158,8 @@ struct transaction {
     struct route *routes;
     struct actors *all_actors;
     Py_ssize_t routes_count, outputs_max, message_bytes_max, key_bytes_max;
-    int send_depth_max, is_watched; /* sizes and this depth are half of their limits: Python handles the rest */
+    /* `send_depth_max` and the sizes above are half of the real limits; beyond them, Python takes over */
+    int send_depth_max, is_watched;
     enum integers output_integers; /* in events, timers and effects: the rule `outgoing_values_declared` */
     size_t actor_at, key_at, mode_at, asking_at, checks_queries_at, reads_at, changes_at, on_change_at; /* slots of the context */
     struct timer_calls timers;
@@ -149,21 +170,22 @@ struct transaction {
     PyObject *marks; /* a reference, or NULL: see mark_touched */
     int fails_lost_calls; /* the rule `lost_calls_fail` */
     int has_indexes;
-    int has_just_called; /* a command or a timer method has returned None since the last message was built */
-    int has_deleted; /* an actor, in this transaction, under that rule */
-    int has_rolled_back; /* to a savepoint, in this transaction */
-    int has_new_target; /* it has created the actor that its message is addressed to */
-    int is_broken; /* a rollback has failed */
+    int has_just_called; /* whether a command or a timer method has returned None since the last message was built */
+    int has_deleted; /* whether this transaction has deleted an actor, under the rule `lost_calls_fail` */
+    int has_rolled_back; /* whether it has rolled back to a savepoint */
+    int has_new_target; /* whether it has created the actor that its message is addressed to */
+    int is_broken; /* whether a rollback has failed, which leaves the state unusable */
     int is_query, is_read_only, call_depth, send_depth, inspects;
-    struct actors *current;
-    const struct route *delivering;
+    struct actors *current; /* the type of the running actor, or NULL */
+    const struct route *delivering; /* the route of the send that is being delivered, or NULL */
     struct visits touched, sends;
     PyObject *spent[SPENT_MAX]; /* references to messages that were sent or emitted, so that they can be reused at the end */
     size_t spent_count, unsent_count;
     PyObject *defaults; /* a reference, or NULL: the `Default`s of lost_writes.py that the open nested query has read */
-    struct fifo buffered; /* the events and timers from while `outputs` was empty, which precede all of those */
+    struct fifo buffered; /* the events and timers that were added while `outputs` was empty; they precede all of those */
     PyObject *decimal_context; /* a reference */
     size_t decimal_bytes;
+    /* the settings that each transaction restores, which take `decimal_bytes` */
     uint8_t decimal_settings[DECIMAL_BYTES_MAX];
     struct cached_lookup {
         PyObject *dict, *class, *value;
@@ -195,13 +217,15 @@ static inline const struct buffered_output *first_buffered(const struct transact
     return (const struct buffered_output *)fifo_first(&self->buffered);
 }
 
+/* Keep a message that was sent or emitted until the transaction ends, when its memory can be reused for another. */
 static inline void reuse_later(struct transaction *self, PyObject *message)
 {
     if (self->spent_count < SPENT_MAX)
         self->spent[self->spent_count++] = Py_NewRef(message);
 }
 
-/* Precision, rounding, traps and flags lie within the object, and its pointers never change. */
+/* Return the address of the settings in the `decimal` context. Its precision, rounding, traps and flags all lie
+ * within the object, and its pointers never change, so copying these bytes saves and restores it. */
 static inline void *decimal_settings(const struct transaction *self) { return self->decimal_context + 1; }
 
 /* Two overlapping copies of a fixed size are inlined, which matters because every transaction ends with this. */
@@ -223,10 +247,11 @@ PyObject *take_raised(void);
 /* Call a method of the context that returns nothing. The arguments end at the first NULL. */
 int tell_context(struct transaction *self, PyObject *name, PyObject *first, PyObject *second, PyObject *third);
 
-/* NULL with RuntimeError: no handler runs. */
+/* Return the running transaction, or NULL with a RuntimeError if no handler runs. */
 struct transaction *active_transaction(void);
 
-/* `dict[class]`, for a dict in `owned`, which never changes. NULL, without an exception: the class is not in it. */
+/* Return `dict[class]` through a cache, for a dict in `owned`, which never changes. Returns NULL without an
+ * exception if the class is not in it. */
 static inline PyObject *look_up_class(struct transaction *self, PyObject *dict, PyObject *class)
 {
     uint64_t hash = ((uintptr_t)dict + (uintptr_t)class) * UINT64_C(0x9e3779b97f4a7c15);
@@ -239,29 +264,33 @@ static inline PyObject *look_up_class(struct transaction *self, PyObject *dict, 
     return value;
 }
 
-/* NULL, without an exception: there is none for this class. */
+/* These return the route for a message's class, and the type for an actor's class. Both return NULL without an
+ * exception if there is none. */
 const struct route *route_for(struct transaction *self, PyObject *class);
 struct actors *actors_for(struct transaction *self, PyObject *class);
 
-/* Each transaction ends with the `decimal` context as it is now. */
+/* Save the settings of the `decimal` context. Each transaction restores them when it ends. */
 int note_decimal_context(struct transaction *self);
 int begin_transaction(struct transaction *self, int is_query);
-/* Run a handler. `instance` is its actor; NULL: it is looked up, or created. Returns its reply. */
+/* Run a handler, and return a new reference to its reply. `instance` is its actor, or NULL to have that looked up or
+ * created. */
 PyObject *run_route(struct transaction *self, const struct route *route, PyObject *key, PyObject *instance, PyObject *message);
-/* The same, and the reply must be one that the message promises. */
+/* Like `run_route`, but it fails unless the reply has a class that the handler has declared. */
 PyObject *run_checked(struct transaction *self, const struct route *route, PyObject *key, PyObject *message);
 /* Deliver the sends, and check what was written. */
 int prepare_commit(struct transaction *self);
 /* If either of these two fails, the state is unusable. A commit leaves `buffered` and `outputs` to the caller. */
 int commit_transaction(struct transaction *self);
-/* An exception that is set stays set. */
+/* Undo the whole transaction. An exception that is set stays set. */
 int roll_back_transaction(struct transaction *self);
 
-/* The actor with this key, borrowed. If there is none, it is created, or refused if it has to be created explicitly. */
+/* Return the actor with this key, borrowed, and record that the transaction has touched it. A missing actor is
+ * created, or refused if it has to be created explicitly. */
 PyObject *reach_actor(struct transaction *self, struct actors *actors, PyObject *key, PyObject *instance);
 int grow_visits(struct visits *visits);
 
-/* The caller sets the other fields in place: copying a struct that was just stored would stall the CPU. */
+/* Append a visit, and return it, or NULL with an exception. The caller sets its other members in place, since
+ * copying a struct that was just stored would stall the CPU. */
 static inline struct visit *add_visit(struct visits *visits, const struct route *route, PyObject *key, PyObject *object)
 {
     if (visits->count == visits->capacity && !grow_visits(visits))
@@ -273,7 +302,8 @@ static inline struct visit *add_visit(struct visits *visits, const struct route 
     return visit;
 }
 
-/* Around a call of a handler of this actor. `end_call` takes and returns the reply, which is NULL after a failure. */
+/* Call these two around a nested call of one of this actor's handlers. `end_call` steals the reply, which is NULL
+ * after a failure, and returns what the caller gets. */
 int begin_call(struct transaction *self, struct savepoint *savepoint, struct actors *actors, PyObject *key, int is_query);
 PyObject *end_call(struct transaction *self, struct savepoint *savepoint, PyObject *new_reply, int is_query);
 PyObject *call_route(struct transaction *self, const struct route *route, PyObject *key, PyObject *message);
@@ -294,12 +324,12 @@ extern const struct change_kind buffer_frozen;
 /* unsent_messages.c */
 
 void note_built(struct transaction *self, PyObject *message, int notes_line);
-/* These are the arguments of a method of the context. */
+/* Take the messages among these arguments of a context's method off the list. */
 void note_sent(struct transaction *self, PyObject *const *arguments, Py_ssize_t count);
 /* After a nested call: its messages become its caller's, or end with it. */
 void pass_on_unsent(struct transaction *self, int has_failed);
 void forget_unsent(struct transaction *self);
-/* Raise for the first one. Steals the reply, and returns NULL. */
+/* Raise the error for the oldest unsent message. This steals the reply, and returns NULL. */
 PyObject *refuse_unsent(struct transaction *self, PyObject *new_reply);
 int add_unsent_messages(PyObject *module);
 
@@ -322,7 +352,7 @@ int add_lost_writes(PyObject *module);
 
 /* timer_calls.c */
 
-/* What `Timers.reserve` would return; negative: it is left to Python. */
+/* Return the id that `Timers.reserve` would give the next timer, or a negative number to leave that to Python. */
 int64_t next_timer_id(const struct transaction *self);
 /* `Timers.take`, except that it leaves an effect in its index. */
 int take_timer(struct transaction *self, struct timer *timer);
@@ -375,18 +405,20 @@ PyObject *encode_in_python(struct transaction *self, PyObject *message, PyObject
 int has_room(const struct transaction *self);
 /* The running transaction, if it is this context's and its handler may add an output; otherwise NULL, without an exception. */
 struct transaction *ready_for_output(PyObject *context);
-/* An instance of an attrs class, without running its __init__. Steals the values, of which any may be NULL. */
+/* Make an instance of an attrs class without running its `__init__`. This steals the values, and fails if any is
+ * NULL. */
 PyObject *make_output(const struct output_class *class, PyObject *const *new_values);
-/* The same, and append it. */
+/* Like `make_output`, and append the instance to `outputs`. */
 int add_output(struct transaction *self, const struct output_class *class, PyObject *const *new_values);
 /* `fields` ends with NULL. */
 int find_output_fields(struct output_class *class, const char *const *fields);
 
-/* A key as bytes; NULL, without an exception: it is left to Python. */
+/* Return a key as a new bytes object, or NULL without an exception to leave that to Python. */
 PyObject *encode_key(const struct transaction *self, const struct actors *actors, PyObject *key);
 /* Move the buffered outputs to the front of `outputs`, where Python can see them. */
 int unbuffer_outputs(struct transaction *self);
-/* The tuple of an output that is an event, else NULL. Sets `*audience`, to NULL for a public one. */
+/* Return the tuple that describes an output if that is an event, or else NULL. `*audience` receives its audience, or
+ * NULL for a public event. */
 PyObject *event_in(PyObject *output, PyObject **audience);
 int add_context_calls(PyObject *module);
 

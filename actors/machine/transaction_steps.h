@@ -2,7 +2,8 @@
 #pragma once
 #include "transaction.h"
 
-/* The Python methods that a transaction calls, and the modes of its context. */
+/* The indexes into `context_names`, which has the names of the context's methods that a transaction calls, followed
+ * by the context's two modes. */
 enum { ADMIT, CHECK_ACTORS, WRONG_REPLY, TOO_DEEP, WATCH_ACTOR, COPY_ANSWER, KEEP_FIELDS, RELEASE_LOCALS,
        FAIL_SHARED, SETTLE, BASELINES, CHECK_QUERY_WRITES, CHECK_DELETIONS, STORE_DEFAULTS, MANY_OUTPUTS, MANY_CHANGES,
        DEEP_CALLS, CHECK_QUERY, HANDLER_MODE, QUERY_MODE, NAMES };
@@ -13,6 +14,7 @@ static inline int call_context(struct transaction *self, int name, PyObject *fir
     return tell_context(self, context_names[name], first, second, third);
 }
 
+/* Release all but the first `kept` visits. */
 static inline void drop_visits(struct visits *visits, size_t kept)
 {
     while (visits->count > kept) {
@@ -35,6 +37,7 @@ static inline void set_slot(struct transaction *self, size_t offset, PyObject *v
     }
 }
 
+/* Make this the running actor, for C and for the context. `actors` is NULL for none. */
 static inline void enter_actor(struct transaction *self, struct actors *actors, PyObject *key)
 {
     self->current = actors;
@@ -48,13 +51,14 @@ static inline void set_read_only(struct transaction *self, int is_read_only)
     set_slot(self, self->mode_at, context_names[is_read_only ? QUERY_MODE : HANDLER_MODE]);
 }
 
-/* [(actor type, key, instance), ...], with repetitions. */
+/* Return a new list of (actor type, key, instance) for the touched actors. It may have duplicates. */
 PyObject *list_touched(const struct visits *touched);
-/* The objects that were changed from this mark on, with repetitions. */
+/* Return a new list of the objects that the changes from `mark` on have written to. It may have duplicates. */
 PyObject *list_written(const struct undo_log *log, size_t mark);
-/* See undeclared/ownership/shared_objects.c. */
+/* Look for an object that the command has left in two locations of a tree (shared_objects.c). */
 int check_single_references(struct transaction *self);
-/* See finalizers.py. The exception stays set. */
+/* Free the local variables of the handler that has raised, before its rollback (finalizers.py). The exception stays
+ * set. */
 void release_locals(struct transaction *self);
 /* Keep only this many changes and outputs. An exception that is set stays set. */
 int roll_back(struct transaction *self, size_t changes, Py_ssize_t outputs);

@@ -43,7 +43,15 @@ struct sessions {
     const struct session *current; /* the session of the command being applied, or NULL */
 };
 
-/* The outcome of admitting a request. */
+/* What becomes of a request:
+ *
+ * - APPLY: it is the session's next one.
+ * - AGAIN: it was applied before, and its reply is kept.
+ * - GAP: an earlier request is missing.
+ * - BAD: its numbers are invalid.
+ * - FORGOTTEN: it was applied before, and the client has confirmed its reply.
+ * - WINDOW: the session has too many unconfirmed replies.
+ */
 enum verdict { VERDICT_APPLY, VERDICT_AGAIN, VERDICT_GAP, VERDICT_BAD, VERDICT_FORGOTTEN, VERDICT_WINDOW };
 
 static inline int has_expired(const struct sessions *sessions, const struct session *session)
@@ -56,12 +64,13 @@ struct session *sessions_find(struct sessions *sessions, const uint8_t id[SESSIO
 struct session *sessions_add(struct sessions *sessions, const uint8_t id[SESSION_ID_BYTES], int64_t active_ns);
 /* Record the caller of a new session; 0: out of memory. */
 int session_set_caller(struct session *session, const char *caller, size_t bytes);
-/* Make it the last to be evicted; or, with an index of 0, one that never is. */
+/* Make a session the last to be evicted. With an index of 0, make it one that is never evicted. */
 void sessions_set_evictable(struct sessions *sessions, struct session *session, uint64_t opened_index);
 /* The session that has been idle longest; NULL: there is none. */
 struct session *sessions_oldest(struct sessions *sessions);
 void sessions_remove(struct sessions *sessions, struct session *session);
-/* End those that have timed out. If they are many, later calls remove the rest, which nothing finds meanwhile. */
+/* End the sessions that have timed out. If there are very many, later calls remove the rest, which no lookup finds
+ * meanwhile. */
 void sessions_expire(struct sessions *sessions, int64_t timeout_ns, int64_t clock_ns);
 void sessions_touch(struct sessions *sessions, struct session *session, int64_t clock_ns);
 void sessions_free(struct sessions *sessions);

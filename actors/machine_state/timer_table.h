@@ -102,7 +102,7 @@ static inline PyObject *timer_field(const struct timer_table *self, PyObject *ti
 /* A new reference to the `tick` of a `Timer`. */
 static inline PyObject *tick_object(const struct timer_table *self, int tick) { return tick ? PyLong_FromLong(tick) : Py_NewRef(self->unset); }
 
-/* NULL: there is none, or an exception is set. */
+/* Return the timer with this id. Returns NULL if there is none, or with an exception. */
 struct timer *find_timer(struct timer_table *self, PyObject *id);
 struct timer *timer_with_id(const struct timer_table *self, const struct timer_id *id);
 /* Add a `Timer`. If there is one with its id, it takes that one's place in the order of insertion. */
@@ -112,13 +112,13 @@ void remove_timer(struct timer_table *self, struct timer *timer);
 /* Whether this actor has the timer of an effect. Without memory, it says yes. */
 int may_have_effect(const struct timer_table *self, long actor_type, PyObject *key);
 
-/* The caller sets the id, the deadline and the message id. */
+/* Allocate a timer that is in no table yet. The caller sets its id, its deadline and its message id. */
 struct timer *allocate_timer(long actor_type, const uint8_t *key, size_t key_bytes, const uint8_t *body, size_t body_bytes);
 /* Give a cause to a timer that is in no table yet, and return its new address. A failure frees it. */
 struct timer *append_cause(struct timer *timer, const uint8_t *cause, size_t cause_bytes);
 /* As `put_timer`. The table owns the timer from here on, also after a failure. */
 int add_timer(struct timer_table *self, struct timer *timer);
-/* A new `Timer`. */
+/* Make a Python `Timer` from a timer. */
 PyObject *timer_object(const struct timer_table *self, const struct timer *timer);
 
 static inline uint32_t count_queued(const struct timer_table *self)
@@ -129,7 +129,7 @@ static inline uint32_t count_queued(const struct timer_table *self)
     return count;
 }
 
-/* The timer that fires next, or NULL. If skipping ticks give way, it is none of those. */
+/* Return the timer that fires next, or NULL. With `ticks_give_way`, skipping ticks are left out. */
 static inline struct timer *first_timer(const struct timer_table *self, int ticks_give_way)
 {
     const struct timer_queue *first = &self->queues[0];

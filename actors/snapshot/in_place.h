@@ -17,6 +17,7 @@ struct in_place {
     int is_shared; /* an immutable object around the current value has several references */
 };
 
-/* `holders`: how many references the value has if it is in only one place. 0: it is declined, or an exception is set. */
+/* Write a value by the layout of its location. `holders` is the reference count that the value has if it is not
+ * shared. Returns 0 to decline it, or with an exception. */
 int write_in_place(struct in_place *walk, PyObject *place, PyObject *value, Py_ssize_t holders);
 int add_in_place(PyObject *module);

@@ -1,14 +1,22 @@
-/* A hash table that keeps the order of insertion: dense records plus an index of 4-byte cells.
+/* A hash table that keeps the order of insertion, and grows without a pause. It is the core of `Table`, and of the
+ * table of timers.
  *
- * A record has 32 bytes and holds its key, so a lookup reads two cache lines, and both can be prefetched from the hash
- * alone. A cell holds the number of a record in its low bits and a part of the hash in the others, so records of other
- * keys are rarely read. A removed record leaves a hole until the table is compacted. Neither holes nor the hash's secret
- * can be seen from outside, so replicas need not agree on them. A zeroed table is empty and owns no memory. This file
- * does not use Python; table.c says what keys and values mean.
+ * Like a Python dict, it has two arrays:
  *
- * On Linux a large table makes room without a pause: the insertions before it is full each build a little of the next
- * index, which no lookup reads until it is complete. The table then doubles, unless it is more than a third holes: in
- * that case the same steps also move its records together, and it may shrink. So any insertion may move records.
+ *     records  [value, key][value, key][ hole ][value, key]   in the order of insertion, 32 bytes each
+ *     cells    [ ][3][ ][1][ ][ ][0][ ]                       the index by hash, 4 bytes each
+ *
+ * A record holds its key, unless that is long. A cell has the position of a record in its low bits, and a part of
+ * the hash in the others, so the records of other keys are rarely read. A lookup thus reads two cache lines, and
+ * both can be prefetched from the hash alone. A removed record leaves a *hole* until the table is compacted.
+ *
+ * On Linux, a large table grows or is compacted in small steps, one for each insertion (hash_table.c). So any
+ * insertion may move records, and a pointer to a record is valid only until the next change.
+ *
+ * Invariant: neither the holes nor the hash's secret can be seen from outside, so replicas need not agree on them.
+ *
+ * A zeroed table is empty, and owns no memory. This file does not use Python; table.c says what keys and values
+ * mean.
  */
 #pragma once
 #include <stddef.h>
@@ -18,6 +26,7 @@ enum { KEY_INLINE_BYTES = 23, KEY_IS_LONG = 31, KEY_KIND_SHIFT = 5 };
 /* With fewer records than this a table stays in the CPU cache, and nothing is prefetched. */
 enum { TABLE_LARGE = 16384 };
 
+/* A key as a record holds it: inline if it has at most KEY_INLINE_BYTES, and otherwise `outside`. */
 union stored_key {
     struct {
         uint8_t bytes[KEY_INLINE_BYTES]; /* zeros follow the key */
@@ -31,6 +40,7 @@ union stored_key {
     uint64_t words[3];
 };
 
+/* A key with its hash, ready for a lookup. */
 struct key {
     union stored_key stored;
     uint64_t hash;
@@ -80,9 +90,11 @@ static inline void *row_of(const struct hash_table *table, const struct record *
 int hash_table_seed(void);
 /* Call this after a fork, so that the tables that are growing spread out the page faults that follow. */
 void hash_table_note_fork(void);
-/* A key of one of 8 kinds. A long one refers to the bytes, and does not copy them. */
+/* Make a key of one of 8 kinds. Keys of different kinds are never equal. A long key refers to the bytes, and does
+ * not copy them. */
 void make_key(struct key *key, unsigned int kind, const void *bytes, uint32_t length);
 
+/* Return the record with this key, or NULL. */
 struct record *hash_table_find(const struct hash_table *table, const struct key *key);
 /* Append a key that is not there, with a value that is not 0. 0: no memory, and nothing has changed. */
 int hash_table_append(struct hash_table *table, const struct key *key, uint64_t value);
@@ -98,5 +110,6 @@ int hash_table_add_rows(struct hash_table *table, uint32_t row_bytes);
 /* Fill an empty table with the same keys and values, without rows. 0: no memory, and it stays empty. */
 int hash_table_copy(struct hash_table *copy, const struct hash_table *table);
 void hash_table_clear(struct hash_table *table);
-/* The record that most likely has this hash, by the index alone; NULL: none has. The table must have cells. */
+/* Return the record that most likely has this hash, judging by the index alone, or NULL if none has it. The table
+ * must have cells. */
 const struct record *hash_table_guess(const struct hash_table *table, uint64_t hash);

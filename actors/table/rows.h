@@ -1,9 +1,17 @@
-/* A large table keeps the instances of one @state class of plain fields as rows, 8 bytes a field, and not as objects.
+/* *Rows* let a large Table keep its values without an object for each.
  *
- * Reading one returns a real instance, which the table then holds in place of the row. A little later the table
- * packs it again, but only if nobody else refers to it. So a program cannot tell rows from objects, and replicas need
- * not agree on which values are rows. (A number may come back as another object, as after a snapshot.) No function
- * here runs Python code.
+ *     accounts: Table[int, Account]  # Account is a @state class whose fields are all scalars.
+ *
+ * Each Account would need an instance, and an object for each number in it. So a large Table packs such a value into
+ * a row beside its record, with 8 bytes for each field.
+ *
+ * Reading a value returns a real instance, which the Table then holds in place of the row. A little later the Table
+ * packs it again, but only if nothing else refers to it.
+ *
+ * Invariant: a program cannot tell rows from objects, so replicas need not agree on which values are rows. A number
+ * may come back as another object of equal value, as it does after a restart.
+ *
+ * No function here runs Python code.
  */
 #pragma once
 #include "message_codec.h"
@@ -24,7 +32,8 @@ struct rows {
     uint32_t sweep;                     /* where to look next for instances that left the ring while in use */
 };
 
-/* The value of a record with a row has two bits for each field, above its tag. */
+/* Return how a field is kept in a row: FIELD_OBJECT, FIELD_INT or FIELD_FLOAT. The record's value has two bits for
+ * each field, above its tag. */
 static inline unsigned int field_kind(uint64_t value, size_t field) { return value >> 2 * (field + 1) & 3; }
 
 /* After a key was added with this value: switch to rows if the table is large enough. Records may move. */
@@ -32,9 +41,9 @@ void rows_consider(struct table *table, PyObject *value);
 
 /* The others are for tables with rows. */
 
-/* The record's object as a new reference; NULL: no memory. */
+/* Return a new reference to a record's value, unpacking it if it is a row. Returns NULL if there is no memory. */
 PyObject *rows_read(struct table *table, struct record *record);
-/* The record was given an object, which may become a row later. */
+/* Note that a record was given an object, which may become a row later. */
 void rows_written(struct table *table, const struct record *record);
 /* Pack this many of the newest records, where possible. */
 void rows_pack(struct table *table, size_t count);

@@ -18,7 +18,7 @@ struct table {
 enum { VALUE_TAG = 3, VALUE_IS_ROW = 2 };
 
 static inline int is_row(uint64_t value) { return (value & VALUE_TAG) == VALUE_IS_ROW; }
-/* NULL: it is not a reference. */
+/* Return the object that a record's value refers to, or NULL if it is an integer, a row or a hole. */
 static inline PyObject *object_in(uint64_t value) { return value & VALUE_TAG ? NULL : (PyObject *)(uintptr_t)value; }
 
 static inline struct hash_table *items_of(PyObject *table) { return &((struct table *)table)->items; }
@@ -32,9 +32,9 @@ static inline PyObject *table_object(PyObject *table, const uint8_t *bytes, uint
     return record ? object_in(record->value) : NULL;
 }
 
-/* A new reference; NULL: there is no such key, or an exception is set. */
+/* Return a new reference to the value under a key. Returns NULL if there is none, or with an exception. */
 PyObject *table_value(PyObject *table, PyObject *key);
-/* Borrowed; NULL: the table holds no reference under this key, or an exception is set. */
+/* Like `table_value`, but borrowed. It also returns NULL for a value that is kept without an object. */
 PyObject *table_reference(PyObject *table, PyObject *key);
 PyObject *key_object(const union stored_key *key);
 PyObject *table_copy(PyObject *table, PyObject *unused);
