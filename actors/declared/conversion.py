@@ -1,8 +1,15 @@
 """Converts a value to its declared type, but only if no later command could tell the difference.
 
-An `int` in a `float` field still equals itself. A `str` in a `UUID` field would never be found again,
-and an instance of a subclass would lose its fields and methods, so these are wrong values. The one
-exception is a whole field, where a list, a tuple and a deque may stand for each other.
+    self.price = 3  # In a `float` field. It is stored as 3.0, which equals 3.
+    self.owner = str(some_uuid)  # In a `UUID` field. The command fails.
+
+The second value would come back from a snapshot as a UUID, which does not equal the `str`, so a
+later comparison or lookup would miss it. An instance of a subclass is a wrong value too, since
+it would lose its fields and methods. The one exception is a whole field, where a list, a tuple
+and a deque may stand for each other.
+
+To convert a value, this module encodes and decodes it, as a snapshot would. It then walks the
+value and the result side by side (`_pairs`), and judges each part whose class has changed.
 
 Older cluster versions convert more (`lossy_values_refused`, `values_unchanged`).
 """
@@ -97,14 +104,15 @@ def converter(
     function returns the value itself if a snapshot would not change it.
 
     With `makes_floats`, an integer of any size becomes a float. With `needs_zone`, a naive datetime
-    is refused, even in an app that keeps zones. `place` is the shape of the location, which lets
-    most values skip the search for a mistaken enum or record (`mistake_of`).
+    is refused, even in an app that keeps zones. `location` is the shape of the location, which
+    lets most values skip the search for a mistaken enum or record (`mistake_of`).
     """
     decode = cache(lambda: decoder(hint))  # Most types never need a decoder.
     moment, is_for_moments = cast(type[datetime], MOMENT), takes_moments(hint)
     integers = _bounded_integers(hint)
 
     def is_settled(value: Any) -> bool:
+        """Return whether the value is a datetime that can be stored as it is."""
         if type(value) is not moment:
             return False
         if value.tzinfo is not UTC:
@@ -113,6 +121,7 @@ def converter(
         return not (value.fold and RUNNING_ENTRY.rules.datetime_folds_dropped)
 
     def restored(value: Any) -> Any:
+        """Return the value as a snapshot would restore it, without judging the difference."""
         if makes_floats and type(value) is int:
             return float(value)
         try:
@@ -149,6 +158,7 @@ def converter(
 
 
 def _check_stored(value: Any, stored: Any, *, is_field: bool) -> None:
+    """Raise TypeError if the running entry's rules do not let `value` be stored as `stored`."""
     if RUNNING_ENTRY.rules.values_unchanged:
         check_unchanged(value, stored, is_field=is_field)
     elif RUNNING_ENTRY.rules.lossy_values_refused:
@@ -241,6 +251,8 @@ def _pairs(value: Any, decoded: Any, is_field: bool) -> Iterator[tuple[Any, Any,
 
 
 def _named_parts(value: Any) -> Any:
+    """Return a mapping with the fields of a record or the entries of a dict, or None for any
+    other value."""
     if is_record(value.__class__):
         return {name: getattr(value, name, None) for name in field_names(value.__class__)}
     return cast(Any, value) if isinstance(value, MAPPINGS) else None
@@ -277,7 +289,8 @@ def mistake_of(before: object, after: object) -> str | None:
 
 
 def is_namesake(member: Enum, other: Enum) -> bool:
-    """Whether two members of different enums share a name, which may be an alias or that of the enum."""
+    """Return whether two members of different enums may stand for each other, because they have
+    the same name, counting aliases, or their enums do."""
     if type(member).__name__ == type(other).__name__:
         return True
     name, other_name = member.name or "", other.name or ""

@@ -1,16 +1,23 @@
 """Runs validators and `__post_init__` again on the objects that a command has changed.
 
-Decoding a snapshot runs these *hooks*. If a handler could leave an object that its hook refuses or
-changes, a restored replica would fail, or differ from the others:
+Decoding a snapshot runs these *hooks*. If a handler could leave an object that its hook refuses
+or changes, a restored replica would fail, or differ from the others:
 
     def __post_init__(self): self.name = self.name.strip()
     user.name = " Ann "  # In a handler. A restore would make this "Ann".
 
-Plain Python runs a hook only once, so the rerun may only check: if it changes a value, the command
-fails. The exception is an `init=False` field to which a handler has given another value than the
-hook would. The hook only initializes that field, so the handler's value is kept. This can be seen
-from the object alone, so a restored replica decides the same. To see it, each object with a hook
-gets a `Baseline` when the command first touches it.
+So the commit runs the hook again. In plain Python it would have run only once, so this rerun
+must not change the object. If it would, the command fails.
+
+The exception is a field with `init=False`, to which the hook only gives a first value:
+
+    def __post_init__(self): self.balance = self.deposit
+    account.balance -= 5  # In a handler. This value is kept.
+
+The handler's value is kept if this command or an earlier one has assigned it (`_is_kept`). That
+is decided from the object alone, and not from a memory of earlier commands, so a restored
+replica decides the same. For this purpose, each object with a hook gets a `Baseline` when the
+command first touches it.
 
 Before the rule `values_unchanged`, a rerun's changes were stored, and inner objects ran first.
 """
@@ -36,6 +43,7 @@ PASSES_MAX = 8
 """The most passes over all hooks. More than one is needed if hooks depend on each other in another
 order than that of nesting."""
 UNENCODABLE = object()
+"""Stands in a baseline for a value that cannot be encoded."""
 HANDLER_REMEDY = (
     "If that is meant, make the change in the handler too; otherwise move it to where the object "
     "is created"
@@ -52,7 +60,9 @@ class Baseline:
         """Maps each `init=False` field to its value if that is a scalar, and otherwise to its
         encoding."""
         self.body = _fingerprint(instance) if hook.computed else None
+        """The encoded object, or None if it has no `init=False` fields or cannot be encoded."""
         self.is_settled = False
+        """Whether `HookRuns.settle` has run the hook, so that the commit's check need not."""
         self.rebase([*hook.computed])
 
     def rebase(self, names: list[str]) -> None:
@@ -66,13 +76,14 @@ class Baseline:
                 self.noted[name] = UNENCODABLE if body is None else Raw(body)
 
     def was_written(self, name: str, value: object) -> bool:
-        """Whether the handler has given the field this value."""
+        """Return whether the running handler has changed an `init=False` field to this value."""
         if name not in self.noted:
             return False
         return _fingerprint(self.noted[name]) != _native.unlogged(_fingerprint, value)
 
     def differed(self, name: str) -> bool:
-        """Whether an earlier handler has given the field a value that the hook would not."""
+        """Return whether an earlier handler has given the field a value that the hook would not.
+        To find out, this runs the hook on a copy of the object as it was before the command."""
         hook = self.hook
         try:
             former = hook.decode(self.body)
@@ -86,6 +97,7 @@ class Baseline:
 
 
 def _fingerprint(value: object) -> bytes | None:
+    """Return a value's encoding, by which values are compared here, or None if it has none."""
     try:
         return encode(value)
     except MemoryError:
@@ -95,7 +107,7 @@ def _fingerprint(value: object) -> bytes | None:
 
 
 class HookRuns:
-    """The hooks of the running command."""
+    """What the running command knows about the objects that have hooks."""
 
     def __init__(self) -> None:
         self.baselines: dict[int, Baseline] = {}
@@ -112,6 +124,7 @@ class HookRuns:
             self._note(instance)
 
     def _note(self, instance: object) -> None:
+        """Take the baseline of an object, if its class has a hook. A rollback drops it again."""
         if (hook := hook_of(type(instance))) is not None:
             identity = id(instance)
             if identity not in self.baselines:
@@ -233,6 +246,7 @@ def _changes_in_place(
 
 
 def _holds_any(identities: set[int], value: Any) -> bool:
+    """Return whether a value is or contains one of the objects that have these ids."""
     if id(value) in identities:
         return True
     if is_record(value.__class__):
@@ -245,7 +259,8 @@ def _holds_any(identities: set[int], value: Any) -> bool:
 
 
 def _rerun(hook: Hook, instance: object, baseline: Baseline | None) -> bool:
-    """Run a hook until it changes nothing, and keep its changes."""
+    """Run a hook, keep its changes, and return whether there were any. Raises TypeError if a
+    second run changes something too."""
     for is_repeated in (False, True):
         before = hook.values(instance)
         sizes = _sizes(before)
@@ -260,6 +275,8 @@ def _rerun(hook: Hook, instance: object, baseline: Baseline | None) -> bool:
 
 
 def _is_kept(baseline: Baseline | None, before: dict[str, Any], name: str) -> bool:
+    """Return whether an `init=False` field keeps its value from `before` the rerun, instead of
+    taking the one that the hook has just assigned."""
     if baseline is None or baseline.was_written(name, before[name]):
         return True
     return _native.unlogged(baseline.differed, name)
@@ -275,6 +292,8 @@ def _sizes(values: dict[str, Any]) -> dict[str, int]:
 
 
 def _check_attributes(hook: Hook, instance: object) -> None:
+    """Raise TypeError if the object has an attribute that is not a field, and its class may have
+    none."""
     if hook.has_only_fields and (extra := _native.unlogged(vars, instance).keys() - hook.names):
         raise TypeError(f"{hook.cls.__qualname__}.{min(extra)} is not a field: declare it")
 
@@ -295,18 +314,20 @@ def _rerun_up_to_version_6(hook: Hook, instance: object) -> None:
 
 
 def is_validated(cls: type, name: str) -> bool:
-    """Whether the field has a validator, or its class has a hook."""
+    """Return whether the field has a validator, or its class has a hook."""
     has_validator = attrs.has(cls) and attrs.fields_dict(cls)[name].validator is not None
     return has_validator or any(hasattr(cls, hook) for hook in HOOKS)
 
 
 def may_be_validated_by_others(cls: type) -> bool:
-    """Whether a validator of one field may read another. Those of attrs itself do not."""
+    """Return whether the validator of one field may read another field. The validators that come
+    with attrs never do."""
     fields = attrs.fields(cls) if attrs.has(cls) else ()
     return any(_is_own_code(field.validator) for field in fields if field.validator)
 
 
 def _is_own_code(validator: Any) -> bool:
+    """Return whether a validator is or contains one that does not come with attrs."""
     if isinstance(validator, tuple | list):
         return any(map(_is_own_code, cast(Any, validator)))
     cls = cast(type[Any], type(validator))

@@ -1,9 +1,15 @@
 """Refuses a message whose receiver would mistake one of its values for another.
 
-Only an enum's value and a record's fields travel, and the receiver gives them the declared class.
-So two swapped arguments would arrive as two other members, without an error. The encoder in C
-accepts only the declared classes, so clients and handlers check only the messages that it has
-declined.
+Only an enum's value and a record's fields travel, and the receiver gives them the declared
+class:
+
+    def paint(self, color: Color, size: Size): ...
+    shirt.paint(Size.SMALL, Color.BLUE)  # Swapped. If they are 1 and 2, both decode.
+
+The arguments would arrive as two other members, without an error. So the sender decodes its own
+message, and compares the result with what it was given. That is slow, but rarely needed. The
+encoder in C accepts only the declared classes, so clients and handlers check only the messages
+that it has declined.
 """
 
 from collections.abc import Callable
@@ -40,7 +46,7 @@ _decoder_of: Callable[[type], Callable[[bytes], object]] = lru_cache(CLASSES_MAX
 
 @lru_cache(CLASSES_MAX)
 def may_be_mistaken(cls: type) -> bool:
-    """Whether a message of this class declares an enum or a record."""
+    """Return whether a message of this class declares an enum or a record."""
     if has_only_scalars(cls):
         return False
     _, *inner = all_members(type_info(cls))

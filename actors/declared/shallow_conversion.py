@@ -1,7 +1,10 @@
 """Converts a container to its declared class, such as a list to a deque, and keeps its items.
 
-conversion.py would copy the items, and the actor's other references to them would still lead to the
-originals.
+    self.queue = [job]  # In a field that is declared as `deque[Job]`.
+    self.current = job
+
+conversion.py would encode and decode the list, and so copy the job. `current` would still lead
+to the original, and a change through one field would no longer show in the other.
 """
 
 # pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
@@ -27,8 +30,11 @@ class Target(NamedTuple):
     """One kind of container that a declared type accepts."""
 
     sources: tuple[type, ...]
+    """The classes that may be converted to it."""
     build: Callable[[Any], Any]
+    """Makes the container from one of the sources."""
     lengths: range
+    """The lengths that a source may have."""
     holds_objects: Callable[[], bool]
     """Whether its items may have an identity, or a class of their own."""
 
@@ -59,7 +65,8 @@ def target_for(
 def shallow_first(
     convert: Callable[[Any], Any], targets: Sequence[Target], is_on: Callable[[], bool]
 ) -> Callable[[Any], Any]:
-    """Wrap `convert`, so that a container which fits one of the targets keeps its items."""
+    """Wrap `convert`, so that a container which fits one of the targets keeps its items. `is_on`
+    says whether the running command may store shared objects at all."""
 
     def convert_shallowly(value: Any) -> Any:
         cls = value.__class__

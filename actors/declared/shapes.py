@@ -3,7 +3,19 @@
 A commit must know that a snapshot would restore each written value, and msgspec defines what a
 snapshot can hold. Encoding each value would be too slow, so a *shape* lists the values that are
 known to survive unchanged, such as any `str` in a `str` field. Any other value is encoded and
-decoded, which converts it or says what is wrong with it.
+decoded (conversion.py), which converts it or says what is wrong with it.
+
+`Shapes` follows msgspec's description of the classes, with two methods that call each other.
+`_location` describes something that holds a value, and `_value` one class of value that it may
+hold:
+
+    tags: list[str] | None
+    # _location: holds None, or
+    #   _value: a list, whose items are in a
+    #     _location: holds a str
+
+A class may refer to itself, so each shape is registered before its parts are made. For the same
+reason, the flags that describe everything inside a shape are computed last (`_spread_flags`).
 """
 
 from collections import Counter, deque
@@ -76,6 +88,8 @@ from .shallow_conversion import shallow_first, target_for
 Reads = IntEnum("Reads", "NEVER ALWAYS WITH_HOOK_RUNS", start=0)
 """When the reads of a field are logged; see tracked_fields.c."""
 CLASS_FLAGS = [1 << bit for bit in range(9, 32)]
+"""The bits of a shape's flags that stand for classes of records (shape.h). If an app has more
+classes than there are bits, several share one."""
 
 
 class Shapes:
@@ -99,17 +113,22 @@ class Shapes:
         if names is not None:
             _prepare_graphs()
         self._known: dict[object, Shape] = {}
+        """The shapes made so far, by a key that is equal for equal types."""
         self._converted: set[Shape] = set()
         """The shapes for which a default such as `[]` or `(0, 0)` needs conversion."""
         self._inside: dict[Shape, list[Shape]] = {}
+        """The direct parts of each shape. A shape from undeclared_shapes.py has none here."""
         self._flags: dict[Shape, int] = {}
         self._fields: dict[type, list[Part]] = {}
+        """The fields of each actor class and record class."""
         self._class_flags: dict[type, int] = {}
         self._keys: list[Shape] = []
         """The shapes of the keys of dicts."""
         self._collections: dict[Shape, type[Collection]] = {}
+        """The shapes of the state's deques, defaultdicts and Counters, with their options."""
         classes = list(classes)
         self._is_state = not any("__boxed__" in vars(cls) for cls in classes)
+        """False if the classes are the boxes in which replies are sent."""
         for info in inspect.multi_type_info(classes):
             self._value(info)
         self._spread_flags()
@@ -160,7 +179,8 @@ class Shapes:
         return bool(self._flags[self.classes[cls]] & (IS_MUTABLE | IS_RECURSIVE))
 
     def may_decode_inexactly(self, actor: type) -> bool:
-        """Whether a hook or a default may leave a value of another type in a decoded actor."""
+        """Return whether a hook or a default may leave a value of another type than the declared
+        one in a decoded actor."""
         inside = {self.classes[actor], *self._below(self.classes[actor])}
         return not inside.isdisjoint(self._converted) or any(
             hook_of(cls) or any(map(has_own_behavior, defaults_of(cls).values()))
@@ -169,7 +189,8 @@ class Shapes:
         )
 
     def declares(self, cls: type, field: str, value: object) -> bool:
-        """Whether the field gives this value back as an instance of its own class."""
+        """Return whether a field would give this value back as an instance of the value's own
+        class."""
         hint = get_type_hints(cls, include_extras=True)[field]
         if hint is Any or note_on(hint):
             return True
@@ -254,12 +275,15 @@ class Shapes:
                 shape.extend(traits=Trait.STAYS_BARE)
 
     def _prepare_own_code(self) -> None:
+        """Prepare the app's own methods, such as `__hash__`, to be called for stored objects
+        (undeclared/hashing/own_code.py)."""
         if self.has_undeclared_locations:
             own_code.hide_addresses(self.names)
         if any(flags & NEEDS_OWNER for flags in self._flags.values()):
             own_code.admit_probes(self.names)
 
-    def _declared(self, info: inspect.Type, *, is_field: bool = False) -> Shape:
+    def _location(self, info: inspect.Type, *, is_field: bool = False) -> Shape:
+        """Return the shape of a location of this type. `is_field` is false for an item or a key."""
         hint = hint_of(info)
         key = Kind.LOCATION, hint, is_field, zones_needed(info)
         if key in self._known:
@@ -318,18 +342,21 @@ class Shapes:
         return self.has_undeclared_locations or RUNNING_ENTRY.rules.graphs_kept
 
     def _holds_objects(self, container: Shape) -> bool:
+        """Return whether a container's items may have an identity, or a class of their own."""
         flags = IS_MUTABLE | IS_RECURSIVE | HAS_UNDECLARED
         return any(self._flags[part] & flags for part in self._inside[container])
 
     def _undeclared_location(self, info: inspect.Type) -> Shape:
+        """Return the shape of a location that takes any value. If its annotation names classes,
+        it takes only their instances."""
         note, location = note_on(info), self.undeclared.location
         if note is not None and note.classes:
             location = self.undeclared.new_location()
             location.constrain(note)
-        return self._opened(location)
+        return self._note_undeclared(location)
 
-    def _opened(self, shape: Shape) -> Shape:
-        """Note a shape that undeclared_shapes.py has made."""
+    def _note_undeclared(self, shape: Shape) -> Shape:
+        """Register a shape that undeclared_shapes.py has made, and return it."""
         self.has_undeclared_locations = True
         self._inside[shape], self._flags[shape] = [], UNDECLARED_FLAGS
         return shape
@@ -350,6 +377,8 @@ class Shapes:
         return [*filter(None, shapes)]
 
     def _subclass(self, cls: type) -> Shape | None:
+        """Return the shape of a subclass that a location admits without naming it, or None if it
+        cannot be stored."""
         if cls in self.classes:
             return self.classes[cls]
         if is_declared_subclass(cls):
@@ -357,9 +386,11 @@ class Shapes:
             return self._value(inspect.type_info(cls))
         shape = self.undeclared[cls]
         self.has_undeclared_sets |= shape is not None
-        return shape and self._opened(shape)
+        return shape and self._note_undeclared(shape)
 
     def _value(self, info: inspect.Type, choice: Member | None = None) -> Shape:
+        """Return the shape of the values of one class. If the type is one of the choices of a
+        location, `choice` has its constraints."""
         is_container = class_of_values(info) in CONTAINERS
         constraints = choice.constraints if choice and is_container else ()
         key = hint_of(info), constraints, zones_needed(info)
@@ -385,7 +416,7 @@ class Shapes:
             # `holds` says here whether equal values are indistinguishable.
             return self._define(shape, Kind.LEAF, cls, holds=cls is not Decimal)
         kind, cls, inside = _container(info)
-        parts: list[Part] = [(self._declared(inner), "", None) for inner in inside]
+        parts: list[Part] = [(self._location(inner), "", None) for inner in inside]
         lengths = getattr(info, "min_length", None) or 0, getattr(info, "max_length", None)
         if kind is Kind.TUPLE:
             lengths = len(parts), len(parts)
@@ -404,11 +435,12 @@ class Shapes:
             self._names.declare(cls)
 
     def _record(self, shape: Shape, cls: type, info: inspect.DataclassType) -> Shape:
+        """Define the shape of an actor class or a record class."""
         flag = CLASS_FLAGS[len(self._class_flags) % len(CLASS_FLAGS)]
         flag = self._class_flags.setdefault(cls, flag)
         fields = self._fields[cls] = [
             (
-                self._declared(each.type, is_field=True),
+                self._location(each.type, is_field=True),
                 intern(each.name),
                 slot_owner(cls, each.name),
             )
@@ -417,6 +449,8 @@ class Shapes:
         self._define(
             shape, Kind.OBJECT, cls, fields, holds=flag, function=validator(cls, self._is_state)
         )
+        # A frozen record may be copied freely, unless it is compared by identity, and the app can
+        # store a shared one.
         may_share = self._holds_undeclared or self._admits_subclasses
         is_value = is_frozen(cls) and not (may_share and cls.__eq__ is object.__eq__)
         self._flags[shape] = flag | HAS_RECORDS | (IS_FROZEN if is_value else IS_MUTABLE)
@@ -435,12 +469,10 @@ class Shapes:
             for name in (name for name in value if name not in names):
                 raise TypeError(f"{info.cls.__qualname__} has no key {shown(name)}")
 
-        key, other = (
-            self._declared(inspect.LiteralType(names)),
-            self._define(Shape(), Kind.ANYTHING, None),
-        )
+        key = self._location(inspect.LiteralType(names))
+        other = self._define(Shape(), Kind.ANYTHING, None)
         parts: list[Part] = [(key, "", None), (other, "", None)]
-        parts += [(self._declared(field.type), intern(field.name), None) for field in info.fields]
+        parts += [(self._location(field.type), intern(field.name), None) for field in info.fields]
         lengths = len(required), None
         self._define(shape, Kind.DICT, dict, parts, function=check_keys, lengths=lengths)
         self._flags[shape] |= HAS_RECORDS
@@ -456,6 +488,7 @@ class Shapes:
         function: object = None,
         lengths: tuple[int, int | None] = (0, None),
     ) -> Shape:
+        """Define a shape as `define` does, and note its parts and its own flags."""
         parts = tuple(parts)
         define(shape, kind, cls, parts, holds, function, lengths)
         if kind is Kind.DICT:
@@ -502,6 +535,8 @@ class Shapes:
                     shape.extend(traits=Trait.IS_GUARDED)
 
     def _below(self, shape: Shape) -> set[Shape]:
+        """Return the shapes inside a shape, at any depth. It is among them only if it is
+        recursive."""
         reached, waiting = set[Shape](), [shape]
         while waiting:
             new = set(self._inside[waiting.pop()]) - reached
@@ -546,6 +581,7 @@ def _prepare_graphs() -> None:
 
 
 def _container(info: inspect.Type) -> tuple[Kind, type, tuple[inspect.Type, ...]]:
+    """Return a container type's kind, its class, and the types of its parts."""
     if hint := table_hint(info):
         return Kind.TABLE, Table, inspect.multi_type_info(list(get_args(hint)))
     match info:
@@ -572,7 +608,7 @@ def _container(info: inspect.Type) -> tuple[Kind, type, tuple[inspect.Type, ...]
 
 
 def _has_declared_type(cls: type, field: str, value: object) -> bool:
-    """Whether the value would fit the field if that had no constraints."""
+    """Return whether the value would fit the field if that had no constraints."""
     try:
         converter(get_type_hints(cls)[field], is_state=False)(value)
     except TypeError:
@@ -632,7 +668,7 @@ def hint_of(info: inspect.Type) -> Any:
 
 
 def slot_owner(cls: type, name: str) -> type | None:
-    """The class that has the slot of this field; None if the field is in a `__dict__`."""
+    """Return the class that has the slot of this field, or None if the field is in a `__dict__`."""
     for base in cls.__mro__:
         attribute = vars(base).get(name)
         if isinstance(attribute, MemberDescriptorType):
@@ -643,7 +679,12 @@ def slot_owner(cls: type, name: str) -> type | None:
 
 
 def track_field(cls: type, name: str, owner: type | None, reads: Reads = Reads.NEVER) -> None:
-    """Log the writes to a field; if it is validated, its reads too."""
+    """Log the writes to a field from now on, and its reads as `reads` says. `owner` is the
+    result of `slot_owner`.
+
+    A slot whose reads are not logged keeps Python's own descriptor, which is faster to read. Any
+    other field gets a `TrackedAttribute`.
+    """
     attribute = vars(cls).get(name)
     if isinstance(attribute, _native.TrackedAttribute):
         return

@@ -1,7 +1,11 @@
 """Refuses the attributes of stored objects that are not fields, since no snapshot keeps them.
 
-A command that sets one fails, as it would if the class had slots. instance_dicts.c calls these
-functions.
+    self.totl = 5  # A typo, or a cache. A restored replica would not have it.
+
+A command that sets one fails, as it would if the class had slots. An attribute can be set in
+three ways, and each has its function here: by an assignment (`is_undeclared`), through the
+class's own `__setattr__` (`watch_own_setter`), and through `__dict__` (`check_attributes`).
+instance_dicts.c calls the first and the last.
 """
 
 from collections.abc import Callable

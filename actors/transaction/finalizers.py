@@ -12,11 +12,14 @@ from .. import _native
 from ..errors import Rejected
 
 OBJECTS_MAX = 10_000
+"""The limit of the search for finalizers. A frame that leads to more objects is assumed to have
+one."""
 
 
 def release_locals(error: BaseException, is_debugged: bool) -> None:
-    """Clear the finished frames that an exception refers to; files and lines remain. If the failure
-    `is_debugged`, frames without finalizers keep their variables."""
+    """Clear the variables of the finished frames that an exception refers to. The traceback
+    keeps its files and lines. With `is_debugged`, frames without finalizers keep their variables
+    for the debugger, unless the handler has only rejected the command."""
     spares = is_debugged and not isinstance(error, Rejected)
     _native.clear_locals(error, _may_finalize if spares else None)
 

@@ -1,9 +1,18 @@
-"""Implements `pop` for a set in the state. It takes the least member, so that all replicas take the
-same one, but does not sort a large set each time.
+"""Implements `pop` for a set in the state.
 
-A set that has been popped keeps a sorted list beside it. The list is not state, and changes no
-result. It may hold members that have left the set, which are skipped. tracked_set.c notes each member
-that enters, also by a rollback, and drops the list when it can no longer follow the set.
+The built-in `pop` takes whichever member comes first in the hash table, which differs between
+replicas. This one takes the least member. A search for it in each call would make this loop
+quadratic:
+
+    while self.waiting:
+        serve(self.waiting.pop())
+
+So a large set that has been popped keeps a sorted list beside it, in `_native.POP_ORDERS`.
+tracked_set.c notes each member that enters the set, also by a rollback, and the next `pop`
+inserts those into the list. Members that have left the set stay in the list, and are skipped. If
+tracked_set.c can no longer follow the set, it drops the list.
+
+Invariant: the list is not state, and changes no result.
 """
 
 from bisect import insort
@@ -17,12 +26,15 @@ from .. import _native
 from ..codec import set_order
 
 SMALL_SET = 32
+"""A set of up to this size is simply searched."""
 SORT_AGAIN_SHARE = 64
 """If more than one in this many members are new, sorting is cheaper than inserting each."""
 
 
 @define
 class _Order:
+    """The sorted list of one set."""
+
     owner: object
     """A weak reference to the set, which drops this order with it."""
     members: list[Any]
@@ -62,6 +74,8 @@ def _may_hold_objects(members: set[Any]) -> bool:
 
 
 def _order_of(members: set[Any]) -> _Order:
+    """Return a set's sorted list, after bringing it up to date. Raises TypeError if the members
+    have no order."""
     known = _native.POP_ORDERS.pop(id(members), None)
     added, order = known or (list[Any](), None)
     if (

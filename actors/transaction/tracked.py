@@ -1,8 +1,19 @@
-"""The methods of tracked lists, dicts and sets that are not performance-critical, built from those
-that C logs. Also replaces the standard library functions that would bypass the undo log.
+"""The methods of tracked lists, dicts and sets that are not performance-critical.
 
-Each method reads its arguments when the built-in one does, and if it fails halfway, leaves the same
-partial result. tests/actors/transaction/test_builtin_methods.py compares them.
+A *tracked* container is a subclass of the built-in one that notes each change in the undo log. C
+implements its basic operations, such as `append` and `del`. Every other method that changes it
+has to be replaced too, since the inherited one would bypass the log. They are written here in
+terms of the basic operations: `clear` is `del self[:]`.
+
+The classes below are never instantiated. C creates a tracked class for each shape, and
+`complete` copies their methods into it.
+
+Each method reads its arguments when the built-in one does, and if it fails halfway, leaves the
+same partial result. tests/actors/transaction/test_builtin_methods.py compares them. Before the
+rule `builtins_followed`, the methods were simpler, and those branches remain for the replay of
+old logs.
+
+This module also replaces the standard library functions that would bypass the undo log.
 """
 
 # pyright: reportUnknownArgumentType=false, reportUnknownVariableType=false
@@ -28,6 +39,8 @@ HEAP_FUNCTIONS = ("heappush", "heappop", "heapreplace", "heappushpop", "heapify"
 
 
 class _Any:
+    """The methods that all tracked containers share. A copy of one is a plain container."""
+
     def __reduce_ex__(self, protocol: object) -> tuple[Any, ...]:
         plain: Any = self.__class__
         if not RUNNING_ENTRY.rules.builtins_followed:
@@ -85,6 +98,8 @@ class _Dict(dict[Any, Any]):
             return
         # A plain dict reads the argument, and so raises Python's own errors.
         staged: dict[Any, Any] = {}
+        # Reading a plain container runs no code that could look at this dict. Any other argument,
+        # such as a generator, has to see the entries that it has already given.
         is_inert = isinstance(items, dict) or items.__class__ in (list, tuple)
         try:
             staged.update(items if is_inert else _each_entry(items, staged, self))
@@ -179,6 +194,8 @@ def _members_of(others: Iterable[Iterable[Any]]) -> Iterable[Any]:
 
 
 def _in_place(method: Callable[[Any, Any], None]) -> Callable[[Any, Any], Any]:
+    """Make an operator such as `|=` from the method that does its work."""
+
     def operator(self: Any, other: Any) -> Any:
         if not isinstance(other, set | frozenset):
             return NotImplemented
@@ -242,6 +259,7 @@ METHODS: dict[type, dict[str, Any]] = {
         "__ixor__": _in_place(_Set.symmetric_difference_update),
     },
 }
+"""The methods that `complete` adds, by the built-in class."""
 
 
 def complete(tracked: type, plain: type) -> None:

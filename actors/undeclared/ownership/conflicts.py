@@ -1,4 +1,8 @@
-"""The errors for the conflicts that undeclared/ownership/conflict_search.c finds. Their texts are replicated state."""
+"""Words the errors for the conflicts that conflict_search.c finds.
+
+A *conflict* is a state that a snapshot could not restore, such as one object in two actors. The
+errors go into replies, so their texts are replicated state: changing one needs a new rule.
+"""
 
 from enum import IntEnum
 from typing import Any
@@ -14,7 +18,8 @@ Conflict = IntEnum(
 
 
 def error_for(number: int, culprit: object, first: Found, second: Found) -> WrongValue:
-    """Make the error with which a conflict fails its command."""
+    """Make the error with which a conflict fails its command. `number` is a `Conflict`, and
+    `culprit` is the object that was found in the locations `first` and `second`."""
     error = WrongValue(_text(Conflict(number), culprit, first, second))
     error.fields = frozenset(field for _, field in (first, second) if type(field) is str)
     return error
