@@ -1,11 +1,21 @@
 """Fits stored objects to a class whose attributes have changed, or for which an upcaster runs.
 
-A new field gets its default. A stored attribute that the class no longer has is *homeless*. Unless
-it holds its default, dropping it is a *loss*, and the checks of the release decide whether to
-accept that. Whatever else does not fit raises `Unreadable`.
+    class Order:  # Stored with the attributes `total` and `note`.
+        total: int
+        paid: bool = False
 
-An actor may have a million such objects. So all that follows from the names of their attributes is worked
-out once, as a `Fit`.
+A new field, such as `paid`, gets its default. A stored attribute that the class no longer has,
+such as `note`, is *homeless*. Unless it holds its default, dropping it is a *loss*, and the
+checks of the release decide whether to accept that. Whatever else does not fit raises
+`Unreadable`.
+
+An object passes through up to four methods of its `Adaptation`. It gets its stored attributes
+(`fill`), then the defaults that depend on them (`compute_defaults`), then the result of each
+upcaster (`give`). Only `finish` judges what is missing or left over, since an upcaster may have
+dealt with it.
+
+An actor may have a million such objects. So all that follows from the names of their attributes
+is worked out once, as a `Fit`.
 """
 
 # pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
@@ -57,8 +67,11 @@ class Fit(NamedTuple):
     """What becomes of an object that is given attributes of certain names."""
 
     in_slots: list[str]
+    """The given attributes that go into slots."""
     in_dict: list[str]
+    """Those that go into the object's `__dict__`."""
     homeless: list[str]
+    """Those that the class does not keep."""
     to_default: list[str]
     """The fields that are not given, and get their default."""
     lacking: list[str]
@@ -75,6 +88,7 @@ class Adaptation:
     names: Names
     """The stored attributes, under their new names."""
     stored_names: Names
+    """The same attributes, under the names that they were stored with."""
     is_declared: bool
     new_names: dict[str, str] = Factory(dict[str, str])
     """The attributes that `App(renamed=...)` gives another name, by their stored names."""
@@ -87,6 +101,7 @@ class Adaptation:
     known: frozenset[str] = Factory(
         lambda self: kinds.attributes_named_by(self.cls), takes_self=True
     )
+    """The attributes that the class names (`kinds.attributes_named_by`)."""
     fields: list[str] = Factory(lambda self: kinds.stored_fields(self.cls), takes_self=True)
     new_properties: frozenset[str] = Factory(
         lambda self: _properties_of(self.cls) - _properties_of(self.former or self.cls),
@@ -145,7 +160,7 @@ class Adaptation:
         return defaults if are_simple and defaults.keys() >= {*fit.lacking} else None
 
     def homeless_values(self) -> list[object]:
-        """The stored values that only an upcaster could still find."""
+        """Return the values of the homeless attributes, which only an upcaster could still find."""
         objects = self.objects.values()
         return [attributes[name] for name in self.homeless for _, attributes in objects]
 
@@ -190,6 +205,7 @@ class Adaptation:
         return not is_gone and (name in self.slots or self.cls.__dictoffset__ != 0)
 
     def _to_default(self, names: Names) -> Iterator[str]:
+        """Yield the fields that get their default, if an object is given only `names`."""
         for name in self.fields:
             is_expected = self.is_declared or name in self.names or name not in self.formerly_known
             if is_expected and name not in names:
@@ -307,6 +323,8 @@ class Adaptation:
         return type(value) in SCALARS and type(default) is type(value) and default == value
 
     def _complete(self, instance: object, attributes: Fields, fit: Fit) -> None:
+        """Run the object's hook if it needs that. Raises Unreadable if the object then still
+        lacks an attribute that its class expects."""
         hook = self._hook
         if hook and (hook.is_needed or not hook.computed.keys() <= attributes.keys()):
             hook.run(instance, attributes.__contains__)

@@ -1,10 +1,15 @@
 """Converts a huge actor for another build in steps, between which commands go on changing it.
 
+At the switch to a new build, no command runs until the actors are converted. For an actor with a
+million objects, that pause would be long. So most of the work is done beforehand, and the switch
+only catches up with what has changed since.
+
 A *round* writes the actor, and reads and checks each object that is new or has changed since the
 round before. The first round runs before the switch, and leaves a copy that mixes the states of
-different times. So no object is hashed until the second round, which runs at the switch. Then the
-copy equals what converting the final actor in one step would give. Only then is the *border*
-checked: the actor, and the values that it declares.
+different times. A hash that was computed from such a mixture could be wrong, so no object is
+hashed until the second round, which runs at the switch. Then the copy equals what converting the
+final actor in one step would give. Only then is the *border* checked: the actor, and the values
+that it declares. copy_stages.c explains the stages of a round.
 
 This only saves time. It gives up if anything is wrong, or if any object but the actor needs an
 `Adaptation`. The ordinary conversion then runs, and decides the outcome.
@@ -18,6 +23,7 @@ from ..serializing.loading import Loading, Reading
 from .adaptation import Unreadable
 
 STEP_ENTRIES = 1_024
+"""The number of objects that one step handles."""
 
 
 class EarlyCopy:
@@ -33,7 +39,7 @@ class EarlyCopy:
         self._steps = self._rounds.steps(is_last=False)
 
     def step(self) -> None:
-        """Go on with the round."""
+        """Do the next step of the round, and clear `has_steps` if the round is over."""
         try:
             next(self._steps)
         except StopIteration:
@@ -84,6 +90,7 @@ class _Rounds:
             self._loading.find_dropped_values(copy.originals)
 
     def _stage(self, run: Callable[[int, int], None]) -> Iterator[None]:
+        """Call `run` for each range of the entries, and yield after each."""
         start = 0
         while start < self.copy.count():  # The count grows while the entries are written.
             run(start, start + STEP_ENTRIES)

@@ -1,6 +1,11 @@
-"""The value that a stored object gets for a field which a release adds.
+"""Finds the value that a stored object gets for a field which a release adds.
+
+    tags: list[str] = field(default_factory=list)  # Each stored object gets its own list.
+    id: UUID = field(default_factory=uuid4)  # This needs an upcaster.
 
 A default from the clock or from randomness would differ on each replica, and counts as none.
+Dataclasses, attrs and pydantic each declare defaults in their own way, and `default_of` gives
+all of them one form.
 """
 
 import dataclasses
@@ -31,6 +36,7 @@ class FieldDefault:
     is_simple: bool = False
     """Whether `make` runs no code of the app, and its results share nothing mutable."""
     _is_drawn: bool | None = None
+    """Whether `make` uses the clock or randomness; None until that has been tried."""
 
     def value_for(self, instance: object) -> object:
         """Return the default for this object, or MISSING if there is none."""

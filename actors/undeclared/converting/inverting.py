@@ -1,7 +1,10 @@
-"""Runs the inverses of upcasters on one actor that is a graph, so that an older build can load it.
+"""Runs the inverses of upcasters on one actor that is a graph, so that an older build can load
+it.
 
-An inverse is code of the newer build, and needs that build's objects. But its result may not fit the
-newer class, so it cannot be stored in the object. The work therefore has two halves:
+Suppose that a release has replaced `Order.total` by `Order.cents`, and is rolled back. The
+inverse turns `cents` into `total`. It is code of the newer build, and needs that build's
+objects. But the newer Order may have no room for `total`, so the result cannot be stored in the
+object. The work therefore has two halves:
 
 1. `invert` runs the inverses on a copy of the actor. It serializes the copy together with their
    results, which keeps the identity of every object that both refer to.
@@ -75,6 +78,8 @@ def invert(
                 results[id(instance)] = instance, lowered
 
     def holds_objects(name: str) -> bool:
+        """Return whether a returned field has to be serialized with the copy, because it is
+        undeclared or refers to one of the copy's objects."""
         if is_undeclared(name):
             return True
         return any(

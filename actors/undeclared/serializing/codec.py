@@ -1,9 +1,24 @@
 """Writes each actor as a tree or as a serialized graph (graph_format.py), and reads both forms.
 
-An actor is written as a graph if its class has an undeclared location. Any other actor is a graph
-only while it has an object with two references, an object of a subclass that its declared type does
-not name, or very deep nesting. The choice depends on the actor alone, so all replicas make the same
-one.
+A *tree* is ordinary MessagePack, which is decoded by the actor's declared types. It cannot say
+what class an object has, or that two fields hold the same object:
+
+    self.current = self.orders[0]  # From a tree, these would come back as two orders.
+
+A serialized graph can say both. An actor is written as a graph if its class has an undeclared
+location. Any other actor is a graph only while it has an object with two references, an object
+of a subclass that its declared type does not name, or very deep nesting. The choice depends on
+the actor alone, so all replicas make the same one.
+
+A release uses the same format to move an actor from one build's classes to another's
+(`take_over`):
+
+1. The former build writes the actor.
+2. The new build reads it, and finds its own class for each stored one (loading.py).
+3. The upcasters run (converting/upcasting.py).
+4. The result is checked and adopted, like a value that a command has written.
+
+A rollback does the same with the upcasters' inverses (`invert`, `take_back`).
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -46,8 +61,12 @@ from .loading import Loading, Reading
 Bytes = bytes | memoryview
 Repair = Callable[[object, Shapes], None]
 LAYOUTS_KEPT_MAX = 1_024
+"""The size of each of the two caches of layouts. A full cache is emptied."""
 PATH_STEPS_MAX = 8
+"""The most steps that an error shows of the path to a wrong value."""
 ARRAY_HEAD_BYTES = {0xDC: 3, 0xDD: 5}
+"""The size of the head of a MessagePack array, by its first byte. A short array's head is one
+byte."""
 _decode_layouts = msgspec.msgpack.Decoder(list[Layout]).decode
 
 
@@ -163,7 +182,7 @@ class GraphCodec:
         return self._written_layouts[found]
 
     def entries_of(self, instance: object) -> list[Any]:
-        """The objects with an identity that an actor leads to."""
+        """Return the objects with an identity that an actor leads to."""
         return _native.Census(instance, self._forms).entries()
 
     def census_without(self, instance: object, barrier: object) -> _native.Census:
@@ -288,6 +307,8 @@ class GraphCodec:
         return self._adopted(instance, loading), loading
 
     def _has_sound_border(self, instance: object) -> bool:
+        """Check the part of an early copy that its rounds have left out: the actor and the
+        values that it declares (converting/early_copy.py)."""
         creator, creation.actor = creation.actor, self._cls
         try:
             return _native.has_sound_border(self._shape, instance)
@@ -314,6 +335,7 @@ class GraphCodec:
         names: Names | None,
         run: Callable[[Upcasting], None],
     ) -> tuple[Any, Loading]:
+        """Make one attempt at `_load`. `run` is the way in which the upcasters are run."""
         versions = self._versions
         if version < versions.oldest or (version > versions.current and former is None):
             raise UnreadableVersion(versions.refusal(version))
@@ -337,6 +359,8 @@ class GraphCodec:
         return _read_and_convert(body, loading, upcast_all), loading
 
     def _adopted(self, instance: object, loading: Loading) -> Any:
+        """Check a loaded actor, prepare it for transactions, and return it. If upcasters have
+        run, the result is a copy. Raises Unreadable."""
         if loading.upcast_classes:
             loading.check_copies(lambda: ObjectGraph(instance, Anatomy(self.shapes)).values)
             instance = self._read_again(instance, loading)
@@ -418,7 +442,9 @@ class GraphCodec:
 def _keeping_sharing(
     attempt: Callable[[Callable[[Upcasting], None]], tuple[Any, Loading]],
 ) -> tuple[Any, Loading]:
-    """Make the quick attempt at a conversion, and the thorough one if that is needed."""
+    """Convert an actor so that the objects which were shared stay shared. The quick attempt only
+    counts references. If that cannot show that the sharing is intact, the conversion starts
+    again in the thorough way (converting/upcasting.py)."""
     with suppress(SharingAtRisk):
         return attempt(Upcasting.run_counting_references)
     return attempt(Upcasting.run_following_sharing)
@@ -450,6 +476,7 @@ def _read_and_convert(body: Bytes, loading: Loading, convert: Callable[[Any], ob
 
 
 def _lack_of(names: list[str]) -> Unreadable:
+    """Make the error for stored names of classes, functions or constants that a build lacks."""
     keeping = "keep each under its old name, as with `Old = New`"
     if all("<lambda>" in name for name in names):
         keeping = "a stored lambda is found by its text, so keep that in its module"

@@ -1,12 +1,16 @@
 """Gives the objects of a serialized graph the classes of a build, which may not have written it.
 
-A release may have renamed `Order`, or given it a new field. The graph lists each combination of a
-class and attribute names once, as a *layout*, so each difference is resolved once for all of its
-objects. The result is a `Reading`, which tells C how to make them.
+A release may have renamed `Order`, or given it a new field. The graph lists each combination of
+a class and attribute names once, as a *layout*, so each difference is resolved once for all of
+its objects. The result is a `Reading`, which tells C how to make them.
+
+The *heir* of a stored name is what has taken its place in this build. If a name has no heir, its
+values are read as stand-ins (`Gone`). That is not yet an error, since an upcaster may still
+replace them.
 
 Most layouts fit their class, or only rename, drop or add attributes with simple defaults, and C
-fills their objects. Any other layout gets an `Adaptation`, which keeps each object's attributes as
-a dict (adaptation.py). The upcasters then run (upcasting.py).
+fills their objects. Any other layout gets an `Adaptation`, which keeps each object's attributes
+as a dict (adaptation.py). The upcasters then run (upcasting.py).
 """
 
 # pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
@@ -55,6 +59,7 @@ OWN_NAMES: dict[str, type] = {
     graph_format.FIELD_DEFAULTS: FieldDefaults,
     **{name: cls for cls, name in graph_format.STAND_IN_NAMES.items()},
 }
+"""The classes of leftfold's own that a graph may hold, by their stored names."""
 
 
 @define(eq=False)
@@ -67,9 +72,11 @@ class Loading:
     """The shapes of the build that wrote the graph, if that is another build and is known."""
     former_actor: type | None = None
     upcast_classes: tuple[type, ...] = ()
+    """The classes whose objects an upcaster will get."""
     former_names: Names | None = None
     """The names of the build that wrote the graph, if that build is known."""
     adaptations: list[Adaptation] = Factory(list[Adaptation])
+    """The layouts whose objects are filled in Python."""
     extended_classes: list[type] = Factory(list[type])
     """The classes whose objects get new fields in C."""
     shortened: list[Adaptation] = Factory(list[Adaptation])
@@ -78,6 +85,7 @@ class Loading:
     """The stored names that the build lacks, in order. That is no fault if the upcasters remove all
     values with those names."""
     losses: set[Loss] = Factory(set[Loss])
+    """The attributes whose stored values the conversion drops."""
     replaced: Fields = Factory(dict[str, Any])
     decoded: Fields = Factory(dict[str, Any])
     """`replaced` and `decoded` are those of the actor's `PlainFields`."""
@@ -110,7 +118,7 @@ class Loading:
         return self.keeps_contents and not (self.adaptations or self.shortened)
 
     def reading_of(self, layout: Layout) -> Reading:
-        """How C is to read the values of a layout."""
+        """Return the instructions by which C reads the values of a layout."""
         kind = Kind(layout.kind)
         if layout.name == graph_format.NAMED:
             return kind, object, 0, None, self._named
@@ -134,15 +142,20 @@ class Loading:
         return kind, cls, len(layout.attributes), shape, setter
 
     def _heir(self, name: str) -> Any:
+        """Return this build's class for a stored name, or else a stand-in class."""
         found = self.shapes.names.heir_of(name, self.former_names)
         return found if isinstance(found, type) else self._stand_in(name)
 
     def _stand_in(self, name: str) -> type:
+        """Note that the build lacks a stored name, and make a class that can hold its data."""
         short = name.partition(":")[2] or name
         self.gone[short] = None
         return type(short, (Gone, dict), {"__hash__": object.__hash__, "__eq__": object.__eq__})
 
     def _named(self, parts: Any) -> object:
+        """Rebuild a value that is stored by name. The parts are the name of a function, a class
+        or a constant, or the options of a collection's factory, or the object and the name of a
+        bound method."""
         if type(parts) is str:
             found = self._named_objects.get(parts)
             return self._look_up(parts) if found is None else found
@@ -173,6 +186,8 @@ class Loading:
         return Succession.between(self.former_names, self.shapes.names)
 
     def _heir_of_named(self, name: str) -> object:
+        """Return what a stored function, class or constant becomes in this build, or MISSING. A
+        constant without an heir may become a copy of the former build's (constant_copies.py)."""
         succession = self._succession
         if succession is None or succession.constant_named(name) is MISSING:
             return self.shapes.names.heir_of(name, self.former_names)
@@ -207,6 +222,7 @@ class Loading:
         return FunctionType(found.__code__, found.__globals__)
 
     def _leaf_builder(self, cls: type, checksum: int) -> Callable[[Any], object]:
+        """Return the function that rebuilds a leaf of this class from its stored parts."""
         leaf = leaf_of(cls)
         if leaf is None and not issubclass(cls, Gone):
             raise Unreadable(
@@ -234,6 +250,8 @@ class Loading:
     def _tuple_builder(
         self, cls: Any, stored: list[str], former: type | None
     ) -> Callable[[tuple[Any, ...]], object]:
+        """Return the function that makes a tuple of this class from its stored items. For a
+        NamedTuple, `stored` has the names of those items."""
         if issubclass(cls, Gone):
             return lambda items: cast(Any, cls)(enumerate(items))
         if not issubclass(cls, tuple):
@@ -257,6 +275,8 @@ class Loading:
         )
 
     def _object(self, layout: Layout, cls: type) -> Reading:
+        """Return the reading for the objects of a layout, which become instances of `cls`.
+        Raises Unreadable if the class has changed so much that it cannot take them."""
         kind, count = Kind(layout.kind), len(layout.attributes)
         if issubclass(cls, Gone):
             names = layout.attributes
@@ -299,6 +319,9 @@ class Loading:
         return self._attribute_reading(kind, adaptation)
 
     def _attribute_reading(self, kind: Kind, adaptation: Adaptation) -> Reading:
+        """Return a reading by which C fills the objects itself, if they need at most simple
+        defaults and the removal of attributes. Otherwise, the reading passes each object to the
+        adaptation."""
         cls, names = adaptation.cls, adaptation.names
         has_originals = adaptation.former is not None and kind is Kind.OBJECT
         may_drop = has_originals and not self.upcast_classes and cls is not self.actor
@@ -328,6 +351,8 @@ class Loading:
         return names.renames.attribute_names(cls, former, leaving, is_older=names.is_restored)
 
     def _former_class(self, name: str) -> type | None:
+        """Return the class that a stored name had in the build that wrote it, or None if that is
+        not known."""
         if name == graph_format.ACTOR or self.former is None:
             return self.former_actor if name == graph_format.ACTOR else None
         return self.former.names.classes.get(name) or self.former.names.stored_under(name)

@@ -1,10 +1,16 @@
-"""The stand-in for a *closure*: an inner function with variables of its surroundings, or with defaults.
+"""The stand-in for a *closure*: an inner function with variables of its surroundings, or with
+defaults.
 
-Cells have no write barrier. So the state holds the variables' values, and each call gets new cells. That
-is right only if the function never assigns them, so one that uses `nonlocal` cannot be stored.
+    def add_discount(self, percent: int) -> None:
+        self.rules.append(lambda price: price * (100 - percent) // 100)
 
-The code is stored by the name of a *template*, which is the function with empty cells. That name lists the
-variables, so a release that changes them lacks the template, and is refused.
+Python keeps `percent` in a *cell*. A write to a cell cannot be intercepted, so it could not be
+rolled back. The state therefore holds a `Closure`, which has the variables' values, and each
+call gets new cells. That is right only if the function never assigns the variables, so one that
+uses `nonlocal` cannot be stored.
+
+The code is stored by the name of a *template*, which is the function with empty cells. That name
+lists the variables, so a release that changes them lacks the template, and is refused.
 """
 
 import dis
@@ -18,6 +24,7 @@ TEMPLATE_MARK = "template_has_defaults"
 FORWARDED = frozenset(
     ("__name__", "__qualname__", "__code__", "__closure__", "__defaults__", "__kwdefaults__")
 )
+"""The attributes of a function that a `Closure` has too."""
 
 
 def new_template(code: CodeType, module: dict[str, Any], *, has_defaults: bool) -> FunctionType:

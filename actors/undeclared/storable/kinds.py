@@ -1,7 +1,18 @@
-"""Which classes can be stored without a declaration, and what their instances consist of.
+"""Decides which classes can be stored without a declaration, and what their instances consist
+of.
 
-A *plain class* is one whose instances are nothing but their attributes, and their entries if it derives
-from dict.
+    class Cart:
+        def __init__(self):
+            self.items = []
+
+A snapshot holds a Cart as the name of its class and its attributes, and a restore makes one
+without calling `__init__`. That works for a *plain class*: one whose instances are nothing but
+their attributes, and their entries if it derives from dict. A class that keeps data in C, such
+as a subclass of list, is not plain, and `why_not_plain` tells the user what to store instead.
+
+No annotation lists a Cart's attributes, but a release has to know whether the class has gained
+or lost one. The second half of this module finds them in the class's body, and in what its
+methods assign on `self` (`attributes_named_by`).
 """
 
 from collections import (
@@ -63,7 +74,9 @@ CONTAINERS: dict[type, Kind] = {
     defaultdict: Kind.DICT,
     Counter: Kind.DICT,
 }
+"""The kind of each built-in container."""
 CACHE = type(cache(str))
+"""The class of the functions that `functools.cache` returns."""
 QUEUES = Queue, LifoQueue, PriorityQueue
 STANDARD_CLASSES = (
     OrderedDict,
@@ -127,6 +140,7 @@ def why_not_plain(cls: type) -> str:
     if hasattr(cls, "__del__"):
         return "its __del__ would run at other moments on each replica, so remove it"
     for base in filter(is_compiled, cls.__mro__):
+        # A base whose instances are larger than an `object` keeps data outside of attributes.
         if base.__basicsize__ > object.__basicsize__ and base not in (dict, SimpleNamespace):
             instead = {list: "UserList", str: "UserString"}.get(
                 base, "dict" if dict in base.__mro__ else ""
@@ -161,8 +175,9 @@ _named_attributes = WeakKeyDictionary[type, frozenset[str]]()
 
 
 def attributes_named_by(cls: type) -> frozenset[str]:
-    """The attributes that a class and its bases declare or give a default, or that their methods assign
-    on `self`. The compiler does not list one that they only change, as in `self.count += 1`."""
+    """Return the attributes that a class and its bases declare or give a default, or that their
+    methods assign on `self`. The last come from Python's `__static_attributes__`, which does not
+    list an attribute that is only changed, as in `self.count += 1`."""
     if cls not in _named_attributes:
         _named_attributes[cls] = _find_named_attributes(cls)
     return _named_attributes[cls]
@@ -197,7 +212,7 @@ def stored_fields(cls: Any) -> list[str]:
 
 
 def has_class_default(cls: type, name: str) -> bool:
-    """Whether an instance that lacks this attribute gets a value from its class."""
+    """Return whether an instance that lacks this attribute gets a value from its class."""
     return name not in slot_owners(cls) and any(name in vars(base) for base in cls.__mro__)
 
 
@@ -218,16 +233,19 @@ def _member(cls: type, name: str) -> object:
 
 
 def _is_default(name: str, member: object) -> bool:
-    """Whether instances may keep their own value under the name of this member of their class."""
+    """Return whether instances may keep their own value under the name of this member of their
+    class. That is so for plain data, and for a `cached_property`, which has an `attrname`."""
     is_special = name.startswith(("__", "_abc_"))
     is_data = not is_special and not hasattr(type(member), "__get__") and not callable(member)
     return is_data or hasattr(member, "attrname")
 
 
 def _is_for_class(hint: object) -> bool:
+    """Return whether an annotation describes something other than an attribute of instances."""
     return any(word in str(hint) for word in ("ClassVar", "InitVar", "KW_ONLY"))
 
 
 def _mangled(cls: type, name: str) -> str:
+    """Return the name under which Python keeps an attribute: `__x` in `Cart` is `_Cart__x`."""
     is_private = name.startswith("__") and not name.endswith("__")
     return f"_{cls.__name__.lstrip('_')}{name}" if is_private else name

@@ -1,8 +1,15 @@
-"""The *leaves*: values that cannot change, and that hold nothing which can.
+"""Stores the *leaves*: values that cannot change, and that hold nothing which can.
 
-Each class has a *row* in a table, which is a `Leaf`. The row says how to take a value apart into
-scalars, classes, other leaves and tuples, and how to rebuild it. Snapshots hold those parts, so a
-row must never change. A row also serves the app's subclasses of its class.
+Dates, Decimals and enum members are examples. They need no tracking, and are stored by their
+value. Each class has a *row* in the table that `leaves` returns. The row is a `Leaf`, and says
+how to take a value apart and how to rebuild it:
+
+    row.parts(date(2030, 5, 17))  # (2030, 5, 17)
+    row.build(date, (2030, 5, 17))  # date(2030, 5, 17)
+
+The parts are scalars, classes, other leaves and tuples. Snapshots hold them, so a row must never
+change. A row also serves the app's subclasses of its class, which is why `build` takes the
+class.
 """
 
 # pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
@@ -57,6 +64,8 @@ def _datetime_parts(at: datetime) -> tuple[Any, ...]:
 
 
 def _clock(base: Any, parts: Callable[[Any], Any]) -> Leaf:
+    """Make the row of `time` or `datetime`, whose last two parts are the zone and the fold."""
+
     def build(cls: type, parts: tuple[Any, ...]) -> Any:
         *numbers, zone, fold = parts
         zone = zone if isinstance(zone, tzinfo) else zone_from(zone)
@@ -94,7 +103,7 @@ def _member(cls: type[enum.Enum], parts: tuple[str, int | str | None]) -> enum.E
 
 
 def _flag_parts(flags: enum.Flag) -> tuple[Any, ...]:
-    """The bits that no member has, and the names of the members."""
+    """Return the bits of a flag that belong to no member, followed by the names of its members."""
     members = [*filter(None, flags)]
     return flags._value_ - sum(member._value_ for member in members), *(m._name_ for m in members)
 
@@ -135,10 +144,12 @@ class _Generic[T]:
 
 
 def _of_one(base: Any, parts: Callable[[Any], Any]) -> Leaf:
+    """Make the row of a class whose `__new__` takes the one part."""
     return Leaf(parts, base.__new__)
 
 
 def _of_several(base: Any, *names: str) -> Leaf:
+    """Make the row of a class whose `__new__` takes the values of these attributes."""
     return Leaf(operator.attrgetter(*names), lambda cls, parts: base.__new__(cls, *parts))
 
 
@@ -201,6 +212,7 @@ def leaves() -> dict[type, Leaf]:
 
 
 def _text(text: str) -> str:
+    """Return a plain `str` with this text. Raises TypeError if UTF-8 cannot encode it."""
     try:
         str.encode(text)
     except UnicodeError:
@@ -231,7 +243,8 @@ def _numpy_scalar(cls: Any, parts: tuple[str, bytes]) -> Any:
 
 
 def later_leaf(cls: type) -> Leaf | None:
-    """Return the row of a path or of a scalar of NumPy's, which need the rule `more_kinds_stored`."""
+    """Return the row of a path or of a NumPy scalar, or None. These classes were added later
+    than the others, so storing them needs the rule `more_kinds_stored`."""
     if cls.__module__ == "pathlib" and cls.__name__ in ("PosixPath", "WindowsPath"):
         return Leaf(lambda path: _text(str(path)), _called, is_total=False)
     if cls.__module__ != "numpy" or not issubclass(cls, sys.modules["numpy"].generic):
@@ -249,14 +262,15 @@ def has_own_row(cls: type) -> bool:
 
 
 def base_of(cls: type) -> type:
-    """The class whose row serves this leaf."""
+    """Return the class whose row serves this leaf."""
     if issubclass(cls, enum.Enum):
         return enum.Flag if issubclass(cls, enum.Flag) else enum.Enum
     return next((base for base in cls.__mro__ if base in leaves()), cls)
 
 
 def leaf_of(cls: type) -> Leaf | None:
-    """The row of a class, or of its nearest base that has one."""
+    """Return the row of a class or of its nearest base that has one, or None if the class is not
+    a leaf."""
     if issubclass(cls, enum.Flag):
         return Leaf(_flag_parts, _flags, is_global=True)
     if issubclass(cls, enum.Enum):

@@ -1,9 +1,13 @@
 """Guards *bare* values, which have a `__dict__` but are stored without it.
 
 Functions and subclasses of `str` are examples. A restart would lose any attribute that a handler
-has added to one. So a command fails if it stores a bare value with an attribute that the value's
-class has not set. Once the value is stored, each write to its `__dict__` fails too (`keep_bare` in
-graph.h).
+has added to one:
+
+    self.name = Name("Ann")  # A subclass of str. Only its text is stored.
+    self.name.checked = True  # The command fails.
+
+So a command fails if it stores a bare value with an attribute that the value's class has not
+set. Once the value is stored, each write to its `__dict__` fails too (`keep_bare` in graph.h).
 """
 
 from collections.abc import Iterable
