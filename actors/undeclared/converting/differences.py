@@ -28,6 +28,7 @@ NOTHING = "nothing"
 Attribute = tuple[str, str]
 """The name of a class, and the name of one of its attributes."""
 Pair = tuple[Any, Any, Attribute]
+"""A value of each graph, and the nearest attribute that leads to them."""
 
 
 class Difference(NamedTuple):
@@ -50,6 +51,8 @@ def differences(
 
 
 class _Comparison:
+    """One breadth-first walk through both graphs."""
+
     def __init__(self, anatomy: Anatomy, may_differ: Callable[[object], bool]) -> None:
         self._anatomy = anatomy
         self._may_differ = may_differ
@@ -107,6 +110,8 @@ class _Comparison:
         return is_whole and _are_equal(value, kinds.class_default(cls, name))
 
     def _members(self, one: Any, other: Any, where: Attribute) -> Iterator[Pair]:
+        """Pair the members of two sets of the same size: by equality if the sets are equal, and
+        otherwise in their order."""
         if one == other:
             equals = {member: member for member in other}
             yield from ((member, equals.get(member, MISSING), where) for member in one)

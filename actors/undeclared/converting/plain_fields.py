@@ -1,9 +1,16 @@
-"""Gives the upcaster of an actor its declared fields as plain values, even if the actor is a graph.
+"""Gives the upcaster of an actor its declared fields as plain values, even if the actor is a
+graph.
 
-An upcaster expects dicts and lists, as a tree decodes to. It gets those from all actors of a
-version, whether or not an actor shares a record, and whatever fields the class gains later. It gets
-objects only for a field with an undeclared location, and for a field that has no plain form because
-it holds a cycle, a very long chain, or an instance of a subclass.
+An upcaster is written for dicts and lists, which is what an actor that is stored as a tree
+decodes to:
+
+    fields["address"]["city"]  # Not `fields["address"].city`.
+
+An actor of the same class is stored as a graph while it shares a record, and a graph decodes to
+objects. The upcaster should not have to handle both forms. So it gets plain values from all
+actors of a version, whatever fields the class gains later. It gets objects only for a field with
+an undeclared location, and for a field that has no plain form because it holds a cycle, a very
+long chain, or an instance of a subclass.
 
 To *lower* a field is to turn it into plain values, and to *raise* it is to turn it back.
 """
@@ -27,6 +34,7 @@ from ..storable import kinds
 from .object_graph import Anatomy, ObjectGraph
 
 DEPTH_MAX = 500
+"""The greatest depth of a field that still has a plain form."""
 REPEATS_MAX = 64
 """The factor by which a field may grow when its shared objects are written out as a tree. This
 limit and DEPTH_MAX are replicated state."""
@@ -49,6 +57,7 @@ def plain_bodies(actor: object, shapes: Shapes, *, is_tree: bool) -> Iterator[tu
 
 
 def _has_subclass(graph: ObjectGraph, shapes: Shapes, actor: type) -> bool:
+    """Return whether a value holds an instance of a subclass of a declared class."""
     bases = (base for cls in {*map(type, graph.values.values())} for base in cls.__mro__[1:])
     return shapes.may_hold_undeclared(actor) and any(base in shapes.classes for base in bases)
 
@@ -73,6 +82,8 @@ def _is_value(cls: type, shapes: Shapes) -> bool:
 
 
 def _can_be_tree(value: object, shapes: Shapes, actor: type) -> bool:
+    """Return whether a value has a plain form within the two limits. This walks it level by
+    level, as if each reference had its own copy, so a cycle runs into one of them."""
     graph = ObjectGraph([value], Anatomy(shapes))
     if _has_subclass(graph, shapes, actor):
         return False
@@ -95,11 +106,13 @@ class PlainFields:
     bodies: dict[str, bytes]
     """The encoded fields, by the name under which each was stored."""
     is_tree: bool
+    """Whether the former build would have written this actor as a tree."""
     replaced: Fields = Factory(dict[str, Any])
     """The stored values of the fields whose objects are not kept."""
     decoded: Fields = Factory(dict[str, Any])
     """What the upcasters have returned for the fields that were decoded."""
     _objects: Fields = Factory(dict[str, Any])
+    """The fields as they were loaded, by their stored names."""
 
     @property
     def stored_names(self) -> list[str]:

@@ -3,13 +3,16 @@
     cart.address is user.address  # True before the release.
 
 If upcasters convert both attributes, each gets a new address, and a later change to one would no
-longer show in the other. A *successor* of an object is what one of its references leads to after
-the upcasters. Successors that are alike become one object. If they differ, or cannot be told from
-other new objects, only the author knows what is meant. The release is then refused, unless an
-upcaster names one of the attributes in `reinterprets`.
+longer show in the other.
 
-`Sharing` handles every case, by taking all objects apart before and after the upcasters. `Replacements`
-handles the usual case at a fraction of that cost, and declines the rest.
+A shared object is *displaced* if it has fewer references after the upcasters than before. Its
+*successors* are the new objects that those references now lead to. Successors that are alike,
+with the same classes and values at every depth, are *united*: all references get the same one.
+If they differ, or cannot be told from other new objects, only the author knows what is meant.
+The release is then refused, unless an upcaster names one of the attributes in `reinterprets`.
+
+`Sharing` handles every case, by taking all objects apart before and after the upcasters.
+`Replacements` handles the usual case at a fraction of that cost, and declines the rest.
 """
 
 from collections import defaultdict
@@ -69,6 +72,8 @@ class Sharing:
             original, found = self._shared[identity], successions[identity]
             kept = [original] if identity in after.values else []
             successors = [*kept, *(each.successor for each in found)]
+            # A reference without a successor may simply have been deleted. But if a new object of
+            # the same class has appeared elsewhere, that may be its successor.
             has_vanished = len(found) + after.locations[identity] < before.locations[identity]
             is_doubtful = has_vanished and type(original) in unexplained
             if is_doubtful or not all(self._can_become(each, successors[0]) for each in found):
@@ -104,6 +109,8 @@ class Sharing:
         return successions, {type(after.values[each]) for each in others}
 
     def _can_become(self, succession: Succession, united: object) -> bool:
+        """Return whether a reference leads to `united` already, or can be made to without
+        changing any value."""
         holder, (role, _), successor = succession
         is_settable = role is Role.ATTRIBUTE or (
             role is Role.ITEM and not isinstance(holder, tuple)
@@ -112,6 +119,8 @@ class Sharing:
         return successor is united or (is_settable and likeness.holds_for(successor))
 
     def _refuse_unless_named(self, original: object, reinterpreted: Collection[str]) -> None:
+        """Raise UpcastFailed for a shared object that the upcasters separate, unless one of the
+        attributes that lead to it is `reinterpreted`."""
         attributes = self._attributes_leading_to(original)
         full_names = [f"{owner}.{name}" for owner, name in attributes]
         if any(each in reinterpreted for each in (*full_names, *(name for _, name in attributes))):
@@ -124,6 +133,7 @@ class Sharing:
         )
 
     def _attributes_leading_to(self, original: object) -> list[Attribute]:
+        """Return the nearest attribute above each reference that an object had."""
         before = self._before
         nearest: dict[int, Attribute] = {}
         found: dict[Attribute, None] = {}

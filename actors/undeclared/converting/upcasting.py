@@ -1,13 +1,18 @@
-"""Runs the upcasters of a release on one serialized graph, after loading.py has linked its objects.
+"""Runs the upcasters of a release on one serialized graph, after loading.py has linked its
+objects.
 
 An upcaster with `of=` runs once for each object of its class. The actor's own upcasters get its
-declared fields as plain values (plain_fields.py). Either way, shared objects stay shared
-(sharing.py).
+declared fields as plain values (plain_fields.py). Either way, an upcaster may replace an object
+that has other references too, and those must then lead to the replacement (sharing.py).
 
-Following each shared object takes ten times as long as all else, and few upcasters replace one. So
-a first attempt only counts references, in C. If a shared object has lost a reference that the
-upcasters' results do not explain, the caller reads the graph again for a second attempt, which
-follows each object.
+Following each shared object takes ten times as long as all else, and few upcasters replace one.
+So there are up to two attempts:
+
+1. `run_counting_references` counts the references to each object, in C, before and after the
+   upcasters. If a shared object has lost a reference that the upcasters' results do not explain,
+   it raises `SharingAtRisk`.
+2. The caller then reads the graph again, since the first attempt has changed it, and calls
+   `run_following_sharing`, which follows each object.
 """
 
 import decimal
@@ -42,6 +47,7 @@ class Upcasting:
     loading: Loading
     versions: Versions
     steps: range
+    """The versions from which an upcaster runs, in order."""
     plain: PlainFields | None
     """The actor's fields as plain values; None if all steps have `of=`."""
     forms: Forms
@@ -91,6 +97,7 @@ class Upcasting:
         self._finish()
 
     def _reinterpreted(self) -> set[str]:
+        """Return the attributes in which the upcasters may separate a shared object."""
         upcasters: list[Any] = [self.versions.steps[step][1] for step in self.steps]
         return {name for each in upcasters for name in each.__reinterprets__}
 
@@ -108,6 +115,7 @@ class Upcasting:
             raise SharingAtRisk from error
 
     def _upcast(self, is_stored: IsStored) -> None:
+        """Run all upcasters, in the order of their versions."""
         self._check_order()
         fields = self._lowered(self.plain) if self.plain else {}
         with decimal.localcontext():  # Replicas convert in different orders and slices.
@@ -136,6 +144,7 @@ class Upcasting:
     # Objects
 
     def _upcast_objects(self, step: int, cls: type) -> None:
+        """Run an upcaster with `of=` on each instance of its class."""
         for adaptation in (each for each in self.loading.adaptations if issubclass(each.cls, cls)):
             for identity, (instance, attributes) in [*adaptation.objects.items()]:
                 self._stored.setdefault(identity, attributes)
@@ -159,6 +168,7 @@ class Upcasting:
         return plain.lowered(dict(zip(adaptation.stored_names, attributes.values(), strict=True)))
 
     def _upcast_actor(self, step: int, fields: Fields) -> Fields:
+        """Run an upcaster of the actor itself, and return the new fields."""
         assert self.plain is not None
         bodies = self.plain.bodies
         objects = [name for name in self.plain.stored_names if name not in bodies]
@@ -175,6 +185,8 @@ class Upcasting:
     def _raise(
         self, plain: PlainFields, result: Fields, is_stored: IsStored, former: type | None = None
     ) -> None:
+        """Turn the fields that the last upcaster has returned back into objects, and give them
+        to the actor. This is the opposite of `_lowered`."""
         names = renamed(result, type(self.instance), former)
         raised = plain.raised(result, names, self._anatomy, is_stored)
         self._adaptations[id(self.instance)].give(self.instance, raised)

@@ -3,13 +3,20 @@
     @cache
     def total(order): ...  # Returns a stale total after the order has changed.
 
-A stale result would outlast a change or a rollback, but not a restart, so replicas would disagree.
-Therefore a *sweep* drops these results before a transaction begins, on every replica. Results for
-other arguments stay, except in a cache that can evict, which is emptied.
+A stale result would outlast a change or a rollback, but not a restart, so replicas would
+disagree. Therefore a *sweep* drops these results before a transaction begins, on every replica.
+Results for other arguments stay, except in a cache that can evict, which is emptied.
 
-Both libraries call `update_wrapper` for each cache that they make, and `sys.monitoring` reports
-that call. So a cache is found wherever it is kept, without a search. Neither a key that raises nor
-another thread can make a sweep fail.
+The work has three parts, which are the sections of this module from the bottom up:
+
+1. Finding caches. Both libraries call `update_wrapper` for each cache that they make, and
+   `sys.monitoring` reports that call. So a cache is found wherever it is kept, without a search.
+2. Watching caches. cache_keys.c notes the new keys of each cache's dict, so that a sweep need
+   not look at the old ones.
+3. Judging keys. A key is stale if it is or holds something that may be a mutable part of the
+   state.
+
+Neither a key that raises nor another thread can make a sweep fail.
 """
 
 import gc
@@ -45,6 +52,7 @@ type Entries = dict[object, object]
 type Lock = AbstractContextManager[object]
 
 _listeners: dict[CodeType, Callable[[object], None]] = {}
+"""The listener for each function that was passed to `call_on_return`."""
 _apps = WeakSet[Shapes]()
 """The shapes of every App in the process. A sweep considers them all, since the last transaction
 may have been another App's."""
@@ -111,7 +119,7 @@ def _empty(keeper: ref[Any], lock: Lock | None) -> None:
 
 
 def _can_change(key: object) -> bool:
-    """Whether a later transaction could find this key after something in it has changed."""
+    """Return whether a later transaction could find this key after something in it has changed."""
     waiting, seen = [key], {id(key)}
     for value in waiting:  # The list grows during the loop.
         try:
@@ -127,6 +135,7 @@ def _can_change(key: object) -> bool:
 
 
 def _may_be_state(value: object) -> bool:
+    """Return whether a mutable value is a part of the state, or could equal one."""
     cls: Any = type(value)
     if cls.__hash__ is None:
         return not any(id(value) in app.names.constants for app in _apps)
@@ -178,6 +187,7 @@ def _fixed_parts_of(value: Any) -> list[object] | None:
 
 
 def _is_frozen_value(cls: Any) -> bool:
+    """Return whether a class is frozen, and its instances are compared by their values."""
     if cls.__eq__ is object.__eq__:
         return False  # Its key would still be found after a write through `object.__setattr__`.
     if is_dataclass(cls) and "__dataclass_fields__" not in vars(cls):

@@ -1,8 +1,15 @@
-"""Finds and names the objects inside of a *registry*: a container at the top of a module or a class.
+"""Finds and names the objects inside of a *registry*: a container at the top of a module or a
+class.
 
-A dict's key makes a name that lasts across releases, as in `CURRENCIES['usd']`. A position in a
-list does not, since a release that inserted an item would change the meaning of the others. No code
-of the app runs.
+    CURRENCIES = {"usd": Currency(2), "jpy": Currency(0)}
+    self.currency = CURRENCIES["usd"]  # In a handler.
+
+The object belongs to the module, so the state stores only its name, which is the *path* that
+leads to it. A dict's key makes a path that lasts across releases, as in `CURRENCIES['usd']`. A
+position in a list does not, since a release that inserted an item would change the meaning of
+the others.
+
+The search runs no code of the app.
 """
 
 # pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
@@ -54,7 +61,8 @@ def items_in(
 def functions_kept_by(
     modules: Iterable[ModuleType], is_own: Callable[[object], bool]
 ) -> list[FunctionType]:
-    """The app's own functions that the modules hold at any depth, in the same order in each process."""
+    """Return the app's own functions that the modules hold at any depth. Their order is the same
+    in each process."""
     waiting = [
         member
         for module in modules
@@ -107,6 +115,8 @@ def _has_only_flat_rows(container: object) -> bool:
 
 
 def _entries(container: Any) -> list[tuple[object, object]]:
+    """Return a container's keys and items. If it is not a mapping, each key is `...`, which has
+    no text in a path."""
     if type(container) in MAPPINGS:
         return [*container.items()]
     return [(..., item) for item in container]

@@ -24,6 +24,7 @@ class Renames:
     """The renames of one App. Each former name leads to the current one, past any in between."""
 
     classes: dict[str, str] = Factory(dict[str, str])
+    """The current name of each renamed class, by its former name."""
     attributes: dict[str, dict[str, str]] = Factory(dict[str, dict[str, str]])
     """The renamed attributes of each class, under the current name of that class."""
     discarded: frozenset[str] = field(default=frozenset(), eq=False)
@@ -115,6 +116,7 @@ class Renames:
         return not self.discarded.isdisjoint((attribute, *full_names))
 
     def _of_class(self, cls: type) -> dict[str, str]:
+        """Return the renamed attributes of a class and of its bases, by their former names."""
         names: dict[str, str] = {}
         for base in reversed(cls.__mro__):
             names |= self.attributes.get(base.__name__, {})
