@@ -1,15 +1,20 @@
-/* dict_keys: the keys of a dict or a Table from any position, without iterating up to it.
+/* Reads the keys of a dict or a Table from any position, without iterating up to it.
  *
- * A dict keeps its keys in insertion order. PyDict_Next can start
- * at any position in that order; a position is empty if its key was removed. When the dict is
- * compacted, its keys move to earlier positions and keep their order. So a scan from the last
- * position to the first misses no key that stays. The same holds for the records of a Table.
+ * A scan of the cache returns a few keys at a time, and commands change the dict in between. The caller keeps only a
+ * number, and must still get every key that stays for the whole scan.
+ *
+ * A dict keeps its keys in the order of insertion, and PyDict_Next can start at any position in that order. A
+ * position is empty if its key was removed. When the dict is compacted, its keys keep their order and only move to
+ * earlier positions. So the scan runs backward, from the last position to the first: a key that moves may be
+ * returned twice, but is never missed. The same holds for the records of a Table.
  */
 #include "message_codec.h"
 
+/* The number of positions beyond which a step of the search stops growing. */
 enum { WIDTH_MAX = 1 << 20 };
 
-/* A position after all keys. */
+/* Return a position after all keys. A dict does not tell how many positions it uses, so this probes in growing
+ * steps. */
 static Py_ssize_t end_of(PyObject *dict)
 {
     PyObject *key, *value;
@@ -21,6 +26,7 @@ static Py_ssize_t end_of(PyObject *dict)
     return at;
 }
 
+/* Do the work of `keys_before` for a Table. */
 static PyObject *table_keys_before(const struct hash_table *table, Py_ssize_t end, Py_ssize_t count)
 {
     PyObject *keys = PyList_New(0);
@@ -39,8 +45,8 @@ static PyObject *table_keys_before(const struct hash_table *table, Py_ssize_t en
     return keys ? Py_BuildValue("Nn", keys, end > table->first ? end : 0) : NULL;
 }
 
-/* (dict, end, count): about `count` keys at the positions before `end`, and the position of the
- * first; -1 for `end` means after the last key. */
+/* keys_before(dict, end, count): return a list of about `count` keys from the positions before `end`, and the `end`
+ * for the next call, which is 0 once the scan is complete. To begin a scan, pass -1. */
 PyObject *keys_before(PyObject *module, PyObject *arguments)
 {
     (void)module;

@@ -5,8 +5,10 @@
  */
 #include "table.h"
 
+/* The number of commands whose keys are prefetched together. */
 enum { AHEAD = 16 };
 
+/* Return whether a command's words are exactly SET, a key, and a value that is short enough. */
 static int is_plain_set(PyObject *words, Py_ssize_t value_bytes_max)
 {
     if (!PyList_CheckExact(words) || PyList_Size(words) != 3)
@@ -16,7 +18,8 @@ static int is_plain_set(PyObject *words, Py_ssize_t value_bytes_max)
            PyBytes_CheckExact(key) && PyBytes_CheckExact(value) && PyBytes_Size(value) <= value_bytes_max;
 }
 
-/* As machine/prefetch.c, which cannot find the keys in these messages. */
+/* Bring the table's memory for the next AHEAD keys into the CPU's cache. machine/prefetch.c does that for other
+ * messages, and explains the method, but it cannot find the keys in these. */
 static void fetch_keys(const struct hash_table *table, PyObject *commands, Py_ssize_t first)
 {
     struct key keys[AHEAD];
@@ -37,6 +40,8 @@ static void fetch_keys(const struct hash_table *table, PyObject *commands, Py_ss
             __builtin_prefetch(object_in(records[at]->value));
 }
 
+/* plain_sets(commands, values, deadlines, done_max, keys_max, value_bytes_max): execute the first commands of the
+ * list on the mapping `values`, and return how many that were. */
 PyObject *plain_sets(PyObject *module, PyObject *const *arguments, Py_ssize_t count)
 {
     (void)module;

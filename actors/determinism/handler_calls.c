@@ -92,11 +92,13 @@ PyObject *call_unintercepted(PyObject *function, PyObject *new_arguments, PyObje
 
 /* Built-in functions */
 
+/* Return whether the running handler's call of this function, on this object, is intercepted. */
 static int applies(const struct intercepted *function, PyObject *self)
 {
     return (running.mode & function->mode) && (!function->only_self || function->only_self == self);
 }
 
+/* Call a function's substitute, with the original as its first argument. */
 static PyObject *substitute(struct intercepted *function, PyObject *self, PyObject *const *arguments, Py_ssize_t count,
                             PyObject *names)
 {
@@ -128,6 +130,7 @@ static PyObject *if_nearest(const struct intercepted *function, const double *fl
     return NULL;
 }
 
+/* Call the original of a `math` function, and return its result as `if_nearest` does. */
 static PyObject *try_simple_math(const struct intercepted *function, PyObject *self, PyObject *argument)
 {
     PyObject *arguments[2] = {argument};
@@ -153,10 +156,11 @@ static int is_logged(const struct intercepted *function) { return function->answ
 /* Whether a function such as `gmtime` is given a time. It reads the clock only if that argument is missing or None. */
 static int is_given_time(const struct intercepted *function, PyObject *arguments)
 {
-    Py_ssize_t place = strcmp(function->original.ml_name, "strftime") == 0;
-    return Py_SIZE(arguments) > place && PyTuple_GET_ITEM(arguments, place) != Py_None;
+    Py_ssize_t position = strcmp(function->original.ml_name, "strftime") == 0 ? 1 : 0; /* its format comes first */
+    return Py_SIZE(arguments) > position && PyTuple_GET_ITEM(arguments, position) != Py_None;
 }
 
+/* Decide what becomes of a call of the clock or of randomness. */
 static enum source_use use_of_source(const struct intercepted *function, PyObject *self)
 {
     enum drawing drawing = drawing_now();
@@ -176,6 +180,8 @@ static enum source_use use_of_source(const struct intercepted *function, PyObjec
     return running.mode & CHECKED_CALLS ? SOURCE_SUBSTITUTED : SOURCE_ORIGINAL;
 }
 
+/* Return the value that the function's `answer` derives from the log. If that declines with NotImplemented, the
+ * substitute runs instead. */
 static PyObject *call_answer(struct intercepted *function, PyObject *self, PyObject *const *arguments, Py_ssize_t count,
                              PyObject *names)
 {
@@ -382,6 +388,8 @@ static Py_hash_t hash_as_before(PyObject *object)
     return hash;
 }
 
+/* intercept(function, mode, substitute, only_self): divert the calls of a built-in function from now on. The last
+ * argument is optional. A second call for the same function does nothing. */
 static PyObject *intercept(PyObject *module, PyObject *arguments)
 {
     (void)module;
@@ -409,6 +417,7 @@ static PyObject *intercept(PyObject *module, PyObject *arguments)
     Py_RETURN_NONE;
 }
 
+/* answer_from_log(function, answer, is_draw): give an intercepted function its `answer`. */
 static PyObject *answer_from_log(PyObject *Py_UNUSED(module), PyObject *arguments)
 {
     PyObject *object, *answer;
@@ -427,6 +436,7 @@ static PyObject *answer_from_log(PyObject *Py_UNUSED(module), PyObject *argument
 
 /* `**` */
 
+/* The replacement for the `**` of floats. */
 static PyObject *power(PyObject *base, PyObject *exponent, PyObject *modulus)
 {
     PyObject *new_result = original_power(base, exponent, modulus);
@@ -461,6 +471,7 @@ static PyObject *intercept_power(PyObject *module, PyObject *replacement)
 
 /* For Python */
 
+/* with_sorted_sets(function, argument): make the call with all sets iterating in sorted order. */
 static PyObject *with_sorted_sets(PyObject *module, PyObject *const *arguments, Py_ssize_t count)
 {
     (void)module;
@@ -473,6 +484,7 @@ static PyObject *with_sorted_sets(PyObject *module, PyObject *const *arguments, 
     return new_result;
 }
 
+/* if_checked(checks, key, value): call `checks[key](key, value)` if there is one, and the mode has CHECKED_CALLS. */
 static PyObject *if_checked(PyObject *module, PyObject *const *arguments, Py_ssize_t count)
 {
     (void)module;
@@ -484,6 +496,7 @@ static PyObject *if_checked(PyObject *module, PyObject *const *arguments, Py_ssi
     return call_unintercepted(check, PyTuple_Pack(2, arguments[1], arguments[2]), NULL);
 }
 
+/* swap_call_mode(mode): set the thread's mode, and return the former one. */
 static PyObject *swap_call_mode(PyObject *module, PyObject *arguments)
 {
     (void)module;
@@ -491,6 +504,7 @@ static PyObject *swap_call_mode(PyObject *module, PyObject *arguments)
     return PyArg_ParseTuple(arguments, "i", &running.mode) ? PyLong_FromLong(before) : NULL;
 }
 
+/* fail_handler(refusal): make the running handler end with this exception, whatever it catches. */
 static PyObject *fail_handler(PyObject *module, PyObject *refusal)
 {
     (void)module;

@@ -39,6 +39,7 @@ static enum role ask_for_role(PyFrameObject *frame, PyObject *code, intptr_t kno
     return (enum role)role;
 }
 
+/* Return the role of a frame's function, or ROLE_UNKNOWN with an exception set. */
 static enum role role_of_frame(PyFrameObject *frame)
 {
     PyObject *new_code = (PyObject *)PyFrame_GetCode(frame);
@@ -94,6 +95,7 @@ int is_called_by_app(void)
     return has_reached_machine && callee != ROLE_UNKNOWN;
 }
 
+/* Return whether a function with ROLE_CACHE is on the stack, between the machine and the caller. */
 static PyObject *is_filling_cache(PyObject *Py_UNUSED(module), PyObject *Py_UNUSED(unused))
 {
     enum role role = ROLE_MACHINE;

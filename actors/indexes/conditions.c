@@ -1,10 +1,13 @@
-/* Tests an actor against the conditions of a lookup. It repeats `Condition.holds_for` in criteria.py for values that
- * Python compares directly, and leaves every other value, and every error, to that method.
- * tests/actors/indexes/test_plans.py compares the two.
+/* Tests an actor against the conditions of a lookup.
+ *
+ * An index narrows a lookup down by some of its conditions, and each actor that it yields is then tested against the
+ * rest. This file repeats `Condition.holds_for` in criteria.py for values that Python compares directly. It leaves
+ * every other value, and every error, to that method. tests/actors/indexes/test_plans.py compares the two.
  */
 #include "conditions.h"
 #include "local_times.h"
 
+/* The items of the tuple in which Python passes a test, and their number. */
 enum { TEST_FIELD, TEST_OPERATION, TEST_WANTED, TEST_CONDITION, TEST_ITEMS };
 
 static PyObject *value_name, *holds_for_name, *is_nan_name;
@@ -14,7 +17,7 @@ static int is_member(const struct compared_types *types, PyObject *value)
     return !kind_of(value) && PyObject_TypeCheck(value, types->enum_class);
 }
 
-/* The value of a member that is among `members`; anything else as it is. */
+/* Return the value of an enum member that `members` lists, and anything else as it is. */
 static PyObject *new_known_value(const struct compared_types *types, PyObject *members, PyObject *value)
 {
     if (!members || !is_member(types, value))
@@ -60,7 +63,8 @@ int is_nan(const struct compared_types *types, PyObject *value)
     return answer;
 }
 
-/* Only its instant counts of a datetime, which Python does not always go by. */
+/* Return whether a value is plain, or -1 with an exception set. A datetime outside of UTC is not: an index goes by
+ * its instant alone, which Python's comparison does not always do. */
 static int is_plain_scalar(const struct compared_types *types, PyObject *value)
 {
     return is_outside_utc(value) ? 0 : PySet_Contains(types->plain, (PyObject *)Py_TYPE(value));
@@ -81,6 +85,7 @@ int is_plain_value(const struct compared_types *types, PyObject *value)
     return is_plain;
 }
 
+/* Test `value OPERATION wanted`. No condition holds for a NaN, and None only equals None. */
 static enum finding compare(const struct compared_types *types, PyObject *value, int operation, PyObject *wanted)
 {
     if (!kind_of(value) && is_outside_utc(value))
@@ -104,6 +109,7 @@ static enum finding compare(const struct compared_types *types, PyObject *value,
     return holds;
 }
 
+/* Test whether a collection has an item that equals `wanted`. */
 static enum finding contains(const struct compared_types *types, PyObject *value, PyObject *wanted)
 {
     if (!PyTuple_CheckExact(value) && !PyFrozenSet_CheckExact(value) && !PyList_Check(value))
@@ -138,6 +144,8 @@ enum finding test_actor(const struct compared_types *types, const struct test *t
     return finding;
 }
 
+/* meets_all(enum_class, decimal_class, plain, tests, actor): return whether an actor passes all tests. This calls
+ * Python for each one that C cannot decide. */
 static PyObject *meets_all(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_ssize_t count)
 {
     if (count != 5 || !PyType_Check(arguments[0]) || !PyType_Check(arguments[1]) || !PyFrozenSet_Check(arguments[2]) ||

@@ -1,14 +1,24 @@
-/* Encodes the usual decimals, datetimes, timedeltas and tuples as Python does. An index calls these functions for each entry that
- * it makes, and leaves the value to Python if one returns None or raises. tests/actors/indexes/test_plans.py compares the two.
+/* Speeds up the encoding of decimals, datetimes, timedeltas and tuples for an index.
+ *
+ * An index orders values by bytes that sort as the values do, and sortable.py defines those bytes. A *reducer* turns
+ * a value into such bytes, or into an integer that sorts in the same way. An index calls one for each entry that it
+ * makes, so the usual cases are repeated here. If a function returns None or raises, the index leaves the value to
+ * Python. tests/actors/indexes/test_plans.py compares the two.
  */
 #include "index_reads.h"
 #include "sorted_entries.h"
 
+/* NEGATIVE, ZERO and POSITIVE are the first byte of an encoded number. */
 enum { NUMERAL_BYTES_MAX = 100, NEGATIVE = 1, ZERO = 2, POSITIVE = 3, DAYS_MAX = 100000000 };
 
 static PyObject *days_name, *seconds_name, *microseconds_name;
 
-/* `text` is a finite number as `str` writes it, such as -0.0150 or 1.5E+7. */
+/* Encode a finite number from the text that `str` gives for it, such as -0.0150 or 1.5E+7.
+ *
+ * The bytes are the sign, the exponent of the first significant digit, the significant digits, and a zero. So 1.5
+ * and 1.50 get the same bytes, and a greater magnitude gets greater ones. For a negative number, all bytes after the
+ * sign are inverted, which reverses that order.
+ */
 static PyObject *encode_numeral(const char *text)
 {
     int is_negative = *text == '-', has_point = 0;
@@ -39,6 +49,7 @@ static PyObject *encode_numeral(const char *text)
     return bytes_from(bytes, length);
 }
 
+/* Return the bytes of a Decimal, or None if it is not finite or is very long. */
 static PyObject *encode_decimal(PyObject *Py_UNUSED(module), PyObject *decimal)
 {
     Py_ssize_t length;
@@ -52,6 +63,7 @@ static PyObject *encode_decimal(PyObject *Py_UNUSED(module), PyObject *decimal)
     return new_bytes;
 }
 
+/* Read an attribute of a timedelta into `number`. Returns 0 with an exception set. */
 static int read_number(PyObject *span, PyObject *name, int *number)
 {
     PyObject *new_number = PyObject_GetAttr(span, name);
@@ -60,6 +72,7 @@ static int read_number(PyObject *span, PyObject *name, int *number)
     return *number != -1 || !PyErr_Occurred();
 }
 
+/* Return a timedelta in microseconds, or None if it is too long. */
 static PyObject *microseconds_in(PyObject *Py_UNUSED(module), PyObject *span)
 {
     int days, seconds, microseconds;
@@ -71,6 +84,7 @@ static PyObject *microseconds_in(PyObject *Py_UNUSED(module), PyObject *span)
     return PyLong_FromLongLong(((int64_t)days * 86400 + seconds) * 1000000 + microseconds);
 }
 
+/* microseconds_since(start, end): return the time between two datetimes, as `microseconds_in` does. */
 static PyObject *microseconds_since(PyObject *module, PyObject *const *arguments, Py_ssize_t count)
 {
     if (count != 2)
@@ -81,7 +95,7 @@ static PyObject *microseconds_since(PyObject *module, PyObject *const *arguments
     return new_number;
 }
 
-/* The length of its bytes. 0: it takes Python. */
+/* Write the bytes of an int or a str in a tuple, and return their length, or 0 if Python has to encode it. */
 static size_t encode_part(PyObject *part, uint8_t bytes[SHORT_BYTES])
 {
     if (!PyLong_CheckExact(part))
@@ -91,9 +105,10 @@ static size_t encode_part(PyObject *part, uint8_t bytes[SHORT_BYTES])
     return overflow ? 0 : encode_integer(number, bytes);
 }
 
+/* The items of the tuple that describes one declared part of a tuple, and their number. */
 enum { PART_KIND, PART_CONSTANTS, PART_ENCODER, PART_ITEMS };
 
-/* The bytes of an enum's member, a date or a UUID. None: it is not of its declared type. */
+/* Return the bytes of an enum member, a date or a UUID, or None if the part is not of its declared type. */
 static PyObject *new_rare_part(PyObject *declared, PyObject *part)
 {
     if ((PyObject *)Py_TYPE(part) == PyTuple_GetItem(declared, PART_KIND))
@@ -106,7 +121,8 @@ static PyObject *new_rare_part(PyObject *declared, PyObject *part)
     return Py_NewRef(constant ? constant : Py_None);
 }
 
-/* The length of its bytes. 0: it takes Python. -1: an exception is set. */
+/* Write the bytes of one part of a tuple, and return their length. Returns 0 if Python has to encode the part, and
+ * -1 with an exception set. */
 static Py_ssize_t encode_declared_part(PyObject *declared, PyObject *part, uint8_t bytes[SHORT_BYTES])
 {
     if (!PyTuple_Check(declared) || Py_SIZE(declared) != PART_ITEMS)
@@ -126,6 +142,7 @@ static Py_ssize_t encode_declared_part(PyObject *declared, PyObject *part, uint8
     return length;
 }
 
+/* encode_parts(declared, parts): return the bytes of a tuple, or None if Python has to encode it. */
 static PyObject *encode_parts(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_ssize_t count)
 {
     if (count != 2 || !PyTuple_Check(arguments[0]) || !PyTuple_Check(arguments[1]))

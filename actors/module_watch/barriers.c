@@ -1,7 +1,15 @@
 /* Sees each write to an app's modules before it happens, and decides whether it counts; see module_watch.h.
  *
- * A dict has a watcher. A list, a set or a deque gets a subclass (barriers.py). The descriptor of a slot reports
- * (transaction/tracked_fields.c). A dict watcher should run no Python code, so the stack is inspected here.
+ * A *barrier* is whatever tells this file about a write:
+ *
+ * - A dict gets a watcher, through CPython's PyDict_Watch. That also covers the attributes of most objects.
+ * - A list, a set or a deque is given a subclass, whose methods announce each write (barriers.py).
+ * - The descriptor of a slot reports its writes (transaction/tracked_fields.c).
+ *
+ * Not every write during a section is the handler's fault. Python finishes a lazy import, a logger counts its
+ * records, a library keeps what it has computed. So this file looks at the functions on the stack, and tells these
+ * apart (`is_bookkeeping`, `is_run_by_machine`, `is_fill`). That is done in C because a dict watcher should run no
+ * Python code.
  */
 #include "module_watch.h"
 
@@ -12,8 +20,9 @@
 #include <opcode_ids.h>
 
 uint8_t may_be_watched[1 << 13];
+/* The id of the dict watcher, once `prepare_barriers` has added it. */
 static int watcher = -1;
-static PyObject *watched_classes; /* by their bases */
+static PyObject *watched_classes; /* a dict of the subclasses with barriers, by their bases */
 static PyObject *name_key;
 
 /* Borrowed from the tuple that barriers.py passes. The first three are sets of top-level packages. */
@@ -24,6 +33,8 @@ static PyObject *readers; /* a set of the names of methods */
 
 /* Frames */
 
+/* What kind of code a frame runs, judged by the names of its module and its function. barriers.py lists the packages
+ * of each kind. */
 struct author {
     PyObject *code; /* borrowed from its frame */
     int is_machine, is_import, is_leftfold, is_observer, is_bookkeeper, is_standard;
@@ -81,6 +92,7 @@ static int is_bookkeeping(PyObject *namespace, PyObject *key, PyObject *value)
     return (author.is_leftfold || author.is_bookkeeper) && !acts_for_caller;
 }
 
+/* Return the instruction that a frame is executing. */
 static int opcode_of(PyFrameObject *frame)
 {
     PyCodeObject *new_code = PyFrame_GetCode(frame);
@@ -94,6 +106,7 @@ static int opcode_of(PyFrameObject *frame)
     return opcode;
 }
 
+/* Return whether a frame runs the code of one of the watched modules. */
 static int is_of_app(const struct module_watch *watch, PyFrameObject *frame)
 {
     PyObject *new_globals = PyFrame_GetGlobals(frame);
@@ -159,7 +172,8 @@ static int is_run_by_machine(const struct module_watch *watch, struct module_wri
 
 /* Writes */
 
-/* Whether the write has to be saved. A write to a listed object costs no look at the stack. */
+/* Return whether a write has to be saved. If it is a fill, this also marks it as listed, so that it fails nothing. A
+ * write to a listed object is saved without a look at the stack. */
 static int counts(struct module_watch *watch, struct module_write *write, int was_empty)
 {
     if (!(write->is_listed && watch->is_open) && (watch->pauses || !is_run_by_machine(watch, write)))
@@ -210,6 +224,7 @@ int before_function_write(PyObject *function, PyObject *name)
     return !counts(watch, &write, 0) || save_attribute(watch, write, name);
 }
 
+/* Save the entry of the written dict for each key of `source`. */
 static int save_all_entries(struct module_watch *watch, struct module_write write, PyObject *source, int are_new)
 {
     PyObject *key;
@@ -219,7 +234,8 @@ static int save_all_entries(struct module_watch *watch, struct module_write writ
     return 1;
 }
 
-/* For the event CLONED, `key` is the dict whose entries arrive. */
+/* Save what one event of a dict watcher is about to replace. For the event CLONED, `key` is the dict whose entries
+ * arrive. */
 static int save_dict_event(struct module_watch *watch, struct module_write write, PyDict_WatchEvent event, PyObject *key)
 {
     switch (event) {
@@ -234,6 +250,7 @@ static int save_dict_event(struct module_watch *watch, struct module_write write
     }
 }
 
+/* Decide whether a write to a dict counts, and if so, save it. */
 static int note_dict_event(struct module_watch *watch, PyDict_WatchEvent event, PyObject *dict, PyObject *key, PyObject *value)
 {
     const struct mapped *entry = watched_entry(watch, dict);
@@ -257,7 +274,8 @@ static int note_dict_event(struct module_watch *watch, PyDict_WatchEvent event, 
     return save_dict_event(watch, write, event, key);
 }
 
-/* A watcher cannot refuse a write, and a write that it missed would let replicas differ. */
+/* The dict watcher. It cannot refuse a write, and a write that it missed would let replicas differ. So if there is
+ * no memory to save one, the process ends. */
 static int on_dict_event(PyDict_WatchEvent event, PyObject *dict, PyObject *key, PyObject *value)
 {
     struct module_watch *watch = event == PyDict_EVENT_DEALLOCATED ? NULL : attentive_watch();
@@ -294,6 +312,7 @@ void add_container_barrier(PyObject *container)
 
 /* For Python */
 
+/* new_watched_class(base): make the subclass of list, set or deque to which barriers.py adds its methods. */
 static PyObject *new_watched_class(PyObject *Py_UNUSED(module), PyObject *base)
 {
     if (!require_known_layouts())
@@ -310,6 +329,7 @@ static PyObject *new_watched_class(PyObject *Py_UNUSED(module), PyObject *base)
     return new_class;
 }
 
+/* announce_write(container): the methods of those subclasses call this before they change anything. */
 static PyObject *announce_write(PyObject *Py_UNUSED(module), PyObject *container)
 {
     return !is_watched_container(container) || before_container_write(container) ? Py_NewRef(Py_None) : NULL;

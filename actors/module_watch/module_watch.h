@@ -1,7 +1,13 @@
 /* The barriers around the objects that an app's modules hold. __init__.py states the rule that they enforce.
  *
- * A *section* is a stretch of time in which the machine runs the app's code: a transaction, an upcaster, or the hooks of a
- * message. Each write of a section is logged before it happens, and is undone when the section ends.
+ *     SEEN = set()
+ *     def handler(self, name): SEEN.add(name)  # No snapshot holds this, so a restarted replica would differ.
+ *
+ * A *section* is a stretch of time in which the machine runs the app's code: a transaction, an upcaster, or the
+ * hooks of a message. walk.c finds all objects that the modules lead to, and gives each an *entry* in the watch and
+ * a *barrier*, which reports writes (barriers.c). Each write of a section is logged before it happens, and is undone
+ * when the section ends (writes.c). A write is *listed* if App(scratch=...) allows it. A change that is not listed
+ * also fails the section.
  *
  * Functions that return int return 0 with a Python exception set.
  */
@@ -15,9 +21,9 @@ enum watch_flags {
     IS_NAMESPACE = 4, /* it is the dict of a module, of a class or of an enum's member */
     IS_CACHE = 8,     /* it is the dict in which `functools.cache` keeps results */
     IS_IGNORED = 16,  /* it belongs to a library */
-    HAS_SAVED_CONTENT = 32,
-    HAS_SAVED_ORDER = 64,
-    IS_COMPARED = 128,
+    HAS_SAVED_CONTENT = 32, /* the running section has saved its whole content */
+    HAS_SAVED_ORDER = 64, /* the running section has saved the order of its keys */
+    IS_COMPARED = 128, /* it has no barrier, and is compared instead (struct compared) */
     ORIGIN_SHIFT = 8,
 };
 
@@ -47,14 +53,17 @@ struct compared {
     int was_changed;   /* before the running `unchecked` block began */
 };
 
+/* The watch over the modules of one build. */
 struct module_watch {
     PyObject_HEAD
-    /* The value of a dict's entry is the set of its listed keys, or NULL. */
+    /* The entries of the watched objects: those that the modules hold, and those that only a cache holds. The value
+     * of a dict's entry is the set of its listed keys, or NULL. */
     struct object_map lasting, cached;
     struct object_map plans;   /* by class */
     struct object_map classes; /* by the dict of each class */
     struct object_map properties; /* by object, a dict of the results of its `cached_property`s */
     size_t cached_max;         /* beyond this count, the results that caches have dropped are let go */
+    /* The log of the running section, oldest first. */
     struct module_write *writes;
     size_t count, capacity;
     struct compared *compared;

@@ -1,18 +1,23 @@
 /* Finds the containers and plain objects that some values lead to, and gives each its barrier; see module_watch.h.
  *
- * A module may hold a million rows, so this part is in C. walk.py takes modules, classes, functions and the objects of
- * libraries apart, and says once for each class what to do with its instances.
+ * The walk is breadth-first. `visit` gives a new object its entry in the watch and queues it, and `enter` later adds
+ * its barrier and visits its parts. The parts are those that the garbage collector sees, so none of the app's code
+ * runs. The walk stops at objects of the state, which have their own undo log.
+ *
+ * A module may hold a million rows, so this part is in C. walk.py takes modules, classes, functions and the objects
+ * of libraries apart. It also says once for each class what to do with its instances, which is the class's *plan*.
  */
 #include "module_watch.h"
 
 #include "graph.h"
 
+/* One call of `watch_values`. */
 struct walk {
     struct module_watch *watch;
-    size_t number;
+    size_t number; /* the flags and the origin that each new entry gets (enum watch_flags) */
     PyObject *waiting; /* a list of the objects whose parts are still to be visited */
     PyObject *others;  /* a list of the objects for Python */
-    int depth;
+    int depth; /* the number of tuples that `visit` is inside of */
 };
 
 struct mapped *watched_entry(const struct module_watch *watch, PyObject *object)
@@ -43,7 +48,8 @@ int plan_for(struct module_watch *watch, PyTypeObject *class)
     return plan;
 }
 
-/* A `visitproc`, which returns 0 to go on. */
+/* Give an object its entry and queue it, unless it needs no watching or has an entry already. This is a `visitproc`,
+ * so it returns 0 to go on, and -1 with an exception set. */
 static int visit(PyObject *value, void *context)
 {
     struct walk *walk = context;
@@ -73,6 +79,7 @@ static int visit(PyObject *value, void *context)
     return PyList_Append(plan == ASK_PYTHON ? walk->others : walk->waiting, value);
 }
 
+/* Give an object its barrier, and visit its parts. */
 static int enter(struct walk *walk, PyObject *value)
 {
     PyTypeObject *class = unwatched_class_of(value);

@@ -1,7 +1,11 @@
 /* Saves what the writes to an app's modules replace, and puts it back; see module_watch.h.
  *
- * An undo restores everything that a program can see, including the order of a dict or a set. Otherwise a replica that
- * has served a query would differ from the others.
+ * This is the undo log of a section. A write to a dict or to a slot saves the one value that it replaces. A list, a
+ * set or a deque is copied whole before its first write in a section, and later writes to it save nothing.
+ *
+ * An undo restores everything that a program can see, including the order of a dict or a set. Otherwise a replica
+ * that has served a query would differ from the others. A key that is deleted and put back would move to the end of
+ * its dict, so the first deletion also saves the order of all keys.
  */
 #include "module_watch.h"
 
@@ -9,7 +13,7 @@
 
 /* Sets */
 
-/* A copy that has each member in the same bucket, and so the same order and the same next `pop`. */
+/* Return a copy of a set that has each member in the same bucket, and so the same order and the same next `pop`. */
 static PyObject *clone_set(PySetObject *set)
 {
     PySetObject *new_clone = (PySetObject *)PySet_New(NULL);
@@ -33,6 +37,7 @@ static PyObject *clone_set(PySetObject *set)
     return (PyObject *)new_clone;
 }
 
+/* Give a set the hash table of another. A small table lies inside of its set, so it is copied. */
 static void move_table(PySetObject *to, const PySetObject *from, int is_small)
 {
     memcpy(to->smalltable, from->smalltable, sizeof to->smalltable);
@@ -43,6 +48,7 @@ static void move_table(PySetObject *to, const PySetObject *from, int is_small)
     to->finger = from->finger;
 }
 
+/* Exchange the contents of two sets, without hashing any member. */
 static void swap_tables(PySetObject *set, PySetObject *other)
 {
     PySetObject former = *set;
@@ -61,7 +67,7 @@ void release_write(struct module_write *write)
     Py_CLEAR(write->subject);
 }
 
-/* Steals `write.old`. */
+/* Add a write to the watch's log. This steals the reference `write.old`, and takes its own to the other objects. */
 static int append_write(struct module_watch *watch, struct module_write write)
 {
     if (watch->count == watch->capacity) {
@@ -84,7 +90,8 @@ static int append_write(struct module_watch *watch, struct module_write write)
     return 1;
 }
 
-/* For what is saved only once in a section. */
+/* Log something that is saved only once in a section, and set `flag` in the subject's entry to say so. `write.old`
+ * is NULL if making the copy has failed. */
 static int append_once(struct module_watch *watch, struct module_write write, size_t flag)
 {
     if (!write.old || !append_write(watch, write))
@@ -153,13 +160,15 @@ int save_result(struct module_watch *watch, PyObject *dict, PyObject *key, int i
 
 /* Undoing */
 
+/* Release the result of a call, and return whether the call has succeeded. */
 static int has_returned(PyObject *new_result)
 {
     Py_XDECREF(new_result);
     return new_result != NULL;
 }
 
-/* An added key may be an object of the state, whose hash has changed since. It is usually the newest, which needs no hash. */
+/* Undo the insertion of a key. The key may be an object of the state whose hash has changed since, so that a lookup
+ * would miss it. But it is usually the newest key, which `popitem` removes without a hash. */
 static int remove_added_key(PyObject *dict, PyObject *key)
 {
     if (!kind_of(key) && PyDict_GET_SIZE(dict)) {
@@ -175,6 +184,7 @@ static int remove_added_key(PyObject *dict, PyObject *key)
     return PyDict_Pop(dict, key, NULL) >= 0;
 }
 
+/* Put a dict's keys into the order of a list, by moving each to the end in turn. */
 static int restore_order(PyObject *dict, PyObject *keys)
 {
     for (Py_ssize_t at = 0; at < Py_SIZE(keys); at++) {
@@ -188,6 +198,7 @@ static int restore_order(PyObject *dict, PyObject *keys)
     return 1;
 }
 
+/* Give a container the content that `save_content` has saved. */
 static int restore_content(PyObject *subject, PyObject *old)
 {
     if (PyDict_Check(subject))
@@ -202,6 +213,7 @@ static int restore_content(PyObject *subject, PyObject *old)
     return 1;
 }
 
+/* Put back what one write has replaced. */
 static int undo_write(const struct module_watch *watch, struct module_write *write)
 {
     PyObject *subject = write->subject;
@@ -232,6 +244,7 @@ static void clear_saved_flags(struct module_watch *watch, PyObject *subject)
         entry->number &= ~(size_t)(HAS_SAVED_CONTENT | HAS_SAVED_ORDER);
 }
 
+/* Undo a write, and let the next write to its subject be saved again. */
 static int undo_quietly(struct module_watch *watch, struct module_write *write)
 {
     clear_saved_flags(watch, write->subject);
