@@ -14,6 +14,7 @@ from .. import _native
 from ..declared.shapes import Shapes
 from ..protocol.failure import ModuleChanged
 from ..protocol.file_paths import file_name
+from ..undeclared.hashing.own_code import mark_libraries
 from ..undeclared.naming.names import Names
 from . import changes
 from .barriers import OWN, prepare_barriers
@@ -59,6 +60,7 @@ class ModuleWatch(_native.WatchedObjects):
             self.marks_constants = shapes.has_undeclared_locations
             if shapes.has_undeclared_locations:
                 _native.mark_named(self._names.add_paths(self._libraries))
+                mark_libraries(self._names, self._libraries)
             self._walk = Walk(self, self._scratch, self.is_watched, shapes.classes)
             self.call_quietly("add_modules", [self._namespace, *map(vars, self._own_modules())])
         self.activate()

@@ -11,10 +11,11 @@ static int has_used_address; /* since the innermost of those, or the innermost `
 
 static int is_app_with_undeclared_running(void) { return active_log && active_log->undeclared_dict; }
 
-static int is_marked_code_running(void)
+/* The mark of the running code, borrowed; or NULL. */
+static PyObject *running_mark(void)
 {
     PyObject *globals = is_app_with_undeclared_running() ? PyEval_GetGlobals() : NULL;
-    return globals && PyDict_GetItemString(globals, "__refuses_id__");
+    return globals ? PyDict_GetItemString(globals, "__refuses_id__") : NULL;
 }
 
 /* Watched classes */
@@ -131,12 +132,20 @@ static int is_copying(void)
     return is_copying;
 }
 
-int check_use_of_id(void)
+/* A stored container has a tracked class, or is watched. */
+static int is_code_or_local_container(PyObject *value)
 {
-    if (!is_marked_code_running())
+    int is_container = PyList_CheckExact(value) || PyDict_CheckExact(value) || PySet_CheckExact(value);
+    return PyCallable_Check(value) || (is_container && !is_actors(owner_number(value)));
+}
+
+int check_use_of_id(PyObject *value)
+{
+    PyObject *mark = running_mark();
+    if (!mark)
         return 1;
     has_used_address = 1;
-    if (is_hashing() || is_copying())
+    if ((mark == Py_False && is_code_or_local_container(value)) || is_hashing() || is_copying())
         return 1;
     PyErr_SetString(PyExc_TypeError, "id() differs between replicas and after a restart: use the object itself as a key, "
                                      "compare with `is`, or give it a number");

@@ -9,7 +9,7 @@ for another App or for classes that a module has defined since.
 # pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
 # pyright: reportUnknownVariableType=false, reportUnknownLambdaType=false
 
-from collections.abc import Callable, Hashable
+from collections.abc import Callable, Collection, Hashable
 from functools import wraps
 from types import FunctionType
 from typing import Any
@@ -19,7 +19,8 @@ from ..naming.names import Names
 from ..storable.kinds import is_compiled
 
 MARK = "__refuses_id__"
-"""The global that marks a module as the app's own. addresses.c looks for it in the running code."""
+"""The global that marks a module as the app's own. addresses.c looks for it in the running code. It is
+False in a library, which may ask for the `id()` of its functions."""
 
 
 def admit_probes(names: Names) -> None:
@@ -43,7 +44,7 @@ def _own_classes(names: Names) -> list[type]:
 def hide_addresses(names: Names) -> None:
     """Leave the address out of the default `repr`, and let addresses.c check `id()` and `hash()`."""
     for module in names.modules.values():
-        vars(module)[MARK] = True
+        vars(module).setdefault(MARK, True)
         vars(module).setdefault("hash", _native.hash)
     classes = _own_classes(names)
     for cls in classes:
@@ -53,6 +54,16 @@ def hide_addresses(names: Names) -> None:
         method: object = getattr(cls, "__hash__", None)
         if type(method) is FunctionType and MARK in method.__globals__:
             _native.watch_hash(cls)
+
+
+def mark_libraries(names: Names, libraries: Collection[str]) -> None:
+    """Let these packages of the build call `id()` on functions and on local containers.
+
+    networkx does that when it compiles a decorated function. The `id()` of an object stays refused,
+    since a package of the build can store it: transitions keeps a dict by the ids of its models.
+    """
+    for name, module in names.modules.items():
+        vars(module)[MARK] = name.partition(".")[0] not in libraries
 
 
 def _hide_in_repr(cls: Any) -> None:

@@ -268,6 +268,6 @@ int add_cache_keys(PyObject *module);
 
 /* addresses.c */
 
-/* 0: the running code may not call `id()`, and an exception is set. */
-int check_use_of_id(void);
+/* 0: the running code may not call `id()` on this value, and an exception is set. */
+int check_use_of_id(PyObject *value);
 int add_addresses(PyObject *module);

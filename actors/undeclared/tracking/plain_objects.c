@@ -330,8 +330,8 @@ static int log_class(struct undo_log *log, PyObject *object, PyTypeObject *class
 
 static int on_audit_event(const char *event, PyObject *arguments, void *Py_UNUSED(unused))
 {
-    if (strcmp(event, "builtins.id") == 0)
-        return check_use_of_id() ? 0 : -1;
+    if (strcmp(event, "builtins.id") == 0) /* its argument is the address, and the caller holds the object */
+        return check_use_of_id(PyLong_AsVoidPtr(PyTuple_GET_ITEM(arguments, 0))) ? 0 : -1;
     if (strcmp(event, "object.__setattr__") != 0 || PyTuple_GET_SIZE(arguments) != 3)
         return 0;
     PyObject *object = PyTuple_GET_ITEM(arguments, 0), *name = PyTuple_GET_ITEM(arguments, 1), *class = PyTuple_GET_ITEM(arguments, 2);
