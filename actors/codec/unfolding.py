@@ -317,8 +317,11 @@ class Unfolding:
             )
         if getattr(value, "maxlen", None) is not None:
             shown["maxlen"] = value.maxlen  # pyright: ignore
-        if factory := getattr(value, "default_factory", None):
+        factory: Any = getattr(value, "default_factory", None)
+        if isinstance(factory, CODE) or isinstance(getattr(factory, "__self__", None), type):
             shown["default_factory"] = {NAME: factory.__qualname__}
+        elif factory is not None:
+            self._put(shown, "default_factory", "default_factory", factory, OPEN, spot)
         return shown
 
     def _entries(self, items: Any, info: Info, spot: Spot) -> Any:

@@ -245,6 +245,23 @@ static int check_items(struct check *check, const struct shape *shape, PyObject 
     return !PyErr_Occurred();
 }
 
+static int check_factory(struct check *check, const struct shape *shape, PyObject *dict)
+{
+    PyObject *factory = shape->traits & HAS_FACTORY ? factory_of(dict) : NULL;
+    return !factory || check_value(check, shape->parts[1].shape, factory, 0) || failed_at(check, "s", "default_factory");
+}
+
+/* Sorting the members also shows that they have an order. */
+static int check_undeclared_members(struct check *check, const struct shape *shape, PyObject *set)
+{
+    PyObject *new_members = ordered_members(set);
+    int is_valid = new_members != NULL;
+    for (Py_ssize_t at = 0; is_valid && at < Py_SIZE(new_members); at++)
+        is_valid = check_value(check, shape->parts[0].shape, PyList_GET_ITEM(new_members, at), 0);
+    Py_XDECREF(new_members);
+    return is_valid;
+}
+
 int check_parts(struct check *check, const struct shape *shape, PyObject *value)
 {
     if (shape->kind == OBJECT)
@@ -254,7 +271,9 @@ int check_parts(struct check *check, const struct shape *shape, PyObject *value)
     if (shape->kind == METHOD)
         return check_value(check, shape->parts[0].shape, bound_object(value), 0);
     if (shape->kind == DICT && shape->traits & IS_UNDECLARED)
-        return check_undeclared_entries(check, shape, value, 0);
+        return check_factory(check, shape, value) && check_undeclared_entries(check, shape, value, 0);
+    if (shape->kind == SET && shape->traits & IS_UNDECLARED)
+        return check_undeclared_members(check, shape, value);
     return check_items(check, shape, value, 0);
 }
 

@@ -236,6 +236,9 @@ static int track(struct undo_log *log, PyObject *value, size_t depth)
         size_t tracked_at = log->count - 1;
         if (!track_all(log, value, depth))
             return 0;
+        int may_have_factory = log->follows_builtins && log->undeclared_dict && shape->kind == DICT && shape->type != &PyDict_Type;
+        if (may_have_factory && !track(log, factory_of(value), depth))
+            return 0;
         if (log->covers_all_writes && !is_table && !PyAnySet_Check(value) && Py_REFCNT(value) > references)
             hold(log, value, tracked_at, references);
         return 1;

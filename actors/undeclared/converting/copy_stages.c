@@ -95,7 +95,7 @@ static int write_original(struct graph_copy *self, size_t number)
 {
     struct writer *writer = &self->writer;
     size_t offset = (size_t)(writer->at - writer->start);
-    if (PyDict_CheckExact(original_of(self, number)) && owner_number(original_of(self, number))) {
+    if (is_watched_dict(original_of(self, number))) {
         PyErr_SetString(PyExc_TypeError, "the __dict__ of an object has a place of its own");
         return 0;
     }

@@ -6,7 +6,7 @@ No code of the app runs, apart from the hashing of keys that are plain values.
 # pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
 # pyright: reportUnknownVariableType=false
 
-from collections import Counter, deque
+from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from enum import IntEnum, auto
@@ -71,6 +71,10 @@ class Anatomy:
             return False
         return cls.__eq__ is object.__eq__ or not kinds.is_changeless(cls)
 
+    def _is_object(self, factory: object) -> bool:
+        """Return whether a defaultdict's factory has parts, or is a method of something that has."""
+        return self.has_parts(factory.__self__ if type(factory) is MethodType else factory)
+
     def parts_of(self, value: Any) -> Parts:
         """Return everything that a value holds directly, by label."""
         parts: Parts = {(Role.ATTRIBUTE, name): part for name, part in self.attributes(value)}
@@ -94,6 +98,8 @@ class Anatomy:
         if cls is MethodType:
             yield "__self__", value.__self__
             return
+        if isinstance(value, defaultdict) and self._is_object(value.default_factory):
+            yield "default_factory", value.default_factory
         if self._attributes_of and (kept := self._attributes_of(value)) is not None:
             yield from kept.items()
             return

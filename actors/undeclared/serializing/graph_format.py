@@ -16,7 +16,8 @@ in which a breadth-first walk meets them. So cycles and long chains need no stac
               a tuple, a frozenset or a record without identity, as an entry would be
     serials   a msgpack integer for each entry (undeclared/tracking/serials.c). They are absent if the actor has
               none, as before cluster version 18
-    links     two integers for each entry that is the `__dict__` of another: the object's number and its own
+    links     two integers for each entry that is the `__dict__` of another: the object's number and its own.
+              If the actor no longer holds that object, both are the number of the dict, which stays a plain dict
 
 Numbers are big-endian. Classes are stored by name (undeclared/naming/names.py), except for the few below.
 """

@@ -377,7 +377,7 @@ static int read_entry_number(struct graph_reader *self, size_t count, uint64_t *
 }
 
 /* A dict that is the __dict__ of an object is filled with that object. It stays a dict of its own if a release has given the
- * object slots. */
+ * object slots. One that has outlived its object is watched, which tells the adoption to leave its class alone. */
 static int read_links(struct graph_reader *self, size_t count)
 {
     while (self->bytes.at != self->bytes.end) {
@@ -385,6 +385,10 @@ static int read_links(struct graph_reader *self, size_t count)
         if (!read_entry_number(self, count, &holder) || !read_entry_number(self, count, &dict))
             return damaged() != NULL;
         PyObject *object = PyList_GET_ITEM(self->objects, (Py_ssize_t)holder);
+        if (holder == dict && PyDict_CheckExact(object)) {
+            watch_dict(object, PROVISIONAL);
+            continue;
+        }
         if (self->layouts[self->entries[holder].layout].kind != AN_OBJECT || self->layouts[self->entries[dict].layout].kind != A_DICT)
             return damaged() != NULL;
         if (!Py_TYPE(object)->tp_dictoffset)

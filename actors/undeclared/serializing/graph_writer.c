@@ -286,6 +286,7 @@ int write_entry(struct writer *self, PyObject *entry)
         int has_shared_dict = has_attributes && Py_REFCNT(attributes_of(entry)) > 1;
         int may_repeat = has_shared_dict || (PyDict_CheckExact(entry) && Py_REFCNT(entry) > 2);
         self->has_shared_dicts |= has_shared_dict;
+        self->has_watched_dicts |= is_watched_dict(entry);
         self->inline_depth += (size_t)may_repeat;
         int done = write_whole(self, known, entry);
         self->inline_depth -= (size_t)may_repeat;
@@ -338,22 +339,30 @@ static const struct mapped *linked_dict(const struct writer *self, PyObject *ent
     return has_dict ? find_object(&self->numbers, attributes_of(entry), 0, NULL) : NULL;
 }
 
+/* The links follow the serials, so the first link writes those if the actor has none. */
+static int write_link(struct writer *self, int *has_begun, size_t holder, size_t dict)
+{
+    if ((!*has_begun && !write_serials(self)) || !reserve(self, 2 * SCALAR_BYTES_MAX))
+        return 0;
+    *has_begun = 1;
+    return write_positive(&self->at, self->end, holder) && write_positive(&self->at, self->end, dict);
+}
+
 static int write_ending(struct writer *self)
 {
-    int has_begun = has_serials(self);
-    if (has_begun && !write_serials(self))
-        return 0;
-    for (Py_ssize_t at = 0; self->has_shared_dicts && at < Py_SIZE(self->entries); at++) {
+    struct object_map linked = {0};
+    int has_begun = has_serials(self), done = !has_begun || write_serials(self);
+    for (Py_ssize_t at = 0; done && self->has_shared_dicts && at < Py_SIZE(self->entries); at++) {
         const struct mapped *dict = linked_dict(self, PyList_GET_ITEM(self->entries, at));
-        if (!dict)
-            continue;
-        if ((!has_begun && !write_serials(self)) || !reserve(self, 2 * SCALAR_BYTES_MAX))
-            return 0;
-        has_begun = 1;
-        write_positive(&self->at, self->end, (uint64_t)at);
-        write_positive(&self->at, self->end, dict->number);
+        done = !dict || (map_object(&linked, dict->object, 0, NULL) && write_link(self, &has_begun, (size_t)at, dict->number));
     }
-    return 1;
+    for (Py_ssize_t at = 0; done && self->has_watched_dicts && at < Py_SIZE(self->entries); at++) {
+        PyObject *entry = PyList_GET_ITEM(self->entries, at);
+        if (is_watched_dict(entry) && !find_object(&linked, entry, 0, NULL))
+            done = write_link(self, &has_begun, (size_t)at, (size_t)at);
+    }
+    free_objects(&linked);
+    return done;
 }
 
 static PyObject *write_graph_from_python(PyObject *Py_UNUSED(module), PyObject *arguments)

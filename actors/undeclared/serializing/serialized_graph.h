@@ -30,6 +30,7 @@ struct writer {
     struct object_map numbers; /* of the entries */
     size_t inline_depth;       /* how many values without identity, such as tuples, are being written */
     int has_shared_dicts;      /* the __dict__ of an entry has another reference */
+    int has_watched_dicts;     /* an entry is the __dict__ of an object, or has been */
     /* If it is not NULL, `numbers` has all entries, even those with a single place. */
     int (*on_reference)(void *context, size_t number);
     void *context;

@@ -202,10 +202,9 @@ static int adopt_undeclared_members(const struct shape *shape, PyObject *set)
 
 static int adopt_factory(const struct shape *shape, PyObject *dict)
 {
-    PyObject *new_factory = PyObject_GetAttrString(dict, "default_factory"), *new_copy = NULL;
-    int done = new_factory && (!PyFunction_Check(new_factory) || adopt_value(shape->parts[1].shape, new_factory, 0, &new_copy));
+    PyObject *factory = factory_of(dict), *new_copy = NULL;
+    int done = !factory || adopt_value(shape->parts[1].shape, factory, 0, &new_copy);
     done = done && (!new_copy || set_factory(dict, new_copy));
-    Py_XDECREF(new_factory);
     Py_XDECREF(new_copy);
     return done;
 }
@@ -242,6 +241,8 @@ int claim(const struct shape *shape, PyObject *value, PyObject *original)
     if (shape->kind == SET && shape->traits & IS_UNDECLARED) {
         if (!keep_order_of(shape, value, original))
             return 0;
+    } else if (adoption.keeps_serials && shape == shape->undeclared_dict && is_watched_dict(original)) {
+        watch_dict(value, adoption.owner);
     } else if (shape->kind != OBJECT && !has_shape(shape, value)) {
         set_tracked(shape, value, 1);
     }
@@ -303,7 +304,12 @@ static int is_own(const struct shape *shape, PyObject *value)
 {
     if (PyFunction_Check(value))
         return owner_of_function(value) == adoption.owner;
-    return owner_number(value) == adoption.owner && (shape->kind == OBJECT || has_shape(shape, value) || is_attributes_as(shape, value));
+    if (owner_number(value) != adoption.owner)
+        return 0;
+    if (shape->kind == OBJECT || has_shape(shape, value))
+        return 1;
+    /* Under older rules, a commit copies a __dict__ whose object it has dropped. */
+    return is_attributes_as(shape, value) && (!adoption.is_commit || stores_more_kinds());
 }
 
 /* Another actor of this command may have got a copy of an object, and this one both that copy and the original. */

@@ -38,6 +38,10 @@ static inline int has_shape(const struct shape *shape, PyObject *container)
 /* Whether a value that has an owner is the __dict__ of an object, or has been, and this shape is that of a dict in an open place. */
 static inline int is_attributes_as(const struct shape *shape, PyObject *value) { return shape == shape->undeclared_dict && PyDict_CheckExact(value); }
 
+/* Whether it is the __dict__ of a stored object, or has been. It then stays a plain dict, where any other gets a tracked class.
+ * `type` shows the difference, so a restore has to keep it, whenever the object was freed. */
+static inline int is_watched_dict(PyObject *value) { return PyDict_CheckExact(value) && owner_number(value) && owner_number(value) != CONSTANT; }
+
 /* Whether a value that has to be converted is one that its places could change. */
 static inline int is_mutable_container(PyObject *value)
 {
@@ -63,6 +67,8 @@ int check_parts(struct check *check, const struct shape *shape, PyObject *value)
 PyObject *attributes_of(PyObject *object);
 /* What a method is bound to, borrowed; NULL for a function. */
 PyObject *bound_object(PyObject *method);
+/* The factory of a defaultdict, borrowed. NULL: it has none, or that is a class or a method of a class, which have no parts. */
+PyObject *factory_of(PyObject *dict);
 /* An instance without attributes or entries. No code of its class runs. */
 PyObject *new_empty(PyTypeObject *class);
 /* Log the writes to a dict, whoever makes them. With the owner 0, stop. */

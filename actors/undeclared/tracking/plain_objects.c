@@ -110,6 +110,18 @@ PyObject *attributes_of(PyObject *object)
     return new_dict;
 }
 
+PyObject *factory_of(PyObject *dict)
+{
+    PyObject *factory;
+    if (PyObject_GetOptionalAttrString(dict, "default_factory", &factory) < 0)
+        Py_FatalError("no memory to read the factory of a defaultdict");
+    Py_XDECREF(factory); /* the dict holds it */
+    if (!factory || factory == Py_None)
+        return NULL;
+    PyObject *object = bound_object(factory);
+    return PyType_Check(object ? object : factory) ? NULL : factory;
+}
+
 PyObject *new_empty(PyTypeObject *class)
 {
     if (PyType_IsSubtype(class, &PyDict_Type))
@@ -196,6 +208,8 @@ int visit_parts_of(const struct shape *shape, PyObject *value, part_visitor visi
     case METHOD:
         return visit_held(visit, context, shape->parts[0].shape, bound_object(value), NULL);
     case DICT:
+        if (shape->traits & HAS_FACTORY && !visit_held(visit, context, shape->parts[1].shape, factory_of(value), NULL))
+            return 0;
         return visit_entries(shape, value, visit, context);
     case TABLE:
         return visit_table(shape, value, visit, context);

@@ -79,7 +79,6 @@ class UndeclaredShapes(dict[type, Shape | None]):
         checks = {
             Counter: check_counter,
             defaultdict: self._check_factory,
-            set: member_order.ordered,
             frozenset: _check_frozen,
         }
         traits = {Counter: Trait.STAYS_BARE, defaultdict: Trait.HAS_FACTORY}
@@ -255,10 +254,19 @@ class UndeclaredShapes(dict[type, Shape | None]):
             check_new_function(code)
 
     def _check_factory(self, mapping: defaultdict[Any, Any]) -> None:
+        """Check a factory that is stored by name. check_value.c checks one that has parts, such as a
+        closure or a partial."""
         factory: Any = mapping.default_factory
         while empty := EmptyCollection.made_by(factory):
             factory = empty.factory
         if factory is None:
+            return
+        if RUNNING_ENTRY.rules.more_kinds_stored:
+            is_bound = type(factory) in (MethodType, BuiltinFunctionType)
+            if is_bound and isinstance(factory.__self__, type):
+                factory, _ = method_parts(factory)
+            if isinstance(factory, type):
+                self.names.name_of(factory)
             return
         is_bound = type(factory) is BuiltinFunctionType and not inspect.ismodule(factory.__self__)
         if is_bound or not isinstance(factory, CODE):

@@ -3,8 +3,10 @@
 import queue
 import sys
 import threading
+from collections import defaultdict
 from contextlib import suppress
 from dataclasses import field
+from functools import partial
 from importlib import util
 from pathlib import Path
 from typing import Any
@@ -116,6 +118,24 @@ def reshape(array: Any) -> Any:
     return array.tolist(), array.dtype
 
 
+def numbering() -> Any:
+    numbers: Any = defaultdict(lambda: len(numbers))
+    return numbers
+
+
+class Dispenser:
+    def __init__(self) -> None:
+        self.given: list[int] = []
+
+    def take(self) -> int:
+        self.given.append(len(self.given))
+        return self.given[-1]
+
+
+def use_factory(defaults: Any) -> Any:
+    return defaults[len(defaults)], defaults.copy()["new"], {**defaults}
+
+
 SCALARS = (
     np.float64(0.1),
     np.float32(2),
@@ -132,6 +152,10 @@ KINDS = {
     "closure": (lambda: counter(5), lambda count: (count(), count(2, scale=10), count.__name__)),
     "recursive closure": (factorial, lambda of: of(5)),
     "defaults": (lambda: [lambda n=n: n for n in range(3)], lambda all: [each() for each in all]),
+    "closure as a factory": (lambda: defaultdict(counter(5)), use_factory),
+    "factory that holds its dict": (numbering, use_factory),
+    "partial as a factory": (lambda: defaultdict(partial(list, [1])), use_factory),
+    "method as a factory": (lambda: defaultdict(Dispenser().take), use_factory),
     "dict first": (lambda: with_attributes(True), use_attributes),
     "object first": (lambda: with_attributes(False), use_attributes),
     "scalars": (lambda: [*SCALARS, Path("/a/b")], lambda values: values),
@@ -164,7 +188,9 @@ def test_version_17_refuses_it(kind: str) -> None:
 
 
 @pytest.mark.parametrize("is_new", [False, True])
-@pytest.mark.parametrize("kind", ["closure", "bytearray", "array", "dict first"])
+@pytest.mark.parametrize(
+    "kind", ["closure", "closure as a factory", "bytearray", "array", "dict first"]
+)
 def test_a_failed_inner_call_is_undone(kind: str, is_new: bool) -> None:
     make, use = KINDS[kind]
     inner = step(lambda box: use(box.content))
@@ -207,6 +233,8 @@ def views() -> Any:
     ("make", "reason"),
     [
         (tally, "nonlocal"),
+        (lambda: defaultdict(tally()), "nonlocal"),
+        (lambda: defaultdict(partial(next, iter(()))), "cannot be stored"),
         (held_lock, "only while it is free"),
         (views, "share their memory"),
         (lambda: [data := bytearray(8), np.frombuffer(data)], "share their memory"),
@@ -281,6 +309,35 @@ def test_a_dict_of_attributes_may_outlive_its_object_and_move() -> None:
     assert run(fold, lambda box: box.counts) == "{'size': 1}"
 
 
+@pytest.mark.parametrize("is_cyclic", [False, True])
+def test_a_dict_of_attributes_keeps_its_class_once_its_object_is_gone(is_cyclic: bool) -> None:
+    def make() -> Any:
+        thing = Thing(parts=[])
+        thing.itself = thing if is_cyclic else None
+        return [thing, vars(thing), vars(thing), {}]
+
+    def drop(box: Box) -> None:
+        del box.content[0], box.content[0]["itself"]
+        box.content[0][Thing] = 1
+
+    def describe(box: Box) -> Any:
+        return [type(each) is dict for each in box.content], box.content[0] is box.content[1]
+
+    fold = stored(make)
+    run(fold, drop)
+    for change in restart, restart, lambda fold: fold.upgrade(App(actors=[Box], name="next")):
+        change(fold)
+        assert run(fold, describe) == "([True, True, False], True)"
+        run(fold, lambda box: (box.content[0]["parts"].append(1), box.content[0].clear()), True)
+        assert run(fold, lambda box: [*box.content[0].values()]) == "[[], 1]"
+    fold.check_replay()
+
+
+def test_two_actors_cannot_hold_one_object_through_a_factory() -> None:
+    with pytest.raises(ActorFailed, match="actors"):
+        run(stored(Dispenser), lambda box: Box.at("other").receive(defaultdict(box.content.take)))
+
+
 def test_a_dict_of_attributes_cannot_have_a_declared_place() -> None:
     fold = stored(lambda: Thing(size=1))
     with pytest.raises(ActorFailed, match="__dict__"):
@@ -325,8 +382,11 @@ def test_an_object_moves_to_another_actor_only_if_it_leaves_its_own(
 
 def test_the_tools_show_them() -> None:
     fold = stored(lambda: [bytearray(b"ab"), np.eye(2), np.int8(3), Path("/a"), counter(7)])
+    run(fold, lambda box: box.content.extend([defaultdict(counter(8)), queue.PriorityQueue()]))
     shown = repr(unfolded(fold.actor(Box, "k")))
-    assert all(text in shown for text in ("ab", "[1.0, 0.0]", "int8", "/a", "[7]"))
+    assert all(
+        text in shown for text in ("ab", "[1.0, 0.0]", "int8", "/a", "[7]", "[8]", "PriorityQueue")
+    )
 
 
 SHOP = """

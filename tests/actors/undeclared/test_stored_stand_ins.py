@@ -4,7 +4,7 @@ import copy
 import functools
 import random
 import time
-from collections import OrderedDict, UserList, defaultdict, deque
+from collections import OrderedDict, UserList
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -223,11 +223,6 @@ app = App(actors=[Dealer])
         (lambda: count(Decimal(1)), "keep the next number", lambda: Thing(next=Decimal(1))),
         (lambda: functools.update_wrapper(partial(shuffle), shuffle), "`__call__`", Caller),
         (lambda: partial(shuffle, iter([])), "a list of its items", lambda: partial(shuffle, [])),
-        (
-            lambda: defaultdict(partial(deque, maxlen=2)),
-            r"as in defaultdict\(lambda: deque",
-            lambda: defaultdict(lambda: deque(maxlen=2)),
-        ),
         (lambda: Hand([1]), "derive from UserList", lambda: UserHand([1])),
         (lambda: Suits("a"), "keep the set in an attribute", lambda: Thing(suits={"a"})),
     ],

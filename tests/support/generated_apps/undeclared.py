@@ -217,6 +217,7 @@ class Kit:
         self.jobs, self.raw, self.grid = queue.PriorityQueue(), bytearray(b"a"), numpy.zeros(2)
         self.fixed, self.part = (numpy.int8(3), pathlib.Path("/a")), Part()
         self.peek, self.fields = lambda at=0: self.grid[at], vars(self.part)
+        self.notes = defaultdict(lambda: [len(self.seen)])
 
     def see(self, number):
         self.seen.add(number)
@@ -227,11 +228,13 @@ class Kit:
         self.note(7)
         self.jobs.put(4)
         self.raw += b"b"
+        self.notes[0].append(0)
         self.grid[0] = self.fields["uses"] = 1
 
     def is_consistent(self):
         uses = [self.jobs.qsize(), len(self.raw) - 1, self.peek(), self.part.uses]
-        return uses == [len(self.seen)] * 4 and self.fixed == (3, pathlib.Path("/a"))
+        uses.append(len(self.notes))
+        return uses == [len(self.seen)] * 5 and self.fixed == (3, pathlib.Path("/a"))
 
     def summary(self):
         return [*self.order], self.lowest(), repr(self.ids), self.seen, self.stage
