@@ -6,7 +6,8 @@ Two things are kept beside such a set, until the set is freed or the transaction
 - A set that has been popped keeps its members in a queue, so that emptying it takes one sort.
 
 Both depend only on what the handler has done, so they are the same on all replicas.
-determinism/local_sets.c reports the members that enter such a set, and pops it while none has.
+determinism/local_sets.c reports the members that enter such a set, and pops it. It puts
+the common kinds of members into the queue itself, and leaves the others to a heap here.
 """
 
 from functools import partial
@@ -18,6 +19,7 @@ from weakref import ref
 from attrs import Factory, define
 
 from .. import _native
+from ..protocol.hidden_costs import Cost
 from . import member_order
 
 Entry = tuple[member_order.Key, int, Any]
@@ -26,17 +28,17 @@ Entry = tuple[member_order.Key, int, Any]
 
 @define(eq=False)
 class LocalOrder:
-    """The order of one set. Its `heap` is a priority queue. C reads `queue`, `heap` and `added`."""
+    """The order of one set. Its `heap` is a priority queue. C uses its four lists."""
 
     owner: object
     """A weak reference to the set, which drops this order when the set is freed."""
     inherited: list[Any] = Factory(list[Any])
     queue: list[Any] = Factory(list[Any])
-    """The members at the first `pop`, last first. Those that have left the set are skipped."""
+    """The members in order, last first. Those that have left the set are skipped."""
     added: list[Any] = Factory(list[Any])
-    """The members that have entered the set since the last `pop`."""
+    """The members that have entered the set, and are in neither the queue nor the heap."""
     heap: list[Entry] = Factory(list[Entry])
-    """The replacement of the queue, once a member has entered."""
+    """The replacement of the queue, once a member has entered that C has not queued."""
     _present: dict[Any, Any] = Factory(dict[Any, Any])
     """The latest to enter the set, for each group of equal members in the heap, such as 1 and
     True."""
@@ -59,6 +61,8 @@ class LocalOrder:
         """Find the first member of a set that is not empty. The caller must remove it."""
         if self.added:
             self._move_to_heap()
+        if self.heap:
+            _native.note_cost(Cost.SLOW_POPS, 1)
         while self.heap:
             if found := self._take_from_heap(members):
                 return found[0]

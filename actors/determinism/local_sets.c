@@ -10,7 +10,7 @@
 
 /* A `LocalOrder` by the address of each set that has one. */
 static PyObject *local_orders;
-static PyObject *queue_name, *heap_name, *added_name, *pop_in_python;
+static PyObject *queue_name, *heap_name, *added_name, *inherited_name, *pop_in_python;
 
 /* Borrowed, or NULL. It sets no exception. */
 static PyObject *local_order_of(PyObject *set)
@@ -159,6 +159,97 @@ static PyObject *watch_local_sets(PyObject *Py_UNUSED(module), PyObject *pop)
     Py_RETURN_NONE;
 }
 
+/* Comparing the common members in C */
+
+enum { UNDECIDED = 2, FEW_MEMBERS_MAX = 8, SORTED_QUEUE_MAX = 1 << 16, COMPARED_DEPTH_MAX = 4 };
+
+static uint64_t sorting_serial(PyObject *member)
+{
+    uint64_t serial = Py_TYPE(member)->tp_hash == PyBaseObject_Type.tp_hash ? serial_of(member) : 0;
+    return serial && !PyObject_TypeCheck(member, actor_base_type) ? serial : 0;
+}
+
+/* Returns -1, 0 or 1 for two ints, strs, stored objects or tuples of those, in the order of member_order.py. 0 means that either
+ * can stand for the other. Any other pair is UNDECIDED. It runs no code of the app. */
+static int compare_members(PyObject *left, PyObject *right, size_t depth)
+{
+    if (PyLong_CheckExact(left) && PyLong_CheckExact(right))
+        return PyObject_RichCompareBool(left, right, Py_LT) ? -1 : PyObject_RichCompareBool(left, right, Py_NE);
+    if (PyUnicode_CheckExact(left) && PyUnicode_CheckExact(right))
+        return PyUnicode_Compare(left, right);
+    if (PyTuple_CheckExact(left) && PyTuple_CheckExact(right)) {
+        int result = Py_SIZE(left) == Py_SIZE(right) && depth < COMPARED_DEPTH_MAX ? 0 : UNDECIDED;
+        for (Py_ssize_t at = 0; result != UNDECIDED && at < Py_SIZE(left); at++) {
+            int of_items = compare_members(PyTuple_GET_ITEM(left, at), PyTuple_GET_ITEM(right, at), depth + 1);
+            result = of_items == UNDECIDED || !result ? of_items : result;
+        }
+        return result;
+    }
+    uint64_t left_serial = sorting_serial(left), right_serial = sorting_serial(right);
+    if (!left_serial || !right_serial || (left_serial == right_serial && left != right))
+        return UNDECIDED;
+    return (left_serial > right_serial) - (left_serial < right_serial);
+}
+
+/* The first member of a small set, borrowed. NULL: Python has to find it. That answer must not depend on the order of the
+ * table, so all pairs are compared. */
+static PyObject *least_of_few(PyObject *set)
+{
+    const PySetObject *table = (PySetObject *)set;
+    PyObject *members[FEW_MEMBERS_MAX], *least = NULL;
+    Py_ssize_t count = 0;
+    for (const setentry *entry = table->table; table->used <= FEW_MEMBERS_MAX && count < table->used; entry++) {
+        if (!entry->key || entry->hash == -1) /* it is free, or was removed */
+            continue;
+        for (Py_ssize_t at = 0; at < count; at++)
+            if (compare_members(entry->key, members[at], 0) == UNDECIDED)
+                return NULL;
+        members[count++] = entry->key;
+        if (!least || compare_members(entry->key, least, 0) < 0)
+            least = entry->key;
+    }
+    return least;
+}
+
+/* The position for a member in a queue, which has the last member first. -1: Python has to compare it. */
+static Py_ssize_t position_in_queue(PyObject *queue, PyObject *member)
+{
+    Py_ssize_t low = 0, high = Py_SIZE(queue);
+    /* Members of different types are sorted by those types, so the two ends show whether the queue has only one. */
+    if (compare_members(member, PyList_GET_ITEM(queue, 0), 0) == UNDECIDED || compare_members(member, PyList_GET_ITEM(queue, high - 1), 0) == UNDECIDED)
+        return -1;
+    while (low < high) {
+        Py_ssize_t middle = (low + high) / 2;
+        int result = compare_members(member, PyList_GET_ITEM(queue, middle), 0);
+        if (result == UNDECIDED)
+            return -1;
+        if (result < 0)
+            low = middle + 1;
+        else
+            high = middle;
+    }
+    return low;
+}
+
+/* Move the added members into the queue, up to the first that needs Python's heap. So does any in a long queue, where an
+ * insertion would take longer. */
+static int queue_added(PyObject *queue, PyObject *added)
+{
+    Py_ssize_t count = 0;
+    for (; count < Py_SIZE(added) && Py_SIZE(queue) && Py_SIZE(queue) < SORTED_QUEUE_MAX; count++) {
+        PyObject *member = PyList_GET_ITEM(added, count);
+        Py_ssize_t position = position_in_queue(queue, member);
+        if (position < 0)
+            break;
+        if (PyList_Append(queue, member) < 0)
+            return 0;
+        PyObject **items = PySequence_Fast_ITEMS(queue);
+        memmove(items + position + 1, items + position, (size_t)(Py_SIZE(queue) - 1 - position) * sizeof *items);
+        items[position] = member;
+    }
+    return PyList_SetSlice(added, 0, count, NULL) == 0;
+}
+
 /* `pop` */
 
 /* NULL, without an exception: the queue has run out. */
@@ -177,13 +268,37 @@ static PyObject *pop_from_queue(PyObject *set, PyObject *queue)
     return NULL;
 }
 
+/* NULL without an exception, here and below: Python has to find the member. */
+static PyObject *pop_one_of_few(PyObject *set)
+{
+    PyObject *new_member = active_log && active_log->follows_builtins ? Py_XNewRef(least_of_few(set)) : NULL;
+    if (new_member && PySet_Discard(set, new_member) < 0)
+        Py_CLEAR(new_member);
+    return new_member;
+}
+
+static PyObject *pop_with_order(PyObject *set, PyObject *order)
+{
+    PyObject *queue = list_in(order, queue_name), *added = list_in(order, added_name);
+    if (!Py_SIZE(queue)) {
+        int is_blank = !Py_SIZE(added) && !Py_SIZE(list_in(order, heap_name)) && !Py_SIZE(list_in(order, inherited_name));
+        return is_blank ? pop_one_of_few(set) : NULL;
+    }
+    if (Py_SIZE(added) && (Py_SIZE(list_in(order, inherited_name)) || !queue_added(queue, added) || Py_SIZE(added)))
+        return NULL;
+    Py_INCREF(queue); /* a member's `__eq__` may replace it */
+    PyObject *new_member = pop_from_queue(set, queue);
+    Py_DECREF(queue);
+    return new_member;
+}
+
 static PyObject *pop_local_set(PyObject *Py_UNUSED(module), PyObject *original)
 {
-    PyObject *set = PyCFunction_Check(original) ? PyCFunction_GET_SELF(original) : NULL;
-    PyObject *order = set && PySet_CheckExact(set) ? local_order_of(set) : NULL;
-    PyObject *new_queue = order && !Py_SIZE(list_in(order, added_name)) ? Py_NewRef(list_in(order, queue_name)) : NULL;
-    PyObject *new_member = new_queue ? pop_from_queue(set, new_queue) : NULL;
-    Py_XDECREF(new_queue);
+    PyObject *set = PyCFunction_Check(original) ? PyCFunction_GET_SELF(original) : NULL, *new_member = NULL;
+    if (set && PySet_CheckExact(set)) {
+        PyObject *order = local_order_of(set);
+        new_member = order ? pop_with_order(set, order) : pop_one_of_few(set);
+    }
     return new_member || PyErr_Occurred() ? new_member : PyObject_CallOneArg(pop_in_python, original);
 }
 
@@ -193,12 +308,6 @@ struct numbered {
     uint64_t serial;
     PyObject *member;
 };
-
-static uint64_t sorting_serial(PyObject *member)
-{
-    uint64_t serial = Py_TYPE(member)->tp_hash == PyBaseObject_Type.tp_hash ? serial_of(member) : 0;
-    return serial && !PyObject_TypeCheck(member, actor_base_type) ? serial : 0;
-}
 
 /* A radix sort, which is several times faster than `qsort`. `all` has room for twice the count. Returns the sorted half. */
 static struct numbered *sort_numbered(struct numbered *all, size_t count)
@@ -283,6 +392,7 @@ int add_local_sets(PyObject *module)
     queue_name = PyUnicode_InternFromString("queue");
     heap_name = PyUnicode_InternFromString("heap");
     added_name = PyUnicode_InternFromString("added");
-    return local_orders && queue_name && heap_name && added_name && PyModule_AddObjectRef(module, "LOCAL_ORDERS", local_orders) == 0 &&
+    inherited_name = PyUnicode_InternFromString("inherited");
+    return local_orders && queue_name && heap_name && added_name && inherited_name && PyModule_AddObjectRef(module, "LOCAL_ORDERS", local_orders) == 0 &&
            PyModule_AddFunctions(module, functions) == 0;
 }

@@ -15,6 +15,7 @@ failure.py           the codes and the text of failures
 error_texts.py       recognizes the errors that have only a text
 client_errors.py     `Forbidden`, which handlers raise too, and its base classes
 rejection.py         the reason and the details in a REJECTED reply
+hidden_costs.py      the work of a call that the slow log names; unlike the rest, it is not replicated
 plain_text.py        shows untrusted strings safely
 syntax.py            Python code as words, for the hashes that identify builds and migrations
 file_paths.py        the paths of source files, on any system

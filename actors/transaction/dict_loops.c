@@ -1,17 +1,20 @@
-/* Fails a loop over a stored dict once that dict has gained a key:
+/* Fails a handler's loop over a dict once that dict has gained a key:
  *
  *     for shelf in self.stock:
  *         self.stock[shelf + 10] = self.stock.pop(shelf)
  *
- * Python notices only a change of size. Which keys this loop meets depends on the holes that earlier deletions have left, and
- * a restart closes those. So the iterators over stored dicts are listed from their first step until they end or are freed, and
- * a new key *spoils* those of its dict.
+ * Python notices only a change of size. Which keys this loop meets depends on the dict's layout: the holes that earlier
+ * deletions have left, and the room for more keys. A restart changes both. The rule holds for all dicts, since a copy inherits
+ * the layout of its original, and the __dict__ of a new object gets its layout from earlier instances.
+ *
+ * So the iterators are listed from their first step until they end or are freed, and their dicts are watched. A new key
+ * *spoils* the iterators of its dict.
  */
 #include "graph.h"
 #include "type_object.h"
 
 /* In place of the size that an iterator expects. Python itself uses -1. */
-enum { SPOILED = -2, KINDS_COUNT = 6 };
+enum { SPOILED = -2, FORWARD_KINDS_COUNT = 3, KINDS_COUNT = 6 };
 
 /* Borrowed, oldest first. */
 static struct {
@@ -21,6 +24,7 @@ static struct {
 
 static iternextfunc plain_next[KINDS_COUNT];
 static destructor plain_end;
+static int watcher;
 
 static int list_iterator(struct dict_iterator *iterator)
 {
@@ -34,7 +38,7 @@ static int list_iterator(struct dict_iterator *iterator)
     }
     running.all[running.count] = iterator;
     running.count++;
-    return 1;
+    return PyDict_Watch(watcher, iterator->dict) == 0;
 }
 
 static void unlist_iterator(const PyObject *object)
@@ -50,11 +54,13 @@ static void unlist_iterator(const PyObject *object)
 
 static void end_iterator(PyObject *object)
 {
-    unlist_iterator(object);
+    const struct dict_iterator *iterator = (struct dict_iterator *)object;
+    if (iterator->dict && iterator->remaining != iterator->size) /* it has begun, and has not ended */
+        unlist_iterator(object);
     plain_end(object);
 }
 
-__attribute__((noinline)) static int begin_or_refuse(struct dict_iterator *iterator)
+__attribute__((noinline)) static int begin_or_refuse(struct dict_iterator *iterator, int is_forward)
 {
     PyObject *dict = iterator->dict;
     if (dict && iterator->size == SPOILED) {
@@ -63,24 +69,28 @@ __attribute__((noinline)) static int begin_or_refuse(struct dict_iterator *itera
         return 0;
     }
     /* An iterator with nothing left may take its first step again, and must not be listed twice. */
-    int is_stored = dict && iterator->size > 0 && iterator->size == PyDict_GET_SIZE(dict) && (is_tracked(dict) || owner_number(dict));
-    return !is_stored || !active_log || !active_log->follows_builtins || list_iterator(iterator);
+    int has_keys = dict && PyDict_Check(dict) && iterator->size > 0 && iterator->size == PyDict_GET_SIZE(dict);
+    if (!has_keys || !active_log || !active_log->follows_builtins)
+        return 1;
+    /* The dict may have changed since the iterator was made. The loop begins with the keys that it has now. */
+    iterator->position = is_forward ? first_position(dict) : last_position(dict);
+    return list_iterator(iterator);
 }
 
-static inline PyObject *next_of(PyObject *object, iternextfunc next)
+static inline PyObject *next_of(PyObject *object, size_t kind)
 {
     struct dict_iterator *iterator = (struct dict_iterator *)object;
     int is_special = iterator->remaining == iterator->size || iterator->size == SPOILED;
-    if (is_special && !begin_or_refuse(iterator))
+    if (is_special && !begin_or_refuse(iterator, kind < FORWARD_KINDS_COUNT))
         return NULL;
-    PyObject *new_item = next(object);
-    if (!new_item) /* `__reduce__` drains a copy on the C stack, which is never freed */
+    PyObject *new_item = plain_next[kind](object);
+    if (!new_item && iterator->size) /* `__reduce__` drains a copy on the C stack, which is never freed */
         unlist_iterator(object);
     return new_item;
 }
 
 #define DEFINE(kind) \
-    static PyObject *next_##kind(PyObject *object) { return next_of(object, plain_next[kind]); }
+    static PyObject *next_##kind(PyObject *object) { return next_of(object, kind); }
 DEFINE(0) DEFINE(1) DEFINE(2) DEFINE(3) DEFINE(4) DEFINE(5)
 
 /* After a rollback to a savepoint, the loop goes on (dict_iterators.c). */
@@ -93,41 +103,62 @@ static int undo_spoiling(struct change *change)
     return 1;
 }
 
-/* A spoiled iterator has no use for its position, so that holds the size. */
-static int spoil(struct undo_log *log, struct dict_iterator *iterator)
+static int log_spoiling(struct undo_log *log, struct dict_iterator *iterator)
 {
     static const struct change_kind spoiled = {.undo = undo_spoiling};
     PyObject *new_old = Py_BuildValue("nn", iterator->size, iterator->position);
+    log->is_unlimited++; /* a watcher cannot refuse a write */
     struct change *change = new_old ? log_uncounted(log, &spoiled, (PyObject *)iterator) : NULL;
-    if (!change) {
-        Py_XDECREF(new_old);
-        return 0;
-    }
-    change->old = new_old;
+    log->is_unlimited--;
+    if (change)
+        change->old = new_old;
+    return change != NULL;
+}
+
+/* A spoiled iterator has no use for its position, so that holds the size. */
+static void spoil(struct undo_log *log, struct dict_iterator *iterator)
+{
+    /* A rollback does not take the key out of any other dict, whose loops therefore stay spoiled. */
+    int is_stored = is_tracked(iterator->dict) || owner_number(iterator->dict);
+    if (is_stored && !log_spoiling(log, iterator))
+        Py_FatalError("no memory to fail a loop over a dict");
     iterator->position = iterator->size;
     iterator->size = SPOILED;
-    return 1;
 }
 
-int spoil_loops_over(struct undo_log *log, PyObject *dict)
+/* A dict stays watched after its loops have ended, until it next gains a key. */
+static int on_dict_event(PyDict_WatchEvent event, PyObject *dict, PyObject *Py_UNUSED(key), PyObject *Py_UNUSED(value))
 {
-    for (size_t at = 0; at < running.count; at++)
-        if (running.all[at]->dict == dict && running.all[at]->size >= 0 && !spoil(log, running.all[at]))
-            return 0;
-    return 1;
+    if (event != PyDict_EVENT_ADDED && event != PyDict_EVENT_CLONED)
+        return 0;
+    struct undo_log *log = active_log;
+    int has_loops = 0;
+    for (size_t at = 0; at < running.count; at++) {
+        struct dict_iterator *iterator = running.all[at];
+        if (iterator->dict != dict)
+            continue;
+        has_loops = 1;
+        if (log && log->follows_builtins && iterator->size >= 0)
+            spoil(log, iterator);
+    }
+    return has_loops ? 0 : PyDict_Unwatch(watcher, dict);
 }
 
-void watch_dict_loops(void)
+int watch_dict_loops(void)
 {
     PyTypeObject *classes[KINDS_COUNT] = {&PyDictIterKey_Type,    &PyDictIterValue_Type,    &PyDictIterItem_Type,
                                           &PyDictRevIterKey_Type, &PyDictRevIterValue_Type, &PyDictRevIterItem_Type};
     iternextfunc replacements[KINDS_COUNT] = {next_0, next_1, next_2, next_3, next_4, next_5};
     if (plain_end)
-        return;
+        return 1;
+    watcher = PyDict_AddWatcher(on_dict_event);
+    if (watcher < 0)
+        return 0;
     plain_end = PyDictIterKey_Type.tp_dealloc; /* all six have the same */
     for (size_t kind = 0; kind < KINDS_COUNT; kind++) {
         plain_next[kind] = classes[kind]->tp_iternext;
         classes[kind]->tp_iternext = replacements[kind];
         classes[kind]->tp_dealloc = end_iterator;
     }
+    return 1;
 }

@@ -3,11 +3,13 @@
  * A dict keeps its entries in an array, in the order of their insertion. A deletion leaves a hole there, which stays until the
  * dict grows and is compacted. The public API hides both, so this file reads CPython's layout. Wherever it gives up,
  * tracked_dict.c fills the dict again from its key order.
+ *
+ * The same layout lets the stand-in of an OrderedDict find its first key, and move a key to the end, in constant time.
  */
-#include "tracked.h"
+#include "graph.h"
 #include "type_object.h"
 
-enum { EMPTY_SLOT = -1, PERTURB_SHIFT = 5, GENERAL_KEYS = 0 };
+enum { EMPTY_SLOT = -1, PERTURB_SHIFT = 5, GENERAL_KEYS = 0, NOTED_HOLES_MIN = 64 };
 
 /* An entry of a dict whose keys are all strings lacks the hash, so an entry is addressed by its key. */
 struct entry {
@@ -102,6 +104,49 @@ Py_ssize_t position_of(PyObject *dict, PyObject *key, Py_hash_t hash, PyObject *
     return matches == 1 ? found : -1;
 }
 
+/* The leading holes. A cache evicts the first key of an OrderedDict again and again, and each search for that key would pass the
+ * holes that the earlier ones have left. So the note (owners.h) of a stored subclass of dict may be a tuple with their number.
+ *
+ * A compaction fills the first position. So the note is right for as long as that position has been a hole throughout. */
+
+static int may_note_holes(PyObject *dict) { return !PyDict_CheckExact(dict) && !is_tracked(dict) && is_actors(owner_number(dict)); }
+
+static int begins_with_hole(PyObject *dict) { return keys_of(dict)->entries_count && !entry_at(keys_of(dict), 0)->key; }
+
+static void forget_leading_holes(PyObject *dict)
+{
+    PyObject *note = may_note_holes(dict) ? note_of(dict) : NULL;
+    if (note && PyTuple_CheckExact(note))
+        set_note(dict, NULL);
+}
+
+void note_key_deletion(PyObject *dict)
+{
+    if (owns_keys(dict) && !begins_with_hole(dict))
+        forget_leading_holes(dict);
+}
+
+Py_ssize_t first_position(PyObject *dict)
+{
+    if (!may_note_holes(dict) || !owns_keys(dict) || !begins_with_hole(dict))
+        return 0;
+    PyObject *note = note_of(dict);
+    if (note && !PyTuple_CheckExact(note)) /* it is the dict's hash (stored_keys.c) */
+        return 0;
+    Py_ssize_t noted = note ? PyLong_AsSsize_t(PyTuple_GET_ITEM(note, 0)) : 0, position = noted;
+    PyDict_Next(dict, &position, NULL, NULL);
+    position--;
+    PyObject *new_note = position - noted >= NOTED_HOLES_MIN ? Py_BuildValue("(n)", position) : NULL;
+    if (new_note)
+        set_note(dict, new_note);
+    PyErr_Clear(); /* without a note, the next search only takes longer */
+    return position;
+}
+
+Py_ssize_t last_position(PyObject *dict) { return (owns_keys(dict) ? keys_of(dict)->entries_count : PyDict_GET_SIZE(dict)) - 1; }
+
+/* Rollbacks */
+
 int move_newest_to(PyObject *dict, Py_ssize_t hole)
 {
     struct dict_keys *keys = keys_of(dict);
@@ -117,6 +162,7 @@ int move_newest_to(PyObject *dict, Py_ssize_t hole)
     memcpy((char *)entry_at(keys, hole) - hash_bytes(keys), from, bytes);
     memset(from, 0, bytes);
     write_slot(keys, probing.slot, hole);
+    forget_leading_holes(dict);
     keys->entries_count = newest; /* as in `popitem` */
     keys->version = 0;            /* the interpreter caches positions under it */
     return 1;
@@ -127,6 +173,7 @@ void drop_final_hole(PyObject *dict)
     struct dict_keys *keys = keys_of(dict);
     if (owns_keys(dict) && keys->entries_count && !entry_at(keys, keys->entries_count - 1)->key)
         keys->entries_count--;
+    forget_leading_holes(dict);
 }
 
 /* For Python */
@@ -151,10 +198,32 @@ static PyObject *position_from_python(PyObject *Py_UNUSED(module), PyObject *arg
     return PyErr_Occurred() ? NULL : PyLong_FromSsize_t(position - 1);
 }
 
+static PyObject *move_to_end(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_ssize_t count)
+{
+    if (count != 2 || !PyDict_Check(arguments[0]))
+        return PyErr_Format(PyExc_TypeError, "it takes a dict and a key");
+    if (!active_log || !active_log->follows_builtins)
+        Py_RETURN_FALSE;
+    PyObject *dict = arguments[0], *key = arguments[1], *stored;
+    Py_hash_t hash = PyObject_Hash(key);
+    PyObject *value = hash == -1 ? NULL : PyDict_GetItemWithError(dict, key);
+    Py_ssize_t position = value ? position_of(dict, key, hash, value, &stored) : -1;
+    if (position < 0)
+        return PyErr_Occurred() ? NULL : Py_NewRef(Py_False);
+    position++;
+    if (!PyDict_Next(dict, &position, NULL, NULL)) /* it is the last already, and a running loop must not fail */
+        Py_RETURN_TRUE;
+    Py_INCREF(stored);
+    int done = move_key_to_end(dict, stored, stored);
+    Py_DECREF(stored);
+    return done ? Py_NewRef(Py_True) : NULL;
+}
+
 int add_dict_positions(PyObject *module)
 {
     static PyMethodDef functions[] = {
         {"position_in_order", position_from_python, METH_VARARGS, "(order of a stored set, member): a number that sorts members as it does."},
+        {"move_to_end", (PyCFunction)(void (*)(void))move_to_end, METH_FASTCALL, "(watched dict, key): False if Python has to move the key."},
         {NULL, NULL, 0, NULL},
     };
     return PyModule_AddFunctions(module, functions) == 0;

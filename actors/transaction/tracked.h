@@ -66,13 +66,16 @@ Py_ssize_t position_of(PyObject *dict, PyObject *key, Py_hash_t hash, PyObject *
 int move_newest_to(PyObject *dict, Py_ssize_t hole);
 /* After the newest entry was deleted. */
 void drop_final_hole(PyObject *dict);
+/* Where a forward and a backward iterator begin, in a dict that is not empty. */
+Py_ssize_t first_position(PyObject *dict);
+Py_ssize_t last_position(PyObject *dict);
+/* A watched dict is about to lose a key. */
+void note_key_deletion(PyObject *dict);
 int add_dict_positions(PyObject *module);
 
 /* dict_loops.c */
 
-void watch_dict_loops(void);
-/* The dict is about to gain a key. */
-int spoil_loops_over(struct undo_log *log, PyObject *dict);
+int watch_dict_loops(void);
 
 /* dict_iterators.c */
 

@@ -28,7 +28,7 @@ def _is_read_lazily(items: object, receiver: object) -> bool:
 
 
 class Deque(deque[Any]):
-    """The methods of a tracked deque. Each makes at most two splices, or two for each item of an
+    """The rarer methods of a tracked deque. Each makes at most two splices, or two for each item of an
     iterator."""
 
     if TYPE_CHECKING:
@@ -41,15 +41,6 @@ class Deque(deque[Any]):
 
     def _excess(self, added: int) -> int:
         return 0 if self.maxlen is None else max(0, len(self) + added - self.maxlen)
-
-    def append(self, item: Any, /) -> None:
-        if len(self) == self.maxlen:
-            self.extend((item,))
-        else:
-            self._splice(len(self), 0, [item])
-
-    def appendleft(self, item: Any, /) -> None:
-        self.extendleft((item,))
 
     def extend(self, items: Iterable[Any], /) -> None:
         if _is_read_lazily(items, self):
@@ -74,16 +65,6 @@ class Deque(deque[Any]):
         if self._excess(1):
             raise IndexError("deque already at its maximum size")
         self._splice(slice(index(at), None).indices(len(self))[0], 0, [item])
-
-    def pop(self) -> Any:  # type: ignore[override]
-        item = self[-1] if self else deque[Any]().pop()
-        self._splice(len(self) - 1, 1, [])
-        return item
-
-    def popleft(self) -> Any:
-        item = self[0] if self else deque[Any]().popleft()
-        self._splice(0, 1, [])
-        return item
 
     def remove(self, value: Any, /) -> None:
         try:

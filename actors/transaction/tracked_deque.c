@@ -1,4 +1,4 @@
-/* A deque in the state. As for a list, every change is a splice, and tracked_collections.py builds the methods from that.
+/* A deque in the state. As for a list, every change is a splice, and tracked_collections.py builds the rarer methods from that.
  *
  * A splice at either end costs what it adds and removes. It never exceeds the deque's maxlen: the methods evict first.
  */
@@ -6,18 +6,20 @@
 
 enum { INDEXED_MAX = 64 };
 
-/* The methods of a plain deque. */
-static PyObject *plain_rotate, *plain_pop, *plain_append;
+/* The methods of a plain deque, and the descriptor of its maxlen. */
+static PyObject *plain_rotate, *plain_pop, *plain_popleft, *plain_append, *plain_appendleft, *plain_maxlen;
 
 static int find_plain_methods(PyObject *class)
 {
-    if (!plain_rotate)
-        plain_rotate = PyObject_GetAttrString(class, "rotate");
-    if (plain_rotate && !plain_pop)
-        plain_pop = PyObject_GetAttrString(class, "pop");
-    if (plain_pop && !plain_append)
-        plain_append = PyObject_GetAttrString(class, "append");
-    return plain_append != NULL;
+    const char *names[] = {"rotate", "pop", "popleft", "append", "appendleft", "maxlen"};
+    PyObject **found[] = {&plain_rotate, &plain_pop, &plain_popleft, &plain_append, &plain_appendleft, &plain_maxlen};
+    for (size_t at = 0; at < Py_ARRAY_LENGTH(names); at++) {
+        if (!*found[at])
+            *found[at] = PyObject_GetAttrString(class, names[at]);
+        if (!*found[at])
+            return 0;
+    }
+    return 1;
 }
 
 static int call_plain(PyObject *deque, PyObject *method, PyObject *argument)
@@ -108,10 +110,11 @@ const struct splice_kinds deque_kinds = {
     .range = {.undo = undo_nothing, .check = check_range, .adopt = adopt_range},
 };
 
+/* `items` is a list, or NULL. */
 static int log_deque_splice(struct undo_log *log, PyObject *deque, Py_ssize_t at, Py_ssize_t removed, PyObject *items)
 {
     PyObject *new_old = slice_of(deque, at, removed);
-    return new_old && log_sequence_splice(log, &deque_kinds, deque, at, removed, new_old, Py_SIZE(items), items, 0);
+    return new_old && log_sequence_splice(log, &deque_kinds, deque, at, removed, new_old, items ? Py_SIZE(items) : 0, items, 0);
 }
 
 static PyObject *deque_splice(PyObject *self, PyObject *arguments)
@@ -127,10 +130,66 @@ static PyObject *deque_splice(PyObject *self, PyObject *arguments)
     return done ? Py_NewRef(Py_None) : NULL;
 }
 
+/* The two ends */
+
+static PyObject *pop_at(PyObject *self, int is_left)
+{
+    if (active_log && Py_SIZE(self) && !log_deque_splice(active_log, self, is_left ? 0 : Py_SIZE(self) - 1, 1, NULL))
+        return NULL;
+    return PyObject_Vectorcall(is_left ? plain_popleft : plain_pop, &self, 1, NULL);
+}
+
+/* Negative: an exception is set. */
+static int is_full(PyObject *deque)
+{
+    PyObject *new_maxlen = Py_TYPE(plain_maxlen)->tp_descr_get(plain_maxlen, deque, NULL);
+    int result = new_maxlen ? new_maxlen != Py_None && PyLong_AsSsize_t(new_maxlen) == Py_SIZE(deque) : -1;
+    Py_XDECREF(new_maxlen);
+    return result;
+}
+
+static int log_append(struct undo_log *log, PyObject *deque, PyObject *item, int is_left)
+{
+    PyObject *new_items = PyList_New(1);
+    if (!new_items)
+        return 0;
+    PyList_SET_ITEM(new_items, 0, Py_NewRef(item));
+    int done = log_deque_splice(log, deque, is_left ? 0 : Py_SIZE(deque), 0, new_items);
+    Py_DECREF(new_items);
+    return done;
+}
+
+static PyObject *append_at(PyObject *self, PyObject *item, int is_left)
+{
+    int must_evict = active_log ? is_full(self) : 0;
+    if (must_evict < 0)
+        return NULL;
+    if (must_evict && !Py_SIZE(self)) /* its maxlen is 0 */
+        Py_RETURN_NONE;
+    if (must_evict) {
+        PyObject *new_evicted = pop_at(self, !is_left);
+        if (!new_evicted)
+            return NULL;
+        Py_DECREF(new_evicted);
+    }
+    if (active_log && !log_append(active_log, self, item, is_left))
+        return NULL;
+    return call_plain(self, is_left ? plain_appendleft : plain_append, item) ? Py_NewRef(Py_None) : NULL;
+}
+
+static PyObject *deque_pop(PyObject *self, PyObject *Py_UNUSED(unused)) { return pop_at(self, 0); }
+static PyObject *deque_popleft(PyObject *self, PyObject *Py_UNUSED(unused)) { return pop_at(self, 1); }
+static PyObject *deque_append(PyObject *self, PyObject *item) { return append_at(self, item, 0); }
+static PyObject *deque_appendleft(PyObject *self, PyObject *item) { return append_at(self, item, 1); }
+
 PyObject *new_deque_class(struct shape *shape)
 {
     static const PyMethodDef methods[] = {
         {"_splice", deque_splice, METH_VARARGS, "(index, how many items to remove, list of items to insert)"},
+        {"pop", deque_pop, METH_NOARGS, NULL},
+        {"popleft", deque_popleft, METH_NOARGS, NULL},
+        {"append", deque_append, METH_O, NULL},
+        {"appendleft", deque_appendleft, METH_O, NULL},
         {NULL, NULL, 0, NULL},
     };
     PyType_Slot slots[4] = {{0, NULL}};

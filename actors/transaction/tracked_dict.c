@@ -294,8 +294,6 @@ static inline int log_entry(struct undo_log *log, PyObject *dict, PyObject *key,
     const struct shape *shape = dict_shape(log, dict);
     if (!old && may_change_as_key(log, shape->parts[0].shape, key) && !watch_new_key(log, key))
         return 0;
-    if (!old && !spoil_loops_over(log, dict))
-        return 0;
     struct change *change = log_change(log, &written, dict);
     if (!change)
         return 0;
@@ -557,9 +555,8 @@ PyObject *new_dict_class(struct shape *shape)
         {Py_mp_subscript, dict_subscript},
         {Py_tp_dealloc, dict_end},
     };
-    if (!require_known_layouts())
+    if (!require_known_layouts() || !watch_dict_loops())
         return NULL;
-    watch_dict_loops();
     plain_subscript = (binaryfunc)PyType_GetSlot(&PyDict_Type, Py_mp_subscript);
     return new_tracked_class(shape, slots, 3, methods);
 }

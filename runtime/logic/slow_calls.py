@@ -14,6 +14,7 @@ from attrs import define, field
 from ...actors.app import App
 from ...actors.machine.machine import Machine
 from ...actors.machine.recording.activities import ACTIVITY_NAMES, SlowLap
+from ...actors.protocol.hidden_costs import causes_of
 from ...actors.schema.routes import Route, decode_key
 from ..metrics.slow_events import SlowEvent
 from ..replica.config import NS_PER_MS, NS_PER_S
@@ -63,6 +64,7 @@ def _event_of(lap: SlowLap, app: App) -> SlowEvent:
         answer_bytes=lap.answer_bytes,
         scanned=lap.scanned,
         scan_advice=lap.scan_advice.decode(errors="replace"),
+        causes=tuple(causes_of(lap.costs)),
     )
 
 

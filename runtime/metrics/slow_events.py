@@ -48,6 +48,8 @@ class SlowEvent(msgspec.Struct, frozen=True, omit_defaults=True):
     scanned: int = 0
     """How many actors the large lookups of a query have examined."""
     scan_advice: str = ""
+    causes: tuple[str, ...] = ()
+    """The work that leftfold has done for the call beyond what the call touches, in words."""
     disk_ms: float = 0.0
     logic_ms: float = 0.0
     """About how long the disk and logic were busy during a slow request."""
@@ -117,7 +119,7 @@ class SlowEvent(msgspec.Struct, frozen=True, omit_defaults=True):
             parts.append(f"with a large reply of {self.answer_bytes / KIB:,.0f} KiB")
         if self.scanned:
             parts.append(f"scanning {self.scanned:,} actors ({self.scan_advice})")
-        return ", ".join(parts)
+        return ", ".join([*parts, *self.causes])
 
 
 def slow_events(status: Mapping[str, Any]) -> list[SlowEvent]:

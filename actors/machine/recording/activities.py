@@ -87,3 +87,5 @@ class SlowLap(NamedTuple):
     scanned: int
     """How many actors the large lookups of a query have examined."""
     scan_advice: bytes
+    costs: tuple[int, ...]
+    """The counts of hidden work, indexed by `Cost` (protocol/hidden_costs.py)."""

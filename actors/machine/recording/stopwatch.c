@@ -102,6 +102,44 @@ static void judge_lap(struct stopwatch *self, uint64_t now_ns)
     }
 }
 
+/* Hidden costs */
+
+uint64_t running_costs[COSTS];
+
+static PyObject *note_cost(PyObject *Py_UNUSED(module), PyObject *arguments)
+{
+    int cost;
+    unsigned long long count;
+    if (!PyArg_ParseTuple(arguments, "iK", &cost, &count))
+        return NULL;
+    if (cost < 0 || cost >= COSTS)
+        return PyErr_Format(PyExc_ValueError, "no such kind of cost");
+    running_costs[cost] += count;
+    Py_RETURN_NONE;
+}
+
+int add_cost_functions(PyObject *module)
+{
+    static PyMethodDef functions[] = {
+        {"note_cost", note_cost, METH_VARARGS, "(Cost, count): count hidden work of the running call, for the slow log."},
+        {NULL, NULL, 0, NULL},
+    };
+    return PyModule_AddFunctions(module, functions) == 0;
+}
+
+static PyObject *tuple_of_costs(const struct timed_call *call)
+{
+    PyObject *new_costs = PyTuple_New(COSTS);
+    for (Py_ssize_t cost = 0; new_costs && cost < COSTS; cost++) {
+        PyObject *new_count = PyLong_FromUInt64(call->costs[cost]);
+        if (new_count)
+            PyTuple_SET_ITEM(new_costs, cost, new_count);
+        else
+            Py_CLEAR(new_costs);
+    }
+    return new_costs;
+}
+
 /* Laps */
 
 /* Not inlined, so that the calls which share a lap need not save its registers. */
@@ -117,6 +155,8 @@ __attribute__((noinline)) static void next_lap(struct stopwatch *self, size_t ne
         publish_word(&row->max_ns, took_ns);
     if (self->running.is_live)
         publish_word(&row->live_ns, row->live_ns + own_ns);
+    memcpy(self->running.costs, running_costs, sizeof running_costs);
+    memset(running_costs, 0, sizeof running_costs);
     if (self->slow_ns)
         judge_lap(self, now_ns);
     publish_word(&self->rows[next_row].running_since_ns, now_ns);
@@ -240,10 +280,11 @@ static PyObject *take_slow(PyObject *object, PyObject *unused)
         const struct slow_lap *lap = &self->slow[at];
         const struct timed_call *call = &lap->call;
         PyObject *new_lap = Py_BuildValue(
-            "KNy#y#KKKKKKKNKKy", (number)self->rows[call->row].id, PyBool_FromLong(call->is_live), call->key, (Py_ssize_t)call->key_bytes,
+            "KNy#y#KKKKKKKNKKyN", (number)self->rows[call->row].id, PyBool_FromLong(call->is_live), call->key, (Py_ssize_t)call->key_bytes,
             call->caller, (Py_ssize_t)call->caller_bytes, (number)call->index, (number)call->ordinal, (number)lap->began_ns,
             (number)lap->took_ns, (number)lap->cpu_ns, (number)lap->burst_calls, (number)lap->burst_calls_ns,
-            PyBool_FromLong(lap->is_ongoing), (number)call->answer_bytes, (number)call->scanned, call->scanned ? call->scan_advice : "");
+            PyBool_FromLong(lap->is_ongoing), (number)call->answer_bytes, (number)call->scanned, call->scanned ? call->scan_advice : "",
+            tuple_of_costs(call));
         if (!new_lap || PyList_Append(new_laps, new_lap) < 0)
             Py_CLEAR(new_laps);
         Py_XDECREF(new_lap);

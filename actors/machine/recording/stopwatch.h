@@ -25,10 +25,17 @@ struct time_row {
 
 enum { NAME_BYTES_MAX = 96, ADVICE_BYTES_MAX = 256, SLOW_LAPS_MAX = 32, QUICK_NS = 2000 };
 
+/* The hidden work of a call. Keep them in the order of `Cost` in protocol/hidden_costs.py, which describes them. */
+enum cost { COST_VISITED_OBJECTS, COST_NEW_CLASSES, COST_DEEP_KEYS, COST_COMPARED_BYTES, COST_MOVED_KEYS, COST_SLOW_POPS, COSTS };
+
+/* What has been counted since the last lap ended. */
+extern uint64_t running_costs[COSTS];
+
 struct timed_call {
     size_t row, key_bytes, caller_bytes;
     int is_live;
     uint64_t index, ordinal, answer_bytes, scanned;
+    uint64_t costs[COSTS];
     char key[NAME_BYTES_MAX], caller[NAME_BYTES_MAX];
     char scan_advice[ADVICE_BYTES_MAX]; /* if it has scanned */
 };
@@ -66,6 +73,9 @@ struct stopwatch {
 
 extern PyTypeObject *stopwatch_type;
 extern PyType_Spec stopwatch_spec;
+
+/* Add the function `note_cost`. */
+int add_cost_functions(PyObject *module);
 
 uint64_t stopwatch_now_ns(void);
 /* Begin a call, at the position that the machine's cursor has. */

@@ -13,6 +13,8 @@
  * undeclared/converting/copy_stages.c has adopted, and suspects a conflict where such a value has a declared type or a hook.
  */
 #include "graph.h"
+#include "handler_calls.h"
+#include "stopwatch.h"
 
 enum purpose { GLANCE, VERDICT, SURVEY, BORDER };
 enum conflict { TWO_ACTORS, TWO_TYPES, PAST_HOOK, SHARED_DICT, REHASHED, CHANGED_CONSTANT }; /* as in conflicts.py */
@@ -244,6 +246,19 @@ static int holds_only_leaves(const struct shape *shape)
     return !(shape->traits & IS_UNDECLARED);
 }
 
+/* The answer of a glance does not depend on the order, so it need not sort a set. */
+static int search_parts(struct conflict_search *self, const struct shape *shape, PyObject *value)
+{
+    if (self->purpose != GLANCE || shape->kind != SET)
+        return visit_parts_of(shape, value, search_part, self);
+    PyObject *new_members = members_in_table_order(value);
+    int done = new_members != NULL;
+    for (Py_ssize_t at = 0; done && at < Py_SIZE(new_members); at++)
+        done = search_part(self, shape->parts[0].shape, PyList_GET_ITEM(new_members, at), NULL);
+    Py_XDECREF(new_members);
+    return done;
+}
+
 static int take_steps(struct conflict_search *self)
 {
     while (self->taken < self->count) {
@@ -252,7 +267,7 @@ static int take_steps(struct conflict_search *self)
         PyObject *value = self->here.value;
         if (self->purpose == SURVEY && self->here.depth > DEPTH_MAX)
             return conflict(self, TWO_TYPES, value, NULL);
-        if (!holds_only_leaves(shape) && !(check_hashes(self, shape, value) && visit_parts_of(shape, value, search_part, self)))
+        if (!holds_only_leaves(shape) && !(check_hashes(self, shape, value) && search_parts(self, shape, value)))
             return 0;
     }
     return 1;
@@ -286,6 +301,7 @@ int check_conflicts(PyObject *actors)
         done = done && search_actor(&self, name, shape, instance, (owner_id)at + 1);
     }
     done = done && are_buffers_apart(&self);
+    running_costs[COST_VISITED_OBJECTS] += self.count;
     end_search(&self);
     return done;
 }

@@ -19,6 +19,7 @@ from warnings import catch_warnings
 from attrs import define
 
 from ... import _native
+from ...protocol.hidden_costs import Cost
 
 NEW = 0
 """The owner of the buffers that the running command has stored."""
@@ -211,10 +212,15 @@ def find_changes(owners: Iterable[int]) -> list[tuple[Record, Parts]]:
     for owner in owners:
         _drop_unused(_native.BUFFERS.get(owner, {}).values())
         for record in _native.BUFFERS.get(owner, {}).values():
+            _native.note_cost(Cost.COMPARED_BYTES, _size_bytes(record.buffer))
             if (parts := parts_of(record.buffer)) != record.parts:
                 changes.append((record, record.parts))
                 record.parts = parts
     return changes
+
+
+def _size_bytes(buffer: Any) -> int:
+    return len(buffer) if type(buffer) is bytearray else buffer.nbytes
 
 
 def end_transaction() -> None:

@@ -13,7 +13,9 @@ from random import Random
 from types import FunctionType
 from typing import Any, Self
 
+from ... import _native
 from ...protocol.entry_rules import RUNNING_ENTRY
+from ...protocol.hidden_costs import Cost
 from .closures import Closure
 from .stored_locks import LOCKS
 from .stored_random import StoredRandom
@@ -36,6 +38,8 @@ class StoredOrder(dict[Any, Any]):
     def move_to_end(self, key: Any, last: bool = True) -> None:
         """Move a key to either end, as an OrderedDict does. Moving it to the front moves all other
         keys."""
+        if last and _native.move_to_end(self, key):
+            return
         # The stored key may be another, equal object.
         if type(key) not in (int, str, bytes) and key in self:
             key = self._stored(key)
@@ -44,7 +48,10 @@ class StoredOrder(dict[Any, Any]):
         ] == [key]:
             return  # The key is there already, and a running loop must not fail.
         self[key] = self.pop(key)
-        for other in () if last else [*self][:-1]:
+        if last:
+            return
+        _native.note_cost(Cost.MOVED_KEYS, len(self))
+        for other in [*self][:-1]:
             self[other] = self.pop(other)
 
     def _stored(self, key: Any) -> Any:

@@ -1,6 +1,7 @@
 /* The steps of a transaction that concern graphs; see graph.h. machine/transaction.c takes them. */
 #include "graph.h"
 #include "module_watch.h"
+#include "stopwatch.h"
 
 #include "transaction_steps.h"
 
@@ -67,8 +68,10 @@ int check_constants(const struct undo_log *log)
 static int give_verdict(struct transaction *self)
 {
     PyObject *new_actors = PyList_New(0);
+    running_costs[COST_NEW_CLASSES] += self->log.has_new_class != 0;
     for (size_t at = 0; new_actors && at < live.count; at++) {
         const struct visit *visit = live.visits[at];
+        running_costs[COST_DEEP_KEYS] += may_have_keys(owner_number(visit->object), DEEP_KEYS) != 0;
         struct shape *shape = class_shape(&self->log, Py_TYPE(visit->object));
         append_or_clear(&new_actors, Py_BuildValue("((OO)OO)", visit->actors->actor, visit->key, shape, visit->object));
     }

@@ -228,6 +228,8 @@ static int on_dict_event(PyDict_WatchEvent event, PyObject *dict, PyObject *key,
         forget_object(dict);
         return 0;
     }
+    if (event == PyDict_EVENT_DELETED)
+        note_key_deletion(dict);
     struct undo_log *log = active_log;
     if (!log || !log->undeclared_dict || (owner_number(dict) == CONSTANT && is_of_modules(dict)))
         return 0;

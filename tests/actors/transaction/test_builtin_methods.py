@@ -163,6 +163,51 @@ def test_a_loop_fails_once_its_dict_has_gained_a_key(kind: str, view: Any) -> No
     assert run(fold, rename) == repr("dictionary keys changed during iteration")
 
 
+COPIES = [lambda it: it.copy(), dict, lambda it: {**it}, lambda it: it | {}]
+
+
+@pytest.mark.parametrize("duplicate", COPIES)
+@pytest.mark.parametrize("make", [dict, lambda items: vars(Thing(**items))])
+def test_a_loop_over_a_copy_ends_alike_before_and_after_a_restart(
+    make: Any, duplicate: Any
+) -> None:
+    def rename(store: Store) -> list[str]:
+        entries, seen = duplicate(store.content), []
+        with pytest.raises(RuntimeError, match="keys changed"):
+            for key in entries:
+                seen.append(key)
+                entries[key.upper()] = entries.pop(key)
+        return seen
+
+    fold = stored(lambda: make(dict.fromkeys("abcdefgh")))
+    run(fold, lambda store: [store.content.pop(key) for key in "ac"])
+    before = run(fold, rename)
+    restart(fold)
+    assert before == run(fold, rename) == "['b']"
+
+
+def test_a_backward_loop_begins_with_the_keys_that_its_dict_has_then() -> None:
+    def rename_first(store: Store) -> list[int]:
+        keys = reversed(store.content)
+        store.content[99] = store.content.pop(2)
+        return [*keys]
+
+    assert run(stored(lambda: dict.fromkeys(range(4))), rename_first) == "[99, 3, 1, 0]"
+
+
+def test_a_loop_over_a_local_dict_may_assign_and_may_end_with_a_new_key() -> None:
+    def work(_: Store) -> dict[int, int]:
+        entries = dict.fromkeys(range(3), 0)
+        for key in entries:
+            entries[key] += 1
+        for key in entries:
+            entries[key + 9] = entries.pop(key)
+            break
+        return {key: entries[key] for key in entries}
+
+    assert run(stored(list), work) == "{1: 1, 2: 1, 9: 1}"
+
+
 @pytest.mark.parametrize("seed", range(3))
 def test_a_rollback_puts_keys_back_in_their_order(seed: int) -> None:
     def scramble(entries: Any, number: int) -> None:

@@ -41,7 +41,7 @@ class Model:
         self.heap = [(number * 7919 % USED, number) for number in range(USED)]
         heapq.heapify(self.heap)
         self.tiles = {Position(x, 0): 0 for x in range(-2, 2)}
-        self.dice, self.turn = Random(1), 0
+        self.dice, self.turn, self.listed = Random(1), 0, list[Task]()
 
     def count_a_turn(self) -> None:
         """Write one number, beside keys whose hashes collide."""
@@ -82,6 +82,10 @@ class Model:
         """Replace a set."""
         self.chosen = {Task(number) for number in range(USED)}
 
+    def store_a_list_of_new_objects(self) -> None:
+        """Replace a list, for comparison with the set."""
+        self.listed = [Task(number) for number in range(USED)]
+
     def draw_floats(self) -> None:
         """Draw from a stored Random."""
         for _ in range(USED):
@@ -107,6 +111,12 @@ class Model:
         """Use an OrderedDict as a cache does."""
         for number in range(USED):
             self.recent.move_to_end(number)
+
+    def evict_old_keys(self) -> None:
+        """Take the oldest key out of an OrderedDict, and add it again."""
+        for _ in range(USED):
+            number, task = self.recent.popitem(last=False)
+            self.recent[number] = task
 
     def sort_a_list(self) -> None:
         """Sort objects in place."""
