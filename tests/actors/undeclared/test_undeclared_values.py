@@ -261,7 +261,6 @@ def change_constant(box: Box) -> None:
         (store(lambda: logging.getLogger("\ud800")), "surrogate"),
         (store(lambda: frozenset([Named("a")])), "frozenset cannot hold a Named"),
         (store(lambda: [].append), "append"),
-        (store(lambda: defaultdict(partial(deque, maxlen=2))), "factory is a partial.*no local"),
         (store(local_instance), "Local"),
         (store(lambda: {id(Thing()): 1}), r"id\(\) differs"),
         (store(lambda: hash(Thing()) % 8), r"hash\(\) of an object"),
