@@ -246,7 +246,7 @@ def share_attributes(box: Box) -> None:
 
 def change_constant(box: Box) -> None:
     box.content = NIL
-    NIL.count = 1
+    NIL.note(1)  # This module counts as a library, whose new attributes fail nothing.
 
 
 @pytest.mark.parametrize(
