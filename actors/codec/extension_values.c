@@ -1,4 +1,14 @@
-/* Reads and writes models, values under `Any` and local datetimes; see extension_values.h. */
+/* Reads and writes three kinds of values for which leftfold extends msgspec's format; see extension_values.h.
+ *
+ * - A pydantic model is a map of its fields. It also remembers which optional fields were given to its constructor,
+ *   so a last entry `__given__` lists their names.
+ * - A value under `Any` has no declared type to be decoded by. If MessagePack lacks its class, as for a Decimal, it
+ *   travels as a `Typed`: the name of the class, and the value's text.
+ * - A datetime outside of UTC keeps its zone, if the app asks for that.
+ *
+ * As in typed_values.c, only the usual cases are handled. A reader declines with NULL and a writer with 0, and
+ * Python then takes the whole message.
+ */
 #include "extension_values.h"
 
 #include "local_times.h"
@@ -41,6 +51,7 @@ static int next_extension(struct reader *reader, uint8_t head, uint8_t code, str
     return 1;
 }
 
+/* Write a MessagePack extension. If its length is 1, 2, 4, 8 or 16, the first byte says so. */
 static int write_extension(uint8_t **at, const uint8_t *end, uint8_t code, const uint8_t *content, size_t length)
 {
     uint8_t fixed_head = 0;
@@ -53,6 +64,7 @@ static int write_extension(uint8_t **at, const uint8_t *end, uint8_t code, const
 
 /* Models (fields/models.py). `field->write` has a bit for each field that has a default. */
 
+/* If these bytes come next, skip them and return 1. */
 static int next_is(struct reader *reader, const uint8_t *bytes, size_t length)
 {
     if ((size_t)(reader->end - reader->at) < length || !are_equal(reader->at, bytes, length))
@@ -82,6 +94,7 @@ static int read_given(struct reader *reader, const struct message_codec *codec, 
     return !left && content.at == content.end;
 }
 
+/* Make a model without validating it, from its `__dict__` and the set of the names that were given. */
 static PyObject *new_model(PyTypeObject *type, PyObject *fields, PyObject *names)
 {
     PyObject *model = PyType_GenericAlloc(type, 0);
@@ -114,6 +127,7 @@ PyObject *read_model(struct reader *reader, uint8_t head, const struct typed_fie
     return model;
 }
 
+/* Write the entry `__given__` of a model. `optional` has a bit for each field with a default. */
 static int write_given(uint8_t **at, const uint8_t *end, const struct message_codec *codec, unsigned long optional, PyObject *model)
 {
     uint8_t content[1 + CODEC_FIELDS_MAX * sizeof codec->fields[0].name], *content_at = content + 1;
@@ -149,13 +163,14 @@ int write_model(uint8_t **at, const uint8_t *end, const struct typed_field *fiel
  * `field->read` is a pair of a dict and a function, and so is `field->write`. The dicts have the classes that travel as
  * a `Typed` with a text, by name and the other way round. The functions are msgspec's, and convert from and to that text. */
 
-/* Python takes the deeper ones, and has the limit. */
+/* Deeper values are left to Python, which enforces the real limit. */
 enum { UNTYPED_DEPTH_MAX = 32 };
 
 /* Most objects of JSON repeat a few keys. Sharing them saves creating and hashing each. */
 enum { SHARED_KEYS = 256, SHARED_KEY_BYTES_MAX = 31 };
 static PyObject *shared_keys[SHARED_KEYS];
 
+/* Read a key of a dict, which is a str or an int. */
 static PyObject *read_key(struct reader *reader)
 {
     const uint8_t *head = next(reader, 1);
@@ -217,6 +232,7 @@ static int names_decimal(PyObject *name)
     return name == name_decimal || PyUnicode_EqualToUTF8AndSize(name, "Decimal", 7);
 }
 
+/* Read the content of a `Typed`, and convert its text to the class that it names. */
 static PyObject *read_typed_text(struct reader *content, const struct typed_field *field)
 {
     int is_decimal = next_is(content, DECIMAL_START, DECIMAL_START_BYTES);
@@ -265,6 +281,7 @@ PyObject *read_untyped(struct reader *reader, uint8_t head, const struct typed_f
     return next_extension(reader, head, TYPED_CODE, &content) ? read_typed_text(&content, field) : NULL;
 }
 
+/* Write a value as a `Typed`, if its class is one of those that travel as a text. */
 static int write_typed_text(uint8_t **at, const uint8_t *end, const struct typed_field *field, PyObject *value)
 {
     /* A class with a metaclass of its own could run code when it is hashed. */

@@ -1,4 +1,12 @@
-/* Compares the names in the bytes of a message with its outline, which field_names.py makes and describes. */
+/* Checks that the bytes of a message contain only field names that its class knows.
+ *
+ * msgspec skips an unknown name silently, so a decoded message does not show that it had one. An *outline* lists the
+ * names that a class allows, at every depth. field_names.py makes it, and describes its format. This file walks the
+ * bytes along the outline, and creates no objects.
+ *
+ * A value *follows* its outline if it has no other names. Each function of that name returns 0 if the value does
+ * not, or if its bytes are malformed, and sets no exception.
+ */
 #include "field_names.h"
 #include "msgpack_reader.h"
 
@@ -25,8 +33,9 @@ static int is_named(PyObject *known, const uint8_t *name, uint64_t length)
     return at == length;
 }
 
-/* In a list of names and outlines; NULL if it lacks this name. The search begins after the last name that was found,
- * since most records are written in the order of their fields. */
+/* Return the outline for a name, or NULL if there is none. In the list `pairs`, names and outlines alternate. The
+ * search begins at `next_at`, after the last name that was found, since most records are written in the order of
+ * their fields. */
 static PyObject *outline_named(PyObject *pairs, Py_ssize_t *next_at, const uint8_t *name, uint64_t length)
 {
     Py_ssize_t size = PyList_GET_SIZE(pairs);
@@ -55,6 +64,7 @@ static int fields_follow(struct reader *reader, uint64_t count, PyObject *record
     return 1;
 }
 
+/* For a tuple, which has an outline for each position. */
 static int positions_follow(struct reader *reader, uint64_t count, PyObject *outlines, int depth)
 {
     if (!PyList_CheckExact(outlines) || count != (uint64_t)PyList_GET_SIZE(outlines))
@@ -65,6 +75,7 @@ static int positions_follow(struct reader *reader, uint64_t count, PyObject *out
     return 1;
 }
 
+/* For a list or a dict, whose items all have the same outline. */
 static int items_follow(struct reader *reader, uint64_t count, int has_keys, PyObject *item, int depth)
 {
     for (; count; count--)
@@ -73,7 +84,8 @@ static int items_follow(struct reader *reader, uint64_t count, int has_keys, PyO
     return 1;
 }
 
-/* The outline of the record that starts here, by its tag; NULL if it has none. It moves only its own reader. */
+/* For a tagged union, return the outline of the record that starts here, or NULL if its tag is unknown. The reader
+ * is passed by value, so the caller's does not move. */
 static PyObject *outline_of_member(struct reader reader, PyObject *tag_name, PyObject *by_tag)
 {
     uint64_t length;

@@ -1,7 +1,13 @@
-/* The values of message_codec.h that are not plain: decimals, enums, dates, UUIDs, nested records and containers.
+/* Reads and writes the values of message_codec.h that are not plain: decimals, enums, dates, UUIDs, nested records
+ * and containers.
  *
- * Only an instance of exactly the declared class is written, and only the form that msgspec writes is read. No code of
- * the app runs here, so whatever is declined can go to msgspec afterwards as if nothing had happened.
+ * Each field has a *form*, which says which of these it holds. `read_typed` and `write_typed` choose a function by
+ * the form. Records and containers have codecs of their own for their parts, so they recurse through
+ * message_codec.c. For a date or a UUID, this file only finds the value's bytes, and msgspec converts them.
+ *
+ * Only an instance of exactly the declared class is written, and only the bytes that msgspec writes are read.
+ * Anything else is *declined*: a reader returns NULL, and a writer 0. No code of the app runs here, so whatever is
+ * declined can go to msgspec afterwards as if nothing had happened.
  */
 #include "extension_values.h"
 #include "local_times.h"
@@ -28,6 +34,7 @@ int prepare_typed_values(void) { return (name_value = PyUnicode_InternFromString
 
 /* Decimals */
 
+/* Return the one entry of the cache that may hold this decimal. The factor spreads neighboring addresses. */
 static struct numeral *numeral_of(PyObject *decimal)
 {
     return &numerals[((uint64_t)(uintptr_t)decimal * UINT64_C(0x9e3779b97f4a7c15) >> 32) % NUMERALS];
@@ -40,7 +47,8 @@ static const uint8_t *after_digits(const uint8_t *at, const uint8_t *end)
     return at;
 }
 
-/* Whether `str` gives this text back in any context. It would drop extra zeros, and write tiny numbers with an exponent. */
+/* Return whether `str` gives this very text back for its decimal, in any context. That is not so for leading zeros,
+ * which it drops, nor for tiny numbers, which it writes with an exponent. */
 static int is_canonical(const uint8_t *text, size_t length)
 {
     const uint8_t *end = text + length, *start = text + (length && *text == '-'), *point = after_digits(start, end);
@@ -49,6 +57,7 @@ static int is_canonical(const uint8_t *text, size_t length)
     return point == end || (*point == '.' && point + 1 < end && after_digits(point + 1, end) == end);
 }
 
+/* Put a decimal and its text into the cache, if `write_decimal` would write the same text. */
 static void keep_numeral(PyObject *decimal, const uint8_t *text, size_t length)
 {
     if (length > NUMERAL_BYTES_MAX || !is_canonical(text, length))
@@ -63,7 +72,8 @@ static void keep_numeral(PyObject *decimal, const uint8_t *text, size_t length)
 
 /* Reading */
 
-/* One that may be extreme is left to Python, which may refuse it (schema/extreme_numbers.py). */
+/* Return whether a text looks like an ordinary decimal. One that is very long or has a large exponent is left to
+ * Python, which may refuse it (schema/extreme_numbers.py). */
 int is_numeral(const uint8_t *text, uint64_t length)
 {
     enum { USUAL_BYTES_MAX = 64 };
@@ -90,6 +100,7 @@ PyObject *decimal_from(PyTypeObject *type, const uint8_t *text, uint64_t length)
     return new_decimal;
 }
 
+/* Read a nested record. It must be a map with exactly the fields of its class, in their order. */
 static PyObject *read_record(struct reader *reader, uint8_t head, const struct message_codec *codec)
 {
     PyObject *new_record = head == (0x80 | codec->count) ? PyType_GenericAlloc(codec->type, 0) : NULL;
@@ -119,6 +130,7 @@ static PyObject *read_dict(struct reader *reader, uint8_t head, const struct mes
     return new_dict;
 }
 
+/* Read a list or a tuple. For FORM_TUPLE, `parts` has a field for each item, and otherwise one for all. */
 static PyObject *read_items(struct reader *reader, uint8_t head, enum form form, const struct message_codec *parts)
 {
     uint64_t count;
@@ -133,7 +145,8 @@ static PyObject *read_items(struct reader *reader, uint8_t head, enum form form,
     return new_items;
 }
 
-/* Among a few members, comparing their text is faster than making a string and hashing it. */
+/* Read an enum's value, and return its member from the dict `by_value`. If there are only a few members, comparing
+ * their text is faster than making a string and hashing it. */
 static PyObject *read_member(struct reader *reader, uint8_t head, PyObject *by_value)
 {
     enum { SEARCHED_MAX = 6 };
@@ -228,7 +241,8 @@ int write_list(uint8_t **at, const uint8_t *end, const struct message_codec *cod
     return done;
 }
 
-/* A key must have exactly its declared class: a member and its value are different keys with the same bytes. */
+/* Write a dict. A key must have exactly its declared class, since an enum member and its value are different keys
+ * with the same bytes. */
 static int write_dict(uint8_t **at, const uint8_t *end, const struct message_codec *parts, PyObject *dict,
                       enum integers integers)
 {
@@ -256,7 +270,7 @@ static int write_tuple(uint8_t **at, const uint8_t *end, enum form form, const s
     return done;
 }
 
-/* An integer as the float or the Decimal that this field decodes it to. */
+/* Write an integer as the float or the Decimal that this field decodes it to. */
 static int write_converted(uint8_t **at, const uint8_t *end, const struct codec_field *field, PyObject *integer)
 {
     int overflow;
@@ -269,8 +283,8 @@ static int write_converted(uint8_t **at, const uint8_t *end, const struct codec_
     return write_str(at, end, text, (size_t)snprintf(text, sizeof text, "%lld", number));
 }
 
-/* A value that is not of a class that its field holds, and yet is surely read back: a literal, the value of an enum's
- * member, an integer for a float or a Decimal, or a container that is in the state. */
+/* Write a value that does not have one of its field's classes, but is sure to be read back. That is a literal, the
+ * value of an enum member, an integer for a float or a Decimal, or a container that is in the state. */
 int write_other(uint8_t **at, const uint8_t *end, const struct message_codec *codec, size_t number, PyObject *value,
                 enum integers integers)
 {
@@ -302,7 +316,7 @@ int write_decimal(uint8_t **at, const uint8_t *end, PyObject *decimal)
     return done;
 }
 
-/* NULL: it is declined, or an exception is set. */
+/* Return the encoding of a datetime. NULL means that it is declined, or that an exception is set. */
 static PyObject *bytes_of_moment(PyObject *moment, const struct typed_field *field)
 {
     if (moment == last_moment)

@@ -15,8 +15,10 @@ static PyCMethod original_utcoffset, original_dst, original_tzname;
 static PyCFunction original_fromutc;
 static newfunc original_new;
 
+/* Return the zone that answers in place of this one. */
 static PyObject *new_rules_of(PyObject *zone) { return call_unintercepted(rules_of, PyTuple_Pack(1, zone), NULL); }
 
+/* Call the original of a method on the zone that answers. */
 static PyObject *ask(PyCMethod original, PyObject *zone, PyTypeObject *class, PyObject *const *arguments, Py_ssize_t count,
                      PyObject *names)
 {
@@ -92,6 +94,7 @@ static PyMethodDef *method_of(PyTypeObject *class, const char *name, int flags)
 
 #define CAST(type, function) ((type)(void (*)(void))(function))
 
+/* Replace `utcoffset`, `dst` or `tzname`, and store its C function in `original`. */
 static int replace_question(PyTypeObject *class, const char *name, PyCMethod substitute, PyCMethod *original)
 {
     PyMethodDef *method = method_of(class, name, METH_METHOD | METH_FASTCALL | METH_KEYWORDS);
@@ -115,6 +118,7 @@ static int replace_methods(PyTypeObject *class)
            replace_question(class, "dst", dst, &original_dst) && replace_question(class, "tzname", zone_name, &original_tzname);
 }
 
+/* divert_zones(ZoneInfo, rules_of, check_name): divert all zones from now on. */
 static PyObject *divert_zones(PyObject *Py_UNUSED(module), PyObject *arguments)
 {
     PyTypeObject *class;

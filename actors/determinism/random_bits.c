@@ -6,6 +6,7 @@
 
 enum { BLOCK_BYTES = 64, FLOAT_BITS = 53 };
 
+/* A stream of random bytes. `blocks` counts the blocks so far, and the last `unused` bytes of `block` come next. */
 struct random_bits {
     PyObject_HEAD
     PyObject *block_at; /* a function of the block's number; it does not refer back to this */
@@ -13,6 +14,7 @@ struct random_bits {
     uint8_t block[BLOCK_BYTES];
 };
 
+/* Get the next block from Python. Like the functions below, it returns 0 with an exception set. */
 static int refill(struct random_bits *self)
 {
     PyObject *new_block = PyObject_CallFunction(self->block_at, "n", (Py_ssize_t)self->blocks);
@@ -54,6 +56,7 @@ static int take_word(struct random_bits *self, size_t bits, uint64_t *word)
     return 1;
 }
 
+/* Take a number of more than 64 bits, in the same way as `take_word`. */
 static PyObject *take_large_number(struct random_bits *self, size_t bits)
 {
     size_t length = (bits + 7) / 8;

@@ -1,7 +1,13 @@
-/* write_fix_body: the text of a message's fields, exactly as `Layout.write` in messages.py would return it.
+/* Writes the fields of a FIX message as text, exactly as `Layout.write` in messages.py would.
  *
- * It converts strings, integers and decimals itself, and calls the field's `Format` for other values. If the message has
- * a mistake, or is too large to be sent, it returns None: the errors are replicated, and Python words them.
+ *     55=IBM|38=100|44=9.50|
+ *
+ * Each field is its tag, "=", its value and the byte SOH, which is shown as "|" here. A repeating group is a field
+ * with the number of its entries, followed by the fields of each entry.
+ *
+ * This file converts strings, integers and decimals itself, and calls the field's `Format` for other values. If the
+ * message has a mistake, or is too large to be sent, `write_fix_body` returns None. The errors are replicated, so
+ * Python words them.
  *
  * Logs keep messages.py with each build, so the layouts of all earlier releases keep arriving here.
  */
@@ -77,6 +83,7 @@ static PyObject *new_plain_decimal(PyObject *decimal)
     return text;
 }
 
+/* Return the text of a field's value, or NULL with an exception set. */
 static PyObject *new_text(const struct tagged *field, PyObject *value)
 {
     PyObject *text = NULL;
@@ -91,6 +98,8 @@ static PyObject *new_text(const struct tagged *field, PyObject *value)
     return text || PyErr_Occurred() ? text : PyObject_Vectorcall(field->write, &value, 1, NULL);
 }
 
+/* Append a whole field, after the field with its length if it has one. An empty value is left out, which is a
+ * mistake if the field is required. */
 static int append_bytes(struct body *body, const struct tagged *field, PyObject *encoded)
 {
     Py_ssize_t length;
@@ -150,6 +159,7 @@ static int append_field(struct body *body, PyObject *tagged, PyObject *instance)
     return is_written;
 }
 
+/* Append all fields of a message or of a group's entry, which must be of exactly the layout's class. */
 static int append_instance(struct body *body, PyObject *layout, PyObject *instance)
 {
     PyObject *cls = PyObject_GetAttr(layout, cls_name);

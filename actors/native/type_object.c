@@ -38,7 +38,9 @@ static int are_dict_iterators_known(void)
     return 1;
 }
 
-/* A dict with the keys 0, 1 and 2 has eight slots of one byte, and then each entry's hash, key and value. */
+/* Check the layout of a dict's table on an example. A dict with the keys 0, 1 and 2 has eight slots of one byte,
+ * followed by three words for each entry: its hash, its key and its value. So word 6 is the last hash, and word 8
+ * the last value. */
 static int are_dict_keys_known(void)
 {
     PyObject *new_dict = Py_BuildValue("{iOiOiO}", 0, Py_None, 1, Py_None, 2, Py_True);

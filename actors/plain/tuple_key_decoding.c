@@ -1,5 +1,8 @@
-/* Decodes a tuple key as `TextKey.from_bytes` in fields/text_keys.py does, if it has only integers of up to 18 digits and
- * ASCII strings without escapes. It declines any other text, valid or not. tests/actors/plain/test_text_keys.py compares the two.
+/* Decodes the key of an actor that is a tuple, from a text such as `[7,"red"]`.
+ *
+ * This repeats `TextKey.from_bytes` in fields/text_keys.py for keys that have only integers of up to 18 digits, and
+ * ASCII strings without escapes. For any other text, valid or not, it returns NULL without an exception, and Python
+ * decodes the key. tests/actors/plain/test_text_keys.py compares the two.
  */
 #include "plain.h"
 

@@ -1,22 +1,26 @@
 /* Compares the fields of actors with what was last recorded, for the console's index.
  *
+ * The console shows how each field has changed over time. After a step of a replay, this file encodes each field of
+ * the given actors, and compares the bytes with the last ones. Each difference becomes a row of the list CHANGES. A
+ * field that has once been larger than BYTES_MAX is not encoded again.
+ *
  * tools/console/field_changes.py owns the data and describes it. Replicas never run this code.
  */
 #include "recording.h"
 
 #include "msgpack_writer.h"
 
-/* The items of its `Recording`. */
+/* The items of the tuple `Recording` in field_changes.py, and their number. */
 enum { TYPES, ADD_TYPE, KNOWN, ADD_ACTOR, FINGERPRINT, TOUCHES, CHANGES, BYTES_MAX, EXISTS, TOUCHED, ITEMS };
 
 struct comparison {
     PyObject *items[ITEMS], *step;
     Py_ssize_t bytes_max;
-    PyObject *id, *last; /* of the actor */
+    PyObject *id, *last; /* the actor's id, and the dict of its last recorded bytes by field */
     int has_changed, has_large_field;
 };
 
-/* Steals the value, which may be NULL. */
+/* Append a row for the current actor to CHANGES. This steals the value, which is NULL if making it has failed. */
 static int add_change(struct comparison *self, PyObject *name, PyObject *new_value)
 {
     PyObject *changes = self->items[CHANGES];
@@ -26,7 +30,8 @@ static int add_change(struct comparison *self, PyObject *name, PyObject *new_val
     return done;
 }
 
-/* `was`: bytes, None for a large field, or NULL, which stands for no bytes. */
+/* Record a change if a field's bytes differ from `was`. That is its last bytes, or None if the field was large, or
+ * NULL if it had none. */
 static int compare(struct comparison *self, PyObject *name, PyObject *was, const void *now, Py_ssize_t length)
 {
     if (!was ? !length : PyBytes_Check(was) && Py_SIZE(was) == length && !memcmp(PyBytes_AsString(was), now, (size_t)length))
@@ -41,6 +46,7 @@ static int compare(struct comparison *self, PyObject *name, PyObject *was, const
     return done;
 }
 
+/* Encode a field's value and compare it. If it cannot be encoded, its fingerprint stands for it. */
 static int compare_value(struct comparison *self, PyObject *name, PyObject *was, PyObject *value, PyObject *encode)
 {
     uint8_t text[CODEC_TEXT_BYTES], *end = text;
@@ -58,6 +64,7 @@ static int compare_value(struct comparison *self, PyObject *name, PyObject *was,
     return done;
 }
 
+/* Compare one field. `instance` is None if the actor does not exist. */
 static int compare_field(struct comparison *self, PyObject *instance, PyObject *name, PyObject *encode)
 {
     PyObject *new_value = instance == Py_None ? NULL : PyObject_GetAttr(instance, name);
@@ -72,14 +79,15 @@ static int compare_field(struct comparison *self, PyObject *instance, PyObject *
     return done;
 }
 
-/* `dict[key]`, or else `add(key)`. */
+/* Return a new reference to `dict[key]`, or else to the result of `add(key)`. */
 static PyObject *get_or_add(PyObject *dict, PyObject *add, PyObject *key)
 {
     PyObject *value = PyDict_GetItem(dict, key);
     return value ? Py_NewRef(value) : PyObject_Vectorcall(add, &key, 1, NULL);
 }
 
-/* `type`: the function that gets an instance by its key, the names of the fields, and their encoder. */
+/* Compare all fields of the actor (type id, key). `type` is a tuple of the function that gets an instance by its
+ * key, the names of the fields, and their encoder. */
 static int compare_actor(struct comparison *self, PyObject *actor, PyObject *type, int is_touched)
 {
     PyObject *key = PyTuple_GetItem(actor, 1), *get = PyTuple_GetItem(type, 0), *names = PyTuple_GetItem(type, 1);

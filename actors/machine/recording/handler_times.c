@@ -6,9 +6,11 @@
  */
 #include "objects.h"
 
+/* The greatest number of nested calls from one that is timed to the next. */
 enum { DISTANCES = 64 };
 
-/* xorshift: any generator without a short period will do. */
+/* Draw the number of nested calls until the next timed one. This is xorshift, but any generator without a short
+ * period would do. */
 static uint32_t distance(struct handler_times *self)
 {
     self->random ^= self->random << 13;
@@ -28,6 +30,7 @@ static inline PyObject *call_untimed(struct handler_times *self, PyObject *call,
     return call_in_mode(self->mode, call, arguments, count, names);
 }
 
+/* Move the duration of a method's last timed call from the running row to that method's row. */
 static void move_recent_time(struct stopwatch *stopwatch, struct time_row *to)
 {
     publish_word(&to->spent_ns, to->spent_ns + to->recent_ns);

@@ -17,7 +17,7 @@ static int are_columns(PyObject *columns, Py_ssize_t count)
     return are_lists;
 }
 
-/* Steals the values, of which any may be NULL. */
+/* Append one value to each column. This steals the values, any of which is NULL if making it has failed. */
 static int add_row(PyObject *columns, PyObject *const *new_values, Py_ssize_t count)
 {
     int done = 1;
@@ -28,7 +28,8 @@ static int add_row(PyObject *columns, PyObject *const *new_values, Py_ssize_t co
     return done;
 }
 
-/* Copy the head of the slot at this offset. 0: there is no whole slot with such a head. */
+/* Copy the head of the slot at this offset. Returns 0, without an exception, if no whole slot with such a head is
+ * there. */
 static int read_head(const Py_buffer *run, Py_ssize_t at, void *head, size_t head_bytes)
 {
     uint32_t length;
@@ -39,8 +40,12 @@ static int read_head(const Py_buffer *run, Py_ssize_t at, void *head, size_t hea
     return length >= head_bytes && length <= (size_t)(run->len - at);
 }
 
+/* Combine the id and the version of a message class into one number. */
 static PyObject *kind_from(uint16_t id, uint16_t version) { return PyLong_FromUnsignedLong((unsigned long)version << 16 | id); }
 
+/* take_commands(columns, callers, index, time_ns, body, outputs, ordinal, at, reply_at): add a row for each
+ * successful command, with its reply. It begins at the offset `at` of the entry's body and at `reply_at` of its
+ * outputs, and stops at the first other slot. Returns the last three arguments for that slot. */
 static PyObject *take_commands(PyObject *module, PyObject *arguments)
 {
     (void)module;
@@ -93,6 +98,7 @@ static PyObject *take_commands(PyObject *module, PyObject *arguments)
     return done ? Py_BuildValue("nnn", ordinal, at, reply_at) : NULL;
 }
 
+/* take_events(columns, index, time_ns, outputs): add a row for each event among an entry's outputs. */
 static PyObject *take_events(PyObject *module, PyObject *arguments)
 {
     (void)module;

@@ -6,9 +6,11 @@
 
 #include "tracked.h"
 
+/* If more keys of one object are written, it counts as written anywhere. */
 enum { KEYS_MAX = 1024 };
 
-/* By address: a list of the keys that were written, or None if any part may have been. NULL: nothing is noted. */
+/* A dict that maps the address of each written object to a list of the written keys, or to None if any part may have
+ * been written. It is NULL while nothing is noted. */
 static PyObject *written;
 
 /* The key to note for a change, borrowed. Ellipsis stands for a new key, which the commit may replace with a copy. NULL: the

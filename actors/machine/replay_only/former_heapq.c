@@ -1,9 +1,12 @@
-/* heapq's functions for a stored list before the rule `builtins_followed`. They log each swap, and so reach the limit on a
- * command's changes sooner than those of transaction/priority_queues.c.
+/* The functions of heapq for a stored list, as they were before the rule `builtins_followed`.
+ *
+ * They log each swap, and so reach the limit on a command's changes sooner than those of
+ * transaction/priority_queues.c. A command that failed at that limit has to fail again when an old log is replayed,
+ * so they are kept.
  */
 #include "tracked.h"
 
-/* Whether one item is less than another; -1: an exception is set. */
+/* Return whether the item at `i` is less than that at `j`, or -1 with an exception set. */
 static int is_less(PyObject *heap, Py_ssize_t i, Py_ssize_t j)
 {
     PyObject *new_left = Py_XNewRef(PyList_GetItem(heap, i)), *new_right = Py_XNewRef(PyList_GetItem(heap, j));

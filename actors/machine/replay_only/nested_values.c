@@ -1,7 +1,12 @@
-/* Checks a sample of the values inside an actor after its method; nested_values.py describes the shapes.
+/* Checks the types of a sample of the values inside an actor, after its method has run. Only the replay of old logs
+ * needs this, since a commit now checks every written value (declared/).
  *
- * The sample depends only on the actor's values and the message, not on their memory layout, so a replica that started
- * from a snapshot checks the same ones. Changing the sample requires a new rule (rules.py).
+ * The sample has at most VALUES_MAX values for each field. A short container is checked in full. Of a long list,
+ * only the last item is checked, and of a long dict, only the values whose keys are in the message. nested_values.py
+ * describes the shapes.
+ *
+ * The sample depends only on the actor's values and the message, not on their memory layout, so a replica that
+ * started from a snapshot checks the same ones. Changing the sample requires a new rule (rules.py).
  *
  * Each check returns 0 with an exception on failure.
  */
@@ -27,6 +32,7 @@ struct shape {
     } items[];
 };
 
+/* The check of one field of the actor. `left` is the number of values that it may still look at. */
 struct walk {
     PyObject *field, *message;
     int left;
@@ -42,7 +48,7 @@ static const struct item *item_for(const struct shape *shape, PyTypeObject *clas
     return NULL;
 }
 
-/* A new reference; NULL: an exception is set. */
+/* Return a new reference to the value of a field, or NULL with an exception set. */
 static PyObject *field_of(PyObject *part, const struct shape *fields, Py_ssize_t at)
 {
     size_t offset = (PyObject *)Py_TYPE(part) == fields->owner ? fields->items[at].offset : 0;
@@ -59,7 +65,7 @@ static int refuse_value(const struct walk *walk, PyObject *value, const char *re
     return 0;
 }
 
-/* Steals the reference; NULL: an exception is set. */
+/* Check a value's class and its parts. This steals the value, which is NULL if getting it has failed. */
 static int check(struct walk *walk, const struct shape *shape, PyObject *new_value)
 {
     int done = new_value != NULL;
@@ -112,7 +118,7 @@ static int check_short_dict(struct walk *walk, const struct shape *keys, const s
     return done;
 }
 
-/* The values whose keys are fields of the message. */
+/* Check those values of a mapping whose keys are the values of the message's fields. */
 static int check_named(struct walk *walk, const struct shape *keys, const struct shape *values, PyObject *mapping)
 {
     const PyMemberDef *member = keys ? PyType_GetSlot(Py_TYPE(walk->message), Py_tp_members) : NULL;
