@@ -68,7 +68,9 @@ class TimeRow(NamedTuple):
 
 
 class SlowLap(NamedTuple):
-    """A slow call or activity; or a burst, with a call of the row that took most of its time."""
+    """A record of something that has kept the thread busy for long. That is one slow call or
+    activity, or a *burst* of many short calls. For a burst, the record describes a call of the row
+    that took most of its time."""
 
     id: int
     is_live: bool
