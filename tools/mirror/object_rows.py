@@ -8,7 +8,7 @@ the column can be given another type.
 from collections.abc import Iterator, Mapping, Sequence
 from decimal import Decimal
 from hashlib import blake2b
-from itertools import batched
+from itertools import batched, count
 from typing import Any
 
 from attrs import define, evolve, field
@@ -52,16 +52,17 @@ class ObjectRows:
     """It stays empty, since an id is never long."""
     misfits: set[str] = field(factory=set[str], init=False)
     """The labels of the columns that have had to leave a value out."""
+    _suffixes: Iterator[int] = field(factory=count, init=False)
 
     def add_item(self, name: str, cells: Cells) -> str:
         """Make the row of an item pending, and return its id, which is the hash of its name.
 
-        Different keys can have the same name, as the text "BUY" and the member `Side.BUY` do. Each
-        further row with that name gets the hash of the id that is taken.
+        Different keys can have the same name, as the text "BUY" and the member `Side.BUY` do, or
+        any number of masked secrets. Each further row with that name gets a suffix of its own.
         """
         id = _hashed(name)
-        while id in self.item_ids:
-            id = _hashed(id)
+        if id in self.item_ids:
+            id = _hashed(f"{name}{next(self._suffixes)}")
         self.item_ids.add(id)
         self.pending[id] = id, *cells
         return id

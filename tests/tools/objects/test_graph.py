@@ -8,8 +8,10 @@ from functools import cache
 from typing import Any, NamedTuple
 
 import pytest
+from pydantic import SecretStr
 
 from leftfold import Actor, App, Folded, Rejected, command
+from leftfold.tools.mirror import object_rows
 from leftfold.tools.mirror.layout import layouts_of
 from leftfold.tools.mirror.object_copy import ObjectCopy
 from leftfold.tools.mirror.object_layouts import ObjectLayouts
@@ -130,6 +132,10 @@ class House(Actor[str]):
         if self.entrance.by_key.pop(ALIKE_KEYS[number], None) is None:
             self.entrance.by_key[ALIKE_KEYS[number]] = number
 
+    @command
+    def hand_out_keys(self, count: int) -> None:
+        self.entrance.by_key.update({SecretStr(str(number)): number for number in range(count)})
+
 
 app = App(actors=[House])
 
@@ -232,6 +238,19 @@ def test_keys_that_look_alike_have_a_row_each():
         present ^= {number}
         values = [row[-2] for (name, _), row in tables.items() if name == "room_by_key"]
         assert sorted(values) == sorted(present)
+
+
+def test_many_masked_keys_cost_two_hashes_each(monkeypatch):
+    fold = Folded(app)
+    fold.at(House, "h").hand_out_keys(100)
+    names, hashed = [], object_rows._hashed
+    monkeypatch.setattr(object_rows, "_hashed", lambda name: names.append(name) or hashed(name))
+
+    tables = store(copy_of(fold), {})
+
+    values = [row[-2] for (name, _), row in tables.items() if name == "room_by_key"]
+    assert sorted(values) == [*range(100)]
+    assert len(names) <= 2 * 100
 
 
 @pytest.mark.parametrize("seed", range(2))
