@@ -1,9 +1,9 @@
 """The model of load/stock_model.py in PostgreSQL, through SQLAlchemy's ORM and psycopg.
 
 The classes are mapped imperatively, which SQLAlchemy offers for a model that must not import it. A
-command has its own session, and locks its product, so it never has to be repeated. It loads
-the product and its batches in one statement, and at most one line. The server has its default
-settings, and syncs each commit.
+command has its own session. It loads and locks the product and all its batches in one statement, so
+it never has to be repeated. It loads at most one line. The server has its default settings, and syncs
+each commit.
 
 Importing this module needs SQLAlchemy, and changes the model's classes in this process.
 """

@@ -1,9 +1,10 @@
 """The model of load/stock_model.py in ZODB, shared between processes through a ZEO server.
 
 The model is adapted as ZODB's guide recommends. Objects that change are `Persistent`, and the lines
-are in a BTree, so a command writes only the records that it has changed. The server has its default
-settings, and syncs each commit. ZODB takes no locks: a command that has met a conflict is repeated
-after a random pause.
+are in a BTree. A line never changes and has no record of its own, so a command writes the product,
+one batch, and one of the tree's buckets with all the lines in it. The server has its default settings,
+and syncs each commit. ZODB takes no locks: a command that has met a conflict is repeated after a
+random pause. The model resolves no conflicts itself, since it must check what a batch has left.
 
 Importing this module needs ZEO.
 """
