@@ -1,7 +1,20 @@
-/* Decides whether a snapshot can hold a value in the place that it was written to; see shape.h.
+/* Decides whether a snapshot can hold a value in the location that it was written to. shape.h gives the overview.
  *
- * The verdict is replicated state. It depends on the value alone, and on whether its containers are in the state, which
- * is deterministic. A tracked container of the right shape is not looked into: its writes were logged.
+ *     self.quantities["tea"] = "3"  # The field is a dict[str, int].
+ *
+ * Python allows this write, but the next snapshot could not be decoded. So before a commit, `check_value` walks each
+ * written value along the shape of its location, and the command fails if a part does not fit. A value of another
+ * class passes if it can be converted without loss (conversion.py). The check only tries that conversion;
+ * adopt_value.c stores its result.
+ *
+ * The cost follows what was written. A tracked container of the right shape is not entered, since each write to it
+ * is in the undo log and is checked on its own.
+ *
+ * Invariant: the outcome is replicated state. It depends only on the value, and on whether its containers were in
+ * the state already, which is the same on all replicas.
+ *
+ * The file begins with the `fits` functions, which are a quick test that never calls Python. They return 1 if a
+ * value is certain to pass, and 0 if it takes the full check to tell.
  */
 #include "graph.h"
 #include "local_times.h"
@@ -10,14 +23,17 @@
 
 PyObject *unset_value;
 
+/* Return whether a value is a datetime that needs no conversion in this location, since it is in UTC and has no
+ * fold. */
 static int is_settled_moment(const struct shape *declared, PyObject *value)
 {
     return Py_TYPE(value) == declared->type && is_in_utc(value) && !has_fold(value);
 }
 
-/* Anything deeper is left to a decoder. */
+/* The quick test gives up on anything that is nested more deeply. */
 enum { FITTING_DEPTH_MAX = 16 };
 
+/* The quick test for a value that is not a plain scalar of the declared type. */
 static int unsettled_fits(const struct shape *declared, PyObject *value, size_t depth)
 {
     if (declared->constraint || declared->kind != LOCATION || depth == FITTING_DEPTH_MAX)
@@ -33,7 +49,8 @@ static inline int location_fits(const struct shape *declared, PyObject *value, s
 
 int fits_exactly(const struct shape *declared, PyObject *value) { return location_fits(declared, value, 0); }
 
-/* An iterator would cost more than a few items do. */
+/* The quick test for the items of a list or a tuple. It uses indexes, since an iterator would cost more than a few
+ * items do. */
 static int sequence_fits(const struct shape *shape, PyObject *sequence, size_t depth)
 {
     int fits = 1;
@@ -66,7 +83,8 @@ static int items_fit(const struct shape *shape, PyObject *container, size_t dept
     return fits && !PyErr_Occurred();
 }
 
-/* Only one with all its keys surely has those that are required. */
+/* The quick test for a TypedDict. The shape does not say which keys are required, so only a dict with all keys
+ * passes. */
 static int typed_dict_fits(const struct shape *shape, PyObject *dict, size_t depth)
 {
     int fits = PyDict_GET_SIZE(dict) == shape->count - 2;
@@ -105,12 +123,13 @@ PyObject *convert_value(const struct shape *declared, PyObject *value)
         double number = PyLong_AsDouble(value);
         if (number == -1 && PyErr_Occurred())
             return NULL;
-        if (fabs(number) < 0x1p53) /* a larger one may have been rounded */
+        if (fabs(number) < 0x1p53) /* a larger int may have been rounded, so Python decides */
             return PyFloat_FromDouble(number);
     }
     return PyObject_Vectorcall(declared->function, &value, 1, NULL);
 }
 
+/* Run the shape's constraint on a value, if it has one. The constraint raises if the value breaks it. */
 static int meets_constraint(const struct check *check, const struct shape *shape, PyObject *value)
 {
     if (!shape->constraint)
@@ -124,7 +143,8 @@ int check_container(const struct check *check, const struct shape *shape, PyObje
 {
     if (check->conflict_search)
         return 1;
-    /* Only a TypedDict can come to fail its validation while it is in the state. */
+    /* A container that is in the state already has been validated. Only a TypedDict can become invalid later, by
+     * losing a key. */
     if (shape->function && (Py_TYPE(container) != shape->tracked || is_typed_dict(shape))) {
         PyObject *new_none = PyObject_Vectorcall(shape->function, &container, 1, NULL);
         if (!new_none)
@@ -151,7 +171,9 @@ int validate_object(struct check *check, const struct shape *shape, PyObject *ob
     return new_none != NULL;
 }
 
-/* A step is the name of a field, or a key or an index in a tuple. */
+/* Add one step to the path of an invalid value, if the caller wants the path, and return 0. The arguments are as for
+ * Py_BuildValue. A step is the name of a field, or a tuple that holds a key or an index. The pending exception stays
+ * as it is. */
 static int failed_at(struct check *check, const char *format, ...)
 {
     if (!check->path)
@@ -169,7 +191,8 @@ static int failed_at(struct check *check, const char *format, ...)
     return 0;
 }
 
-/* No code of the dict's class runs. `are_attributes`: it is the __dict__ of an object. */
+/* Check the keys and values of an undeclared dict, without running any code of its class. `are_attributes` says that
+ * it is the __dict__ of an object. */
 static int check_undeclared_entries(struct check *check, const struct shape *shape, PyObject *dict, int are_attributes)
 {
     PyObject *key, *value;
@@ -184,6 +207,8 @@ static int check_undeclared_entries(struct check *check, const struct shape *sha
     return 1;
 }
 
+/* Check an undeclared object: with its shape's function, and then its slots, its __dict__, and its entries if it
+ * derives from dict. */
 static int check_undeclared_object(struct check *check, const struct shape *shape, PyObject *object)
 {
     if (shape->function && !check->conflict_search) {
@@ -222,7 +247,7 @@ int check_object(struct check *check, const struct shape *shape, PyObject *objec
     return validate_object(check, shape, object);
 }
 
-/* The items of a list, tuple or set, or the keys and values of a dict or a Table. */
+/* Check the items of a list, a tuple or a set, or the keys and values of a dict or a Table. */
 static int check_items(struct check *check, const struct shape *shape, PyObject *container, size_t depth)
 {
     int is_mapping = shape->kind == DICT || shape->kind == TABLE, is_valid = 1;
@@ -277,7 +302,8 @@ int check_parts(struct check *check, const struct shape *shape, PyObject *value)
     return check_items(check, shape, value, 0);
 }
 
-/* The path to such an object has a gap. */
+/* Check the objects that lay too deep to be entered at once. The path to them is lost, so an error shows ".." for
+ * it. */
 static int check_waiting(struct check *check)
 {
     PyObject **waiting = &check->graph->waiting;
@@ -294,7 +320,8 @@ static int leave_for_later(struct graph_check *graph, const struct shape *shape,
     return graph->waiting && PyList_Append(graph->waiting, (PyObject *)shape) == 0 && PyList_Append(graph->waiting, value) == 0;
 }
 
-/* Each object is entered once. The writes to one that a graph has are in the log. */
+/* Check an object or a container of a graph. Each is entered only once, so a cycle ends. One that the graph has
+ * already is skipped, since the writes to it are in the log. */
 static int check_with_identity(struct check *check, const struct shape *shape, PyObject *value)
 {
     struct graph_check *graph = check->graph;
@@ -322,6 +349,8 @@ static int check_with_identity(struct check *check, const struct shape *shape, P
     return is_valid;
 }
 
+/* Check a value that may be a part of a cycle or of a long chain. Values without identity, such as tuples, are
+ * stored inside each other, so their depth and their number are limited. */
 static int check_in_graph(struct check *check, const struct shape *shape, PyObject *value)
 {
     if (has_identity(shape))
@@ -341,6 +370,7 @@ static int check_in_graph(struct check *check, const struct shape *shape, PyObje
     return is_valid;
 }
 
+/* Check that a value which is stored without its __dict__ has nothing in it that would be lost (bare_values.c). */
 static int check_bare(const struct shape *shape, PyObject *value)
 {
     if (shape->kind == DICT) /* it is a Counter, which `check_container` checks */
@@ -360,6 +390,7 @@ static int check_bare(const struct shape *shape, PyObject *value)
     return 0;
 }
 
+/* Check the parts of a value whose own class is right. */
 static int check_inside(struct check *check, const struct shape *shape, PyObject *value, size_t depth)
 {
     if (shape->traits & STAYS_BARE && !check_bare(shape, value))
@@ -400,7 +431,7 @@ int check_value(struct check *check, const struct shape *declared, PyObject *val
         if (!map_object(&check->graph->seen, value, 0, NULL))
             return 0;
     }
-    /* A validator may replace the value. */
+    /* Hold a reference, since a validator may replace the value in its location. */
     PyObject *new_value = shape ? Py_NewRef(value) : convert_value(declared, value);
     if (!new_value)
         return 0;

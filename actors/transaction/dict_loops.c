@@ -1,22 +1,24 @@
-/* Fails a handler's loop over a dict once that dict has gained a key:
+/* Fails a loop over a stored dict once that dict has gained a key.
  *
  *     for shelf in self.stock:
  *         self.stock[shelf + 10] = self.stock.pop(shelf)
  *
- * Python notices only a change of size. Which keys this loop meets depends on the dict's layout: the holes that earlier
- * deletions have left, and the room for more keys. A restart changes both. The rule holds for all dicts, since a copy inherits
- * the layout of its original, and the __dict__ of a new object gets its layout from earlier instances.
+ * Python notices only a change of the dict's size, so it lets this loop run. But which keys the loop meets depends
+ * on the holes that earlier deletions have left in the dict's memory. A restart closes those holes, so replicas
+ * would differ.
  *
- * So the iterators are listed from their first step until they end or are freed, and their dicts are watched. A new key
- * *spoils* the iterators of its dict.
+ * This file replaces the `next` slot of Python's dict iterators. An iterator over a stored dict is listed from its
+ * first step until it ends or is freed. When a dict gains a key, its listed iterators are *spoiled*: their next step
+ * raises the RuntimeError that Python raises when it does notice.
  */
 #include "graph.h"
 #include "type_object.h"
 
-/* In place of the size that an iterator expects. Python itself uses -1. */
+/* SPOILED replaces the size that an iterator expects its dict to have; Python itself uses -1 for a failed iterator.
+ * KINDS_COUNT is the number of iterator classes: for keys, values and items, each forward and reversed. */
 enum { SPOILED = -2, FORWARD_KINDS_COUNT = 3, KINDS_COUNT = 6 };
 
-/* Borrowed, oldest first. */
+/* The iterators that are in a loop over a stored dict, oldest first. They are borrowed. */
 static struct {
     struct dict_iterator **all;
     size_t count, capacity;
@@ -77,6 +79,7 @@ __attribute__((noinline)) static int begin_or_refuse(struct dict_iterator *itera
     return list_iterator(iterator);
 }
 
+/* Take one step of any dict iterator in the process. `next` is the original slot. */
 static inline PyObject *next_of(PyObject *object, size_t kind)
 {
     struct dict_iterator *iterator = (struct dict_iterator *)object;
@@ -84,7 +87,8 @@ static inline PyObject *next_of(PyObject *object, size_t kind)
     if (is_special && !begin_or_refuse(iterator, kind < FORWARD_KINDS_COUNT))
         return NULL;
     PyObject *new_item = plain_next[kind](object);
-    if (!new_item && iterator->size) /* `__reduce__` drains a copy on the C stack, which is never freed */
+    /* Unlist it now. `__reduce__` drains a copy that lies on the C stack, and is never freed. */
+    if (!new_item && iterator->size)
         unlist_iterator(object);
     return new_item;
 }
@@ -93,7 +97,7 @@ static inline PyObject *next_of(PyObject *object, size_t kind)
     static PyObject *next_##kind(PyObject *object) { return next_of(object, kind); }
 DEFINE(0) DEFINE(1) DEFINE(2) DEFINE(3) DEFINE(4) DEFINE(5)
 
-/* After a rollback to a savepoint, the loop goes on (dict_iterators.c). */
+/* Let a loop go on after a rollback to a savepoint has removed the new key (dict_iterators.c). */
 static int undo_spoiling(struct change *change)
 {
     struct dict_iterator *iterator = (struct dict_iterator *)change->owner;
@@ -115,7 +119,8 @@ static int log_spoiling(struct undo_log *log, struct dict_iterator *iterator)
     return change != NULL;
 }
 
-/* A spoiled iterator has no use for its position, so that holds the size. */
+/* Spoil one iterator. It has no more use for its position, so that member keeps the dict's former size, which
+ * decides the text of the error. */
 static void spoil(struct undo_log *log, struct dict_iterator *iterator)
 {
     /* A rollback does not take the key out of any other dict, whose loops therefore stay spoiled. */

@@ -1,24 +1,31 @@
-/* Puts a key back at the position that it has left, so that undoing a deletion does not take time in proportion to the dict.
+/* Puts a deleted key back at the position that it has left, so that undoing a deletion takes O(1).
  *
- * A dict keeps its entries in an array, in the order of their insertion. A deletion leaves a hole there, which stays until the
- * dict grows and is compacted. The public API hides both, so this file reads CPython's layout. Wherever it gives up,
- * tracked_dict.c fills the dict again from its key order.
+ * A CPython dict has two arrays. The *entries* hold the keys and values in the order of their insertion. The *slots*
+ * are the hash table, and hold positions in the first array. A deletion leaves a hole among the entries, which stays
+ * until the dict grows and is compacted.
  *
- * The same layout lets the stand-in of an OrderedDict find its first key, and move a key to the end, in constant time.
+ * To undo a deletion, tracked_dict.c inserts the key again, which makes it the newest entry. This file then moves
+ * that entry into the hole, and corrects its slot. No public API can do that, so this file reads CPython's private
+ * layout (type_object.h).
+ *
+ * Each function may give up, as when the dict has been compacted. tracked_dict.c then fills the dict again from its
+ * key order.
  */
 #include "graph.h"
 #include "type_object.h"
 
+/* These are DKIX_EMPTY, PERTURB_SHIFT and DICT_KEYS_GENERAL of CPython's dict. */
 enum { EMPTY_SLOT = -1, PERTURB_SHIFT = 5, GENERAL_KEYS = 0, NOTED_HOLES_MIN = 64 };
 
-/* An entry of a dict whose keys are all strings lacks the hash, so an entry is addressed by its key. */
+/* The key and the value of an entry. The hash precedes them, except in a dict whose keys are all strings. */
 struct entry {
     PyObject *key, *value;
 };
 
 static struct dict_keys *keys_of(PyObject *dict) { return (struct dict_keys *)((PyDictObject *)dict)->ma_keys; }
 
-/* The __dict__ of an object may share its keys with others. */
+/* Return whether a dict has its own entries. The __dict__ of an object may share its keys with other instances
+ * instead. */
 static int owns_keys(PyObject *dict) { return !((PyDictObject *)dict)->ma_values; }
 
 static size_t hash_bytes(const struct dict_keys *keys) { return keys->kind == GENERAL_KEYS ? sizeof(Py_hash_t) : 0; }
@@ -34,6 +41,8 @@ static Py_hash_t hash_in(const struct dict_keys *keys, const struct entry *entry
     return hash_bytes(keys) ? ((const Py_hash_t *)entry)[-1] : PyObject_Hash(entry->key);
 }
 
+/* Return the position that a slot holds, which is negative if it has none. A slot has 1, 2, 4 or 8 bytes, depending
+ * on the dict's size. */
 static Py_ssize_t read_slot(const struct dict_keys *keys, size_t slot)
 {
     switch (keys->log2_slots_bytes - keys->log2_slots) {
@@ -82,8 +91,8 @@ static void next_slot(struct probing *probing)
     probing->slot = (probing->slot * 5 + probing->perturbation + 1) & probing->mask;
 }
 
-/* It compares no keys, since that could run code which changes the dict. An equal key is found if no other has its hash and
- * its value. */
+/* This compares no keys, since that could run code which changes the dict. It finds the identical key, or else the
+ * only entry with this hash and this value. */
 Py_ssize_t position_of(PyObject *dict, PyObject *key, Py_hash_t hash, PyObject *value, PyObject **stored)
 {
     struct dict_keys *keys = keys_of(dict);
@@ -164,7 +173,7 @@ int move_newest_to(PyObject *dict, Py_ssize_t hole)
     write_slot(keys, probing.slot, hole);
     forget_leading_holes(dict);
     keys->entries_count = newest; /* as in `popitem` */
-    keys->version = 0;            /* the interpreter caches positions under it */
+    keys->version = 0;            /* this invalidates the positions that the interpreter has cached */
     return 1;
 }
 
@@ -178,6 +187,7 @@ void drop_final_hole(PyObject *dict)
 
 /* For Python */
 
+/* Return the position of a member in the dict that keeps a set's order, whose values are all None. */
 static PyObject *position_from_python(PyObject *Py_UNUSED(module), PyObject *arguments)
 {
     PyObject *dict, *key, *stored;
@@ -189,7 +199,7 @@ static PyObject *position_from_python(PyObject *Py_UNUSED(module), PyObject *arg
     Py_ssize_t position = position_of(dict, key, hash, Py_None, &stored);
     if (position >= 0)
         return PyLong_FromSsize_t(position);
-    /* An equal key whose hash collides with another's. */
+    /* The stored key is only equal to this one, and shares its hash with another key, so it takes a scan. */
     PyObject *new_keys = PyDict_Keys(dict);
     Py_ssize_t rank = new_keys ? PySequence_Index(new_keys, key) : -1;
     Py_XDECREF(new_keys);

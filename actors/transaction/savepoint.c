@@ -1,23 +1,35 @@
-/* Lets a savepoint cover the containers that entered the state earlier in its transaction.
+/* Lets a savepoint cover the containers and objects that have entered the state earlier in the same transaction.
  *
- * A commit makes new containers tracked. Until then a rollback needs nothing of them, since it undoes the write that
- * put them there. But a rollback to a later savepoint keeps that write. So a savepoint tracks them provisionally, in
- * place and without a declared type, until the transaction ends. Each is visited once.
+ *     self.rows = []          # A plain list, until the commit makes it tracked.
+ *     try: other.fill(...)    # This calls back, appends to the rows, and raises.
+ *     except Rejected: ...
  *
- * But in `rows.append([other.call()])`, Python looks the method up before the call tracks `rows`, so the inner list
- * arrives past the log. Such a method holds a reference. A container with one is therefore visited again.
+ * Rolling back a whole command needs nothing of a new list, since it undoes the write that stored the list. But a
+ * rollback to the savepoint of the inner call keeps that write, and has to undo the append. So each savepoint first
+ * visits the values that were written since the last one, and tracks their containers *provisionally*: in place,
+ * without a declared type, and only until the transaction ends.
+ *
+ * Each value is visited once, with one exception. In `rows.append([other.call()])`, Python looks up `append` before
+ * the call makes `rows` tracked. The plain method then adds the inner list without logging it. Such a bound method
+ * holds a reference to its container. So a container with an unexplained reference is *held*, and is visited again
+ * at the next savepoint.
+ *
+ * Invariant: when an inner call begins, every write to anything that the state leads to goes into the undo log.
  */
 #include "graph.h"
 #include "transaction_steps.h"
 
+/* A held container with at most this many items is visited again at each savepoint. */
 enum { SMALL_MAX = 1024 };
 
-/* Their shapes by class; shapes.py sets them. Each class has one, and a Table's is apart since it has subclasses. */
+/* The shapes of provisionally tracked containers, which take any value. shapes.py sets one for each class, and NULL
+ * ends the array. The shape for Tables is apart, since it also serves their subclasses. */
 enum { PROVISIONAL_MAX = 6 };
 static struct shape *provisional[PROVISIONAL_MAX + 1], *provisional_table;
 PyTypeObject *deque_type;
 
-/* Under older rules, a deque, a defaultdict or a Counter keeps the writes of a failed call. */
+/* Return the provisional shape for an untracked container, or NULL for any other value. Under older rules, a deque,
+ * a defaultdict or a Counter has none, and keeps the writes of a failed call. */
 static struct shape *provisional_shape(const struct undo_log *log, PyObject *value)
 {
     if (!log->covers_all_writes && !PyList_CheckExact(value) && !PyDict_CheckExact(value) && !PySet_CheckExact(value))
@@ -44,13 +56,14 @@ struct member_visit {
     size_t depth;
 };
 
-/* A `visitproc`, since the order does not matter. */
+/* Track one member of a set. Their order does not matter here, so this is a `visitproc`. */
 static int track_member(PyObject *member, void *context)
 {
     const struct member_visit *visit = context;
     return track(visit->log, member, visit->depth) ? 0 : -1;
 }
 
+/* Track the items of any container or tuple. */
 static int track_all(struct undo_log *log, PyObject *items, size_t depth)
 {
     int done = 1;
@@ -75,6 +88,8 @@ static int track_all(struct undo_log *log, PyObject *items, size_t depth)
     return done;
 }
 
+/* Have the next savepoint visit this container again. `references` counts those that the state and the log explain.
+ * If too many are held, the oldest is dropped. */
 static void hold(struct undo_log *log, PyObject *container, size_t tracked_at, Py_ssize_t references)
 {
     if (log->held_count == HELD_MAX)
@@ -82,7 +97,7 @@ static void hold(struct undo_log *log, PyObject *container, size_t tracked_at, P
     log->held[log->held_count++] = (struct held){container, tracked_at, references, PyObject_Size(container), 0};
 }
 
-/* Objects of graphs. The number PROVISIONAL says that one was visited. */
+/* The objects of graphs. These may form cycles, so each gets the owner number PROVISIONAL once it has been visited. */
 
 static PyObject *too_deep; /* a list of values that `track_provisionally` has yet to visit, or NULL */
 
@@ -100,6 +115,7 @@ static int undo_provision(struct change *change)
     return end_provision(change);
 }
 
+/* Give an object the number PROVISIONAL until the transaction ends. If it is a dict, its writes are watched. */
 static int provide(struct undo_log *log, PyObject *object)
 {
     static const struct change_kind provided = {.undo = undo_provision, .finish = end_provision};
@@ -112,9 +128,10 @@ static int provide(struct undo_log *log, PyObject *object)
     return 1;
 }
 
-/* An OrderedDict changes its order where no watcher sees it. So each inner command begins with a copy of each new one. */
+/* A new OrderedDict can change its order where no dict watcher sees it. So each inner call begins by logging a copy
+ * of its items. */
 
-/* Negative: an exception is set. */
+/* Return whether an OrderedDict has exactly these keys and values, in this order. Returns -1 with an exception. */
 static int has_items(PyObject *ordered, PyObject *items)
 {
     PyObject *new_items = PyMapping_Items(ordered);
@@ -127,7 +144,8 @@ static int has_items(PyObject *ordered, PyObject *items)
     return is_same;
 }
 
-/* One that has not changed is left alone, since the caller may be in a loop over it. */
+/* Give an OrderedDict its logged items back. An unchanged one is left alone, since the caller may be in a loop over
+ * it. */
 static int restore_order(struct change *change)
 {
     int is_unchanged = has_items(change->owner, change->old);
@@ -179,7 +197,9 @@ static int track_object(struct undo_log *log, const struct shape *shape, PyObjec
     return !(shape->traits & HAS_ENTRIES) || track_all(log, object, depth);
 }
 
-/* It covers the arguments of a partial. A new count or Random cannot be set back, so it skips the numbers of a failed call. */
+/* Track the parts of a value that will get a stand-in at the commit, such as the arguments of a partial. A new
+ * `count` or Random has its state in C, and cannot be set back, so it skips the numbers that a failed call has
+ * drawn. */
 static int track_original(struct undo_log *log, PyObject *original, size_t depth)
 {
     if (PyFunction_Check(original) && !provide(log, original)) /* a closure may hold itself */
@@ -206,6 +226,8 @@ static int track_undeclared(struct undo_log *log, PyObject *value, size_t depth)
 
 /* Any value */
 
+/* Track one value and all that it leads to, unless it is in the state or was visited already. `depth` is 0 for a
+ * value that a change holds. */
 static int track(struct undo_log *log, PyObject *value, size_t depth)
 {
     static const struct change_kind tracked = {.undo = stop_tracking, .finish = stop_tracking};
@@ -231,7 +253,8 @@ static int track(struct undo_log *log, PyObject *value, size_t depth)
             set_table_shape(value, shape);
         else
             set_class(value, shape->tracked);
-        /* Its place and this change refer to it, and so does the change that wrote it, unless it is nested. */
+        /* The expected references are from its slot and from this change. Unless it is nested, the change that
+         * wrote it has a third. */
         Py_ssize_t references = depth == 1 ? 3 : 2;
         size_t tracked_at = log->count - 1;
         if (!track_all(log, value, depth))
@@ -243,7 +266,7 @@ static int track(struct undo_log *log, PyObject *value, size_t depth)
             hold(log, value, tracked_at, references);
         return 1;
     }
-    if (log->undeclared_dict && PyODict_CheckExact(value)) /* its class has the shape of the stand-in */
+    if (log->undeclared_dict && PyODict_CheckExact(value)) /* `class_shape` would give the shape of its stand-in */
         return track_ordered(log, value, depth);
     shape = class_shape(log, Py_TYPE(value));
     if (shape)
@@ -272,7 +295,8 @@ PyObject *new_logged_dict(void)
     return new_dict;
 }
 
-/* A large one is visited only if its length has changed without a logged write, so that a loop stays linear. */
+/* Visit the held containers again, and stop holding those whose references are all explained by now. A large one is
+ * visited only if its length has changed without a logged write, so that a loop which fills it stays linear. */
 static int revisit_held(struct undo_log *log)
 {
     struct held before[HELD_MAX];
@@ -281,8 +305,10 @@ static int revisit_held(struct undo_log *log)
     log->held_count = 0;
     for (struct held *held = before; held < before + count; held++) {
         for (size_t at = log->covered; at < log->count; at++)
-            if (log->changes[at].owner == held->container)
-                held->references++, held->was_written = 1;
+            if (log->changes[at].owner == held->container) {
+                held->references++;
+                held->was_written = 1;
+            }
         if (Py_REFCNT(held->container) > held->references)
             hold(log, held->container, held->tracked_at, held->references);
     }
@@ -310,7 +336,7 @@ int track_new_containers(struct undo_log *log)
     return done && log_buffer_changes(log);
 }
 
-/* For the trial of a hook (hook_runs.py), which calls no handler. */
+/* Savepoints for hook_runs.py, which tries a hook and may undo its writes. A hook calls no handler. */
 
 static PyObject *mark_log(PyObject *module, PyObject *unused)
 {
@@ -339,14 +365,14 @@ static PyObject *undo_since(PyObject *module, PyObject *mark)
 static PyObject *set_provisional_shape(PyObject *module, PyObject *shape)
 {
     (void)module;
-    struct shape *given = Py_TYPE(shape) == shape_type ? (struct shape *)shape : NULL, **location = provisional;
-    while (given && *location && (*location)->type != given->type)
-        location++;
-    if (!given || (given->kind != TABLE && (!given->tracked || location == provisional + PROVISIONAL_MAX)))
+    struct shape *given = Py_TYPE(shape) == shape_type ? (struct shape *)shape : NULL, **slot = provisional;
+    while (given && *slot && (*slot)->type != given->type)
+        slot++;
+    if (!given || (given->kind != TABLE && (!given->tracked || slot == provisional + PROVISIONAL_MAX)))
         return PyErr_Format(PyExc_TypeError, "it takes the shape of a mutable container");
     if (given->kind == DEQUE)
         deque_type = given->type;
-    *(given->kind == TABLE ? &provisional_table : location) = (struct shape *)Py_NewRef(shape);
+    *(given->kind == TABLE ? &provisional_table : slot) = (struct shape *)Py_NewRef(shape);
     Py_RETURN_NONE;
 }
 

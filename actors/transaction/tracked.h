@@ -1,4 +1,9 @@
-/* The fields and containers whose writes go into the undo log (undo_log.h). Each kind has a file tracked_*.c. */
+/* Declares the *tracked* fields and containers: those whose writes go into the undo log (undo_log.h).
+ *
+ * Each kind has its own file, which explains how it logs a write and how it undoes one. A container becomes tracked
+ * by getting a subclass with logging methods as its class; shape.c explains that. The `new_..._class` functions
+ * below make those subclasses.
+ */
 #pragma once
 #include "shape.h"
 
@@ -8,7 +13,8 @@ PyObject *new_list_class(struct shape *shape);
 /* Before a check: move the ranges of pending changes to where later changes have shifted their items. */
 int follow_shifts(struct undo_log *log);
 
-/* The changes of a list, or of a deque. */
+/* The two kinds of change that a list or a deque logs. A *splice* replaces a run of items. A *range* undoes nothing,
+ * and only tells the commit which items to check. */
 struct splice_kinds {
     struct change_kind splice, range;
 };
@@ -20,34 +26,38 @@ extern const struct splice_kinds list_kinds;
 int log_sequence_splice(struct undo_log *log, const struct splice_kinds *kinds, PyObject *sequence, Py_ssize_t at,
                         Py_ssize_t removed, PyObject *new_old, Py_ssize_t added, PyObject *written, int is_single);
 int undo_nothing(struct change *change);
-/* The same for a list, whose removed items it finds itself. Outside of a transaction it does nothing. */
+/* Like `log_sequence_splice`, for a list, whose removed items it copies itself. Outside of a transaction, it does
+ * nothing. */
 int log_splice(PyObject *list, Py_ssize_t at, Py_ssize_t removed, Py_ssize_t added, PyObject *written, int is_single);
 /* Have the commit check and adopt the item that has come to this position. */
 int log_moved_item(struct undo_log *log, PyObject *list, Py_ssize_t at, PyObject *item);
-/* Logged writes. `items` may be NULL. */
+/* These two write to a list, and log that. `items` may be NULL, to delete the slice. */
 int set_item(PyObject *list, Py_ssize_t at, PyObject *item);
 int set_slice(PyObject *list, Py_ssize_t start, Py_ssize_t end, PyObject *items);
 
 /* priority_queues.c */
 
 int add_list_functions(PyObject *module);
-/* The function of heapq with this name, before the rule `builtins_followed`. NULL without an exception: it worked on a copy. */
+/* Run the function of heapq with this name as it ran before the rule `builtins_followed`. Returns NULL without an
+ * exception if the caller has to run it on a copy. */
 PyObject *call_former_heapq(const char *name, PyObject *heap, PyObject *item, Py_ssize_t count);
 
 /* tracked_dict.c */
 
 PyObject *new_dict_class(struct shape *shape);
-/* The dict is no longer tracked, or its keys have changed outside of the log. */
+/* Drop the order that a large dict keeps of its keys, because the dict is no longer tracked or has changed outside
+ * of the log. */
 void forget_key_order(PyObject *dict);
 /* Put the value of `key` under `replacement`, as the newest item. */
 int move_key_to_end(PyObject *dict, PyObject *key, PyObject *replacement);
 /* Add a key outside of the log, and keep the dict's key order. */
 int append_entry(PyObject *dict, PyObject *key, PyObject *value);
-/* A watched dict (plain_objects.c) is about to change. */
+/* Log the change that a watched dict (plain_objects.c) is about to make. */
 int log_dict_event(struct undo_log *log, PyDict_WatchEvent event, PyObject *dict, PyObject *key, PyObject *value);
-/* The shape of the dict or the open set to which this change has added a key; else NULL. */
+/* Return the shape of the dict or the undeclared set to which this change has added a key, or NULL for any other
+ * change. */
 const struct shape *shape_gaining_key(const struct undo_log *log, const struct change *change);
-/* Whether it is a dict in which a commit has nothing to do. */
+/* Return whether a container is a dict whose keys and values are all scalars of their declared types. */
 int has_only_settled_entries(const struct shape *shape, PyObject *container);
 /* The dicts whose keys the changes from `mark` on have added or removed, by address. NULL: there are none, or an
  * exception is set. */
@@ -60,9 +70,11 @@ int is_in_key_order(const struct change *change);
 
 /* dict_positions.c */
 
-/* The position of the entry with this key and this value, whose own key it puts into `stored`. -1: it is not known. */
+/* Return the position of the entry with this key and this value in a dict's memory, or -1 if it is not known.
+ * `stored` receives the dict's own key object. */
 Py_ssize_t position_of(PyObject *dict, PyObject *key, Py_hash_t hash, PyObject *value, PyObject **stored);
-/* Move the entry that was added last into a hole. 0, without an exception: there is no hole at this position. */
+/* Move the entry that was added last into the hole at this position. Returns 0 without an exception if there is no
+ * hole. */
 int move_newest_to(PyObject *dict, Py_ssize_t hole);
 /* After the newest entry was deleted. */
 void drop_final_hole(PyObject *dict);
@@ -79,20 +91,20 @@ int watch_dict_loops(void);
 
 /* dict_iterators.c */
 
-/* After the rollback of those changes. */
+/* Put each iterator over these dicts back at its key, after a rollback. `dicts` is from `dicts_rearranged_since`. */
 int resume_dict_iterators(PyObject *dicts);
 
 /* tracked_set.c */
 
 PyObject *new_set_class(struct shape *shape);
-/* As PySet_Add, which must not be used for a tracked set, but 0 is a failure. */
+/* Add a member to a tracked set without logging it, and keep the set's orders right, which PySet_Add would not. */
 int add_member(PyObject *set, PyObject *member);
-/* The set is no longer tracked. */
+/* Drop the orders of a set that is no longer tracked. */
 void forget_set_orders(PyObject *set);
 extern const struct change_kind member_added;
-/* Give a set the shape of an open place, and these members, which it has, as its order. */
+/* Make a set tracked with an undeclared shape. `members` is a list of its members, in the order that it is to keep. */
 int start_order(const struct shape *shape, PyObject *set, PyObject *members);
-/* The same with the order of `original`, which may be the set itself. */
+/* Like `start_order`, with the order of `original`, which may be the set itself. */
 int keep_order_of(const struct shape *shape, PyObject *set, PyObject *original);
 int add_pop_orders(PyObject *module);
 
@@ -100,9 +112,9 @@ int add_pop_orders(PyObject *module);
 
 /* The members of a set in the order that the transaction keeps for it, as a new list. NULL without an exception: it keeps none. */
 PyObject *in_local_order(PyObject *set);
-/* A member has entered a set. */
+/* Tell the order that the transaction keeps for a set that it has gained a member. */
 int report_addition(PyObject *set, PyObject *member);
-/* The transaction has ended. */
+/* Drop all those orders, at the end of the transaction. */
 void forget_local_orders(void);
 int add_local_sets(PyObject *module);
 
@@ -120,7 +132,7 @@ int adopt_deque_items(const struct shape *declared, PyObject *deque, Py_ssize_t 
 /* tracked_fields.c */
 
 extern const struct change_kind field_written, field_read;
-/* Before a handler may change an object whose class has a hook or a validator. */
+/* Tell hook_runs.py that a handler is about to change an object whose class has a hook or a validator. */
 int touch_object(struct undo_log *log, PyObject *object);
 /* A slot of the machine's own that holds a count. It is logged like a field, but has no declared type to check. */
 static inline int64_t read_counter(PyObject *object, size_t offset) { return natural_number(*(PyObject **)((char *)object + offset)); }
@@ -141,11 +153,11 @@ extern PyTypeObject *deque_type;
 int track_new_containers(struct undo_log *log);
 /* Log copies of the new OrderedDicts that it has found. They belong behind the savepoint. */
 int log_new_orders(struct undo_log *log);
-/* The same for one value, at once. */
+/* Track the new containers and objects in one value at once, as `track_new_containers` would. */
 int track_provisionally(struct undo_log *log, PyObject *value);
-/* The same for a dict that is to become the __dict__ of an object. */
+/* Log the writes to a dict that is about to become the __dict__ of an object. */
 int watch_provisionally(struct undo_log *log, PyObject *dict);
-/* An empty dict that logs its writes, and checks none. */
+/* Make an empty dict that logs its writes, and takes any value. */
 PyObject *new_logged_dict(void);
 int add_savepoint_functions(PyObject *module);
 
@@ -155,6 +167,7 @@ int add_trial_rollback(PyObject *module);
 
 /* finalizers.c */
 
-/* `may_finalize` chooses the frames to clear; NULL: all of them. */
+/* Clear the local variables of an exception's finished frames. `may_finalize` chooses the frames, and NULL means
+ * all. */
 int clear_locals(PyObject *error, PyObject *may_finalize);
 int add_finalizers(PyObject *module);

@@ -1,9 +1,17 @@
-/* A deque in the state. As for a list, every change is a splice, and tracked_collections.py builds the rarer methods from that.
+/* Logs the writes to a deque in the state.
  *
- * A splice at either end costs what it adds and removes. It never exceeds the deque's maxlen: the methods evict first.
+ * As in a list (tracked_list.c), every write is a *splice*: at an index, some items make way for others. The only
+ * method here is `_splice`, and tracked_collections.py builds all others from it.
+ *
+ * A deque can be changed cheaply only at its ends, so a splice rotates its position to the right end, pops and
+ * appends there, and rotates back. At either end, it costs only what it adds and removes.
+ *
+ * Invariant: a splice never exceeds the deque's `maxlen`, which would drop items without logging them. The methods
+ * evict first.
  */
 #include "tracked.h"
 
+/* `slice_of` reads up to this many items, or up to this fraction of the deque, by index. */
 enum { INDEXED_MAX = 64 };
 
 /* The methods of a plain deque, and the descriptor of its maxlen. */
@@ -38,10 +46,10 @@ static int rotate(PyObject *deque, Py_ssize_t steps)
     return done;
 }
 
-/* Without logging. `items` is a list. */
+/* Make a splice without logging it. `items` is a list of the new items. */
 static int replace(PyObject *deque, Py_ssize_t at, Py_ssize_t removed, PyObject *items)
 {
-    if (removed == 1 && Py_SIZE(items) == 1) { /* a loop over the deque may go on */
+    if (removed == 1 && Py_SIZE(items) == 1) { /* unlike a rotation, an assignment lets a loop over the deque go on */
         PyTypeObject *class = is_tracked(deque) ? shape_of(deque)->type : Py_TYPE(deque);
         return ((ssizeobjargproc)PyType_GetSlot(class, Py_sq_ass_item))(deque, at, PyList_GetItem(items, 0)) == 0;
     }
@@ -54,7 +62,8 @@ static int replace(PyObject *deque, Py_ssize_t at, Py_ssize_t removed, PyObject 
     return done && rotate(deque, -after);
 }
 
-/* As a new list. Indexing takes longer toward the middle, so many items are copied in one pass. */
+/* Return `count` items from the index `at` as a new list, or as many as there are. Indexing a deque takes longer
+ * toward its middle, so a long slice is cut from a copy of the whole deque. */
 static PyObject *slice_of(PyObject *deque, Py_ssize_t at, Py_ssize_t count)
 {
     count = at >= Py_SIZE(deque) ? 0 : count < Py_SIZE(deque) - at ? count : Py_SIZE(deque) - at;
@@ -73,7 +82,8 @@ static PyObject *slice_of(PyObject *deque, Py_ssize_t at, Py_ssize_t count)
     return new_items;
 }
 
-/* The items leave the deque for a while, so that a list holds their only reference. */
+/* The items are taken out into a list, adopted there, and put back. Adoption copies whatever has a second reference,
+ * so the deque must not hold them meanwhile. */
 int adopt_deque_items(const struct shape *declared, PyObject *deque, Py_ssize_t at, Py_ssize_t count, size_t depth)
 {
     PyObject *new_items = slice_of(deque, at, count), *new_none = PyList_New(0);

@@ -1,10 +1,29 @@
-/* A dict in the state. A write costs amortized O(1), and a rollback restores the order of the keys too.
+/* Logs the writes to a dict in the state. That is either a dict with a tracked class, or a *watched* one: the
+ * __dict__ of an undeclared object (plain_objects.c). tracked.py adds the methods whose speed does not matter.
  *
- * A rollback has to put a deleted key back at its position. A small dict is searched for that. In a larger one, the key goes
- * back into the hole that it has left (dict_positions.c), unless the dict has been compacted since. For that case, the dict
- * gets a key order at its first deletion: a list of its keys, to which every later insertion appends, so that the last
- * occurrence of each key gives its position. Filling the dict from that list costs O(n), as the compaction did. A key order is
- * not state: replicas need not agree on which dicts have one. tracked.py adds the methods that are not performance-critical.
+ *     del self.orders["b"]  # The keys were a, b and c.
+ *     raise Rejected(...)
+ *
+ * Inserting "b" again would give a, c, b, and a later loop would notice. So a rollback has to put a deleted key back
+ * at its position, and a write must still cost amortized O(1). There are three ways:
+ *
+ * - In a small dict, the deletion searches for the key's rank. The undo inserts the key, and moves the later keys
+ *   behind it.
+ * - In a larger dict, the key goes back into the hole that it has left in the dict's memory (dict_positions.c).
+ * - That fails if the dict has been compacted since. For this case, a large dict gets a *key order* at its first
+ *   deletion: a list of its keys, to which each later insertion appends. The last occurrence of a key gives its
+ *   position. Filling the dict again from that list costs O(n), but so did the compaction.
+ *
+ * Invariant: a rollback restores the same keys in the same order, whichever way it takes. Key orders are no state,
+ * and replicas need not agree on which dicts have one.
+ *
+ * The members of a `struct change` have these meanings here:
+ *
+ *     old      the former value, or NULL if the key is new; for a `clear`, a copy of the dict
+ *     added    whether the key is new
+ *     at       of a deletion: where the key was (see WAS_LAST)
+ *     removed  of a deletion: the address of the log
+ *              of an insertion: whether the key order has got a reference to the key
  */
 #include "graph.h"
 #include "type_object.h"
@@ -12,17 +31,20 @@
 
 #define FAST(function) ((PyCFunction)(void (*)(void))(function))
 
+/* A dict counts as small if it has at most SMALL_MAX keys, and the deleted key lies within its first
+ * SPARSE_POSITIONS positions, which include holes. */
 enum { SMALL_MAX = 16, SPARSE_POSITIONS = 64 };
-/* In place of the rank of a deleted key. If its position is known, that is subtracted from IN_HOLE. */
+/* The `at` of a deletion is the key's rank in a small dict, or one of these. WAS_LAST: it was the newest key.
+ * IN_KEY_ORDER: only the key order knows. IN_HOLE minus a position: it has left a hole at that position. */
 enum { WAS_LAST = -1, IN_KEY_ORDER = -2, IN_HOLE = -3 };
 
-/* A dict that is not tracked is watched, and is a part of an undeclared object. */
+/* Return the shape of a dict whose writes are logged. One without a tracked class is watched, and so is undeclared. */
 static const struct shape *dict_shape(const struct undo_log *log, PyObject *dict) { return is_tracked(dict) ? shape_of(dict) : log->undeclared_dict; }
 
 /* Key orders */
 
-static struct hash_table key_orders; /* by the address of the dict; tracked dicts have no room for a pointer */
-static PyObject *disordered;         /* during a rollback: the dicts that got a key back, by address */
+static struct hash_table key_orders; /* maps the address of a dict to its key order */
+static PyObject *disordered;         /* during a rollback: the dicts that need `reorder`, by address; or NULL */
 
 static struct record *find_key_order(PyObject *dict, struct key *key)
 {
@@ -65,18 +87,19 @@ int append_entry(PyObject *dict, PyObject *key, PyObject *value)
     return !keys || PyList_Append(keys, key) == 0;
 }
 
-/* Fill the dict again, in the order of the last occurrences of its keys. */
+/* Fill a dict again, in the order of the last occurrences of its keys in its key order. */
 static int reorder(PyObject *dict)
 {
     PyObject *keys = key_order_of(dict);
     if (!keys)
         return 1;
-    /* A key's __hash__ can run any code, which may drop the key order. */
+    /* Work on a copy, since a key's `__hash__` can run any code, which may drop the key order. */
     PyObject *new_keys = PyList_AsTuple(keys);
     if (!new_keys)
         return 0;
     PyObject *new_items = PyList_New(0);
     int done = new_items != NULL;
+    /* Move the entries out, newest first. `new_items` gets each value, followed by its key. */
     for (Py_ssize_t at = Py_SIZE(new_keys) - 1; done && at >= 0 && PyDict_Size(dict); at--) {
         PyObject *key = PyTuple_GetItem(new_keys, at), *value = PyDict_GetItemWithError(dict, key);
         done = value ? PyList_Append(new_items, value) == 0 && PyList_Append(new_items, key) == 0 && PyDict_DelItem(dict, key) == 0
@@ -91,6 +114,7 @@ static int reorder(PyObject *dict)
     return done;
 }
 
+/* Reorder the dicts in `disordered`. This is the log's `after_rollback`, so each dict is filled only once. */
 static int reorder_all(void)
 {
     PyObject *address, *dict, *new_dicts = disordered;
@@ -104,7 +128,8 @@ static int reorder_all(void)
 
 static const struct change_kind written, deleted, cleared;
 
-/* Whether the log has no older change that would put a key back into this dict. It says no if finding out takes too long. */
+/* Return whether the rest of the log has no deletion from this dict. To stay cheap, it returns 0 without looking if
+ * the log is longer than the dict. */
 static int has_lost_no_key(const struct undo_log *log, PyObject *dict)
 {
     if (log->count > (size_t)PyDict_GET_SIZE(dict))
@@ -115,7 +140,8 @@ static int has_lost_no_key(const struct undo_log *log, PyObject *dict)
     return 1;
 }
 
-/* The order stays if it can, or each failing command would list the keys again. */
+/* Undo the start of a key order. The order is kept if possible, or each failing command would list all keys again.
+ * It has to go if an older deletion is still to be undone, since it lacks that key. */
 static int undo_key_order(struct change *change)
 {
     struct undo_log *log = (struct undo_log *)change->at;
@@ -127,6 +153,7 @@ static int undo_key_order(struct change *change)
     return done;
 }
 
+/* Give a dict a key order. Other replicas may have made theirs at another time, so the change is uncounted. */
 static int start_key_order(struct undo_log *log, PyObject *dict)
 {
     static const struct change_kind started = {.undo = undo_key_order};
@@ -142,7 +169,8 @@ static int start_key_order(struct undo_log *log, PyObject *dict)
     return change && PyErr_NoMemory();
 }
 
-/* Once most of a key order is out of date it is dropped, and the dict loses the positions of its deleted keys. */
+/* After a commit, drop a key order of which more than half is out of date. The dict is compacted then, so that its
+ * holes do not pile up. */
 static int limit_key_order(struct change *change)
 {
     PyObject *dict = change->owner, *keys = key_order_of(dict);
@@ -175,11 +203,11 @@ static int undo_write(struct change *change)
 static int check_entry(struct check *check, struct change *change)
 {
     if (!is_tracked(change->owner) && !is_actors(owner_number(change->owner)))
-        return 1; /* it is new, and is checked with the write that has stored its object */
+        return 1; /* its object is new, and is checked whole by the write that has stored it */
     const struct shape *shape = dict_shape(check->log, change->owner);
     PyObject *value = change->key ? PyDict_GetItemWithError(change->owner, change->key) : NULL;
     if (value && PyDict_CheckExact(change->owner) && !PyUnicode_CheckExact(change->key)) {
-        PyErr_SetNone(PyExc_TypeError); /* it names no attribute, which the check of the whole actor reports */
+        PyErr_SetNone(PyExc_TypeError); /* the key is no attribute name; a later check of the whole actor words the error */
         return 0;
     }
     if (value && !(check_value(check, value_location(shape, change->key), value, 0) &&
@@ -190,7 +218,8 @@ static int check_entry(struct check *check, struct change *change)
     return !PyErr_Occurred() && check_container(check, shape, change->owner);
 }
 
-/* Give a key its declared type. The keys after it, which are also new, move to the end again. */
+/* Replace a new key by its converted form, at the same position. The keys after it are new too, so they are few.
+ * They are popped and inserted again. */
 static int replace_key(PyObject *dict, PyObject *key, PyObject *replacement)
 {
     PyObject *new_later = PyList_New(0), *new_item = NULL;
@@ -213,7 +242,7 @@ static int replace_key(PyObject *dict, PyObject *key, PyObject *replacement)
 
 static int adopt_written(struct undo_log *log, struct change *change)
 {
-    if (adoption.owner) /* the keys are adopted last */
+    if (adoption.owner) /* adopt_graph.c adopts a graph's keys later */
         return !change->key || adopt_entry(value_location(dict_shape(log, change->owner), change->key), change->owner, change->key, 0);
     if (!change->key || !is_tracked(change->owner))
         return 1;
@@ -227,6 +256,8 @@ static int adopt_written(struct undo_log *log, struct change *change)
     return done && !PyErr_Occurred();
 }
 
+/* Insert a deleted key again, and move it back to its position in one of the three ways that the top of this file
+ * lists. */
 static int undo_deletion(struct change *change)
 {
     PyObject *dict = change->owner, *new_keys = change->at >= 0 ? PyDict_Keys(dict) : NULL;
@@ -236,6 +267,7 @@ static int undo_deletion(struct change *change)
     Py_XDECREF(new_keys);
     if (!done || change->at > IN_KEY_ORDER || (change->at <= IN_HOLE && move_newest_to(dict, IN_HOLE - change->at)))
         return done;
+    /* The hole is gone or unknown, so the dict is reordered once all changes are undone. */
     ((struct undo_log *)change->removed)->after_rollback = reorder_all;
     PyObject *new_address = PyLong_FromVoidPtr(dict);
     done = new_address && (disordered || (disordered = PyDict_New())) && PyDict_SetItem(disordered, new_address, dict) == 0;
@@ -288,7 +320,7 @@ int has_only_settled_entries(const struct shape *shape, PyObject *container)
     return shape->kind == DICT || !PyObject_Size(container);
 }
 
-/* `old` is the key's value, or NULL if it has none. */
+/* Log a write to one key. `old` is the key's present value, or NULL if the key is new. */
 static inline int log_entry(struct undo_log *log, PyObject *dict, PyObject *key, PyObject *old, PyObject *value)
 {
     const struct shape *shape = dict_shape(log, dict);
@@ -307,6 +339,7 @@ static inline int log_entry(struct undo_log *log, PyObject *dict, PyObject *key,
     return 1;
 }
 
+/* Log and make a write to one key. See `log_entry` for `old`. */
 static int write_entry(PyObject *dict, PyObject *key, PyObject *old, PyObject *value)
 {
     struct undo_log *log = active_log;
@@ -321,6 +354,7 @@ static int write_entry(PyObject *dict, PyObject *key, PyObject *old, PyObject *v
     return old ? PyDict_SetItem(dict, key, value) == 0 : append_entry(dict, key, value);
 }
 
+/* Log the deletion of a key. `rank` is the change's `at`. */
 static int log_deletion(struct undo_log *log, PyObject *dict, PyObject *key, PyObject *value, Py_ssize_t rank)
 {
     struct change *change = log_change(log, &deleted, dict);
@@ -334,7 +368,8 @@ static int log_deletion(struct undo_log *log, PyObject *dict, PyObject *key, PyO
     return change != NULL;
 }
 
-/* The key is in the dict, with this value. */
+/* Find where a key is, and log its deletion. The key is in the dict, with this value. The log gets the dict's own
+ * key object if that can be found, since the argument may only be equal to it. */
 static int log_removal(struct undo_log *log, PyObject *dict, PyObject *key, PyObject *value)
 {
     if (!key_order_of(dict)) {
@@ -374,6 +409,7 @@ static int log_addition(struct undo_log *log, PyObject *dict, PyObject *key, PyO
     return !keys || PyList_Append(keys, key) == 0;
 }
 
+/* Log that a watched dict is being cleared, as a deletion of each key from the newest to the oldest. */
 static int log_clearing(struct undo_log *log, PyObject *dict)
 {
     PyObject *new_items = PyDict_Items(dict);
@@ -386,7 +422,8 @@ static int log_clearing(struct undo_log *log, PyObject *dict)
     return done;
 }
 
-/* Consecutive writes of scalars to one attribute share a change. */
+/* Return whether this write needs no change of its own. That holds for a scalar that is written to the same
+ * attribute as the last change, as in a counting loop. */
 static int is_repeated(const struct undo_log *log, PyObject *dict, PyObject *key, PyObject *value)
 {
     const struct change *last = log->count > log->floor && log->follows_builtins ? &log->changes[log->count - 1] : NULL;
@@ -395,7 +432,8 @@ static int is_repeated(const struct undo_log *log, PyObject *dict, PyObject *key
     return value && is_settled(dict_shape(log, dict)->parts[1].shape, value);
 }
 
-/* The entry is missed only if the app's `__hash__` or `__eq__` gives another result than a moment ago. */
+/* Log that a watched dict is about to replace a key's value, or with NULL, to delete the key. The lookup can miss
+ * only if the app's `__hash__` or `__eq__` gives another result than it gave Python a moment ago. */
 static int log_replacement(struct undo_log *log, PyObject *dict, PyObject *key, PyObject *value)
 {
     if (is_repeated(log, dict, key, value))
@@ -436,7 +474,8 @@ static PyObject *dict_subscript(PyObject *self, PyObject *key)
     return new_value;
 }
 
-/* Have dict's own method raise its error, which may become a reply. */
+/* Raise the error for wrong arguments to `get`. dict's own method raises it, since the text may become a reply, and
+ * must be the same as for a plain dict. */
 static PyObject *refuse_get(PyObject *const *arguments, Py_ssize_t count, PyObject *names)
 {
     PyObject *new_dict = PyDict_New();
@@ -464,7 +503,7 @@ static int dict_assign(PyObject *self, PyObject *key, PyObject *value)
     PyObject *old = PyDict_GetItemWithError(self, key);
     if (!old && PyErr_Occurred())
         return -1;
-    if (!old && !value) { /* a KeyError, except in a Counter */
+    if (!old && !value) { /* The base class deletes a missing key: a dict raises KeyError, and a Counter does nothing. */
         PyObject *new_none = PyObject_CallMethod((PyObject *)shape_of(self)->type, "__delitem__", "OO", self, key);
         Py_XDECREF(new_none);
         return new_none ? 0 : -1;
@@ -531,9 +570,10 @@ static PyObject *dict_clear(PyObject *self, PyObject *unused)
     Py_RETURN_NONE;
 }
 
+/* Free a tracked dict. It first gets its plain class back, which drops its key order and its owner number. */
 static void dict_end(PyObject *self)
 {
-    /* The collector may have freed the shape already. A class keeps its base to the end. */
+    /* The garbage collector may have freed the shape already, so the plain class is taken from the tracked class. */
     PyTypeObject *plain = PyType_GetSlot(Py_TYPE(self), Py_tp_base);
     PyObject_GC_UnTrack(self);
     set_class(self, plain);

@@ -1,39 +1,55 @@
-/* The stages of a round of early_copy.py, which keep a heap's writer and its reader between them.
+/* The stages in which early_copy.py copies a huge actor for another build, while commands go on changing it.
  *
- * Each entry is an *original* in the writer, and its *counterpart* in the reader. Both keep their number for all rounds, so a
- * counterpart that is filled again stays in all its places.
+ * The copy pairs a writer of serialized graphs with a reader. Each object of the actor is an *original* in the
+ * writer, and has a *counterpart* of the new build's class in the reader. Both have the same entry number, and keep
+ * it. So a counterpart can be emptied and filled again, and all references to it stay valid.
  *
- * A round writes all that the actor leads to. An entry is *stale* unless its bytes are those of the round before, and only
- * stale ones are read. So no change can be missed, not even one that no undo log has seen.
+ * There are two *rounds*: a long one before the switch to the new build, and a short one at the switch. Each round
+ * takes these stages, and Python calls each stage for one range of entries at a time:
  *
- * An undeclared counterpart is checked and adopted on its own. The border is left to the caller, since the shape of a declared
- * value depends on its place.
+ * 1. write: serialize each object that the actor leads to. An entry is *stale* unless its bytes are the same as in
+ *    the round before. The later stages skip all other entries.
+ * 2. empty: create or empty the counterpart.
+ * 3. fill: read the counterpart's attributes and items.
+ * 4. claim: make an undeclared counterpart tracked, and give it the copy's owner number.
+ * 5. adopt: check and adopt its parts.
+ * 6. confirm: make sure that no declared value was adopted along the way.
+ *
+ * Invariant: staleness is found by comparing bytes, so no change can be missed, not even one that no undo log has
+ * seen.
+ *
+ * The *border* is the actor itself and the values that its fields declare. It is left to the caller, since the shape
+ * of a declared value depends on its location. Any exception here only makes early_copy.py give up.
  */
 #include "serialized_graph.h"
 
 enum { CAPACITY_FIRST = 64 };
 
+/* What the copy knows about one entry. */
 struct progress {
-    size_t offset, length; /* of the entry's bytes, when it was last stale */
-    uint8_t round;         /* the last that has met it */
+    size_t offset, length; /* where the entry's bytes were in the buffer when it was last stale */
+    uint8_t round;         /* the last round that has met it */
     uint8_t is_stale;
-    uint8_t is_claimed;
+    uint8_t is_claimed; /* whether its counterpart is tracked, and has the copy's owner number */
 };
 
+/* An instance of `_native.GraphCopy`. */
 struct graph_copy {
     PyObject_HEAD
     struct writer writer;
     struct graph_reader reader;
-    uint8_t *bytes;            /* which the reader was given last */
-    PyObject *readings;        /* from which the reader borrows */
-    struct shape *location;       /* an open one of the new build */
-    owner_id owner;            /* of the counterparts */
-    uint8_t round;             /* from 1 */
-    struct progress *progress; /* by number */
+    uint8_t *bytes;            /* the buffer that the reader was given last */
+    PyObject *readings;        /* the tuple that the reader's layouts borrow from */
+    struct shape *location;       /* the shape of an undeclared location in the new build */
+    owner_id owner;            /* the owner number of the counterparts */
+    uint8_t round;             /* 1 or 2; 0 before the first round */
+    struct progress *progress; /* by entry number */
     uint32_t *met;             /* the numbers that this round has met, in order */
+    /* the entries met in this round, those met in any round, and the room in both arrays */
     size_t met_count, known_count, capacity;
 };
 
+/* Runs one stage for one entry. Returns 0 with an exception. */
 typedef int (*stage)(struct graph_copy *self, size_t number);
 
 static PyObject *original_of(const struct graph_copy *self, size_t number) { return PyList_GET_ITEM(self->writer.entries, number); }
@@ -45,6 +61,7 @@ static int has_counterpart(const struct graph_copy *self, size_t number)
     return self->reader.objects && number < (size_t)Py_SIZE(self->reader.objects);
 }
 
+/* Return whether the actor no longer leads to this entry. */
 static int is_dropped(const struct graph_copy *self, size_t number) { return self->progress[number].round != self->round; }
 
 /* Writing */
@@ -64,7 +81,7 @@ static int grow(struct graph_copy *self)
     return 1;
 }
 
-/* The writer's `on_reference`. */
+/* Record that this round has reached an entry, so that its stages include it. This is the writer's `on_reference`. */
 static int meet(void *context, size_t number)
 {
     struct graph_copy *self = context;
@@ -82,6 +99,7 @@ static int meet(void *context, size_t number)
     return 1;
 }
 
+/* Return whether an entry's counterpart is complete, and was read from these same bytes. */
 static int is_up_to_date(const struct graph_copy *self, size_t number, const uint8_t *bytes, size_t length)
 {
     if (!has_counterpart(self, number) || self->reader.entries[number].needs)
@@ -90,7 +108,7 @@ static int is_up_to_date(const struct graph_copy *self, size_t number, const uin
     return progress->length == length && memcmp(self->bytes + progress->offset, bytes, length) == 0;
 }
 
-/* Only the bytes of stale entries stay in the writer. */
+/* Write one original, and decide whether it is stale. Only the bytes of stale entries stay in the writer's buffer. */
 static int write_original(struct graph_copy *self, size_t number)
 {
     struct writer *writer = &self->writer;
@@ -127,7 +145,8 @@ static int empty_container(struct graph_copy *self, size_t number)
     return new_none != NULL;
 }
 
-/* If it is a dict too, filling it removes its entries. Without a shape, the layout's function replaces all attributes itself. */
+/* Unset the attributes that an object got from this layout. If the object is also a dict, filling it removes its
+ * entries. A layout without a shape has a function that replaces all attributes itself. */
 static int remove_attributes(const struct layout *layout, PyObject *object)
 {
     for (Py_ssize_t at = 0; layout->shape && at < layout->shape->count; at++)
@@ -159,14 +178,16 @@ static int fill_counterpart(struct graph_copy *self, size_t number)
     return !self->progress[number].is_stale || fill_entry(&self->reader, number, 0);
 }
 
-/* Adopting. All undeclared counterparts are claimed first, so that the check and the adoption of one lead to no other. */
+/* Adopting. All undeclared counterparts are claimed first. Checking or adopting one of them then stops at the
+ * others, which keeps each step short. */
 
 static int is_declared_container(PyObject *value)
 {
     return PyObject_TypeCheck(value, table_type) || (is_tracked(value) && !(shape_of(value)->traits & IS_UNDECLARED));
 }
 
-/* A function is left for its holder to adopt. */
+/* Claim a counterpart if it is undeclared. Entry 0 is the actor. A function is left for the object that holds it to
+ * adopt. */
 static int claim_counterpart(struct graph_copy *self, size_t number)
 {
     struct progress *progress = &self->progress[number];
@@ -177,7 +198,8 @@ static int claim_counterpart(struct graph_copy *self, size_t number)
     if (!shape || !(shape->traits & IS_UNDECLARED) || shape->kind == LEAF)
         return 1;
     struct check check = {.is_whole = 1};
-    if (shape->kind != OBJECT && !check_container(&check, shape, counterpart)) /* it asks less of a tracked one */
+    /* Check it now, since a tracked container is checked less thoroughly. */
+    if (shape->kind != OBJECT && !check_container(&check, shape, counterpart))
         return 0;
     progress->is_claimed = 1;
     return claim(shape, counterpart, counterpart);
@@ -196,7 +218,8 @@ static int adopt_counterpart(struct graph_copy *self, size_t number)
     return is_valid && adopt_parts(shape, counterpart, 0) && adopt_waiting();
 }
 
-/* The caller's walks along the border would not get to a part of it that lies inside of an undeclared object. */
+/* Fail if adopting an undeclared object has also adopted a declared value inside it. The caller's check of the
+ * border does not enter undeclared objects, and would miss that value. */
 static int confirm_border(struct graph_copy *self, size_t number)
 {
     if (self->progress[number].is_claimed || !owner_number(counterpart_of(self, number)))
@@ -205,7 +228,8 @@ static int confirm_border(struct graph_copy *self, size_t number)
     return 0;
 }
 
-/* Their cycles are too old for the garbage collector's usual visits. */
+/* Empty the counterparts that the actor no longer leads to, and end the reader. Their cycles are too old for the
+ * garbage collector's usual visits, and would stay. */
 static void free_dropped_counterparts(struct graph_copy *self)
 {
     for (size_t number = 0; has_counterpart(self, number); number++) {
@@ -218,6 +242,7 @@ static void free_dropped_counterparts(struct graph_copy *self)
 
 /* For Python */
 
+/* Run a stage for the entries from `start` to `end`, in the order in which this round has met them. */
 static PyObject *run_stage(PyObject *object, PyObject *arguments, stage run)
 {
     struct graph_copy *self = (struct graph_copy *)object;
@@ -275,6 +300,8 @@ static PyObject *begin_reading(PyObject *object, PyObject *arguments)
     return start_reader(&self->reader, bytes, self->known_count, readings) ? Py_NewRef(Py_None) : NULL;
 }
 
+/* Add the keys that the reader has postponed (graph_reader.c). That is only done in the last round, when all objects
+ * are from the same moment. */
 static PyObject *hash_keys(PyObject *object, PyObject *Py_UNUSED(unused))
 {
     struct graph_copy *self = (struct graph_copy *)object;

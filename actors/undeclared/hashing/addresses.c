@@ -1,13 +1,24 @@
-/* Fails a handler that would get an address, which differs between replicas, from `id()` or `hash()`.
+/* Fails a handler that would learn an object's address from `id()` or `hash()`.
  *
- * Only the code of *marked* modules is checked. own_code.py marks them, gives them the `hash` below, and has the hashing of
- * their classes *watched*. A `__hash__` may use an address, as long as only dicts and sets get its result.
+ *     shard = hash(player) % 8  # By default, an object's hash is its address.
+ *
+ * Addresses differ between replicas, so the replicas would diverge. Yet `def __hash__(self): return id(self)` is
+ * common and harmless, as long as only dicts and sets get the result: the order of a dict or a stored set never
+ * depends on hashes.
+ *
+ * So this file follows where an address goes. `has_used_address` is set whenever a hash is computed from one.
+ * `id()`, and a `hash()` that has set the flag, fail unless they run inside a `__hash__` that a dict or a set has
+ * called.
+ *
+ * Only the app's own code is checked, and only in an app with undeclared values. own_code.py prepares that code in
+ * three ways. It *marks* each module with a global, gives it `checked_hash` under the name `hash`, and has its
+ * classes *watched*, which means that `watched_hash` becomes their hash slot.
  */
 #include "graph.h"
 
 static hashfunc python_hash; /* the slot of any class whose `__hash__` is written in Python */
 static size_t hashing_depth; /* how many watched objects are being hashed */
-static int has_used_address; /* since the innermost of those, or the innermost `hash()`, began */
+static int has_used_address; /* since the innermost watched hash or `hash()` began */
 
 static int is_app_with_undeclared_running(void) { return active_log && active_log->undeclared_dict; }
 
@@ -20,13 +31,14 @@ static PyObject *running_mark(void)
 
 /* Watched classes */
 
-/* A `visitproc`. */
+/* A `visitproc` that stops at an int which equals `*number`. */
 static int is_number(PyObject *value, void *number)
 {
     int overflows;
     return PyLong_CheckExact(value) && PyLong_AsLongLongAndOverflow(value, &overflows) == *(Py_hash_t *)number;
 }
 
+/* Return whether an object keeps this hash in its __dict__ or in a slot, where a snapshot would store it. */
 static int has_attribute_equal_to(PyObject *object, Py_hash_t hash)
 {
     if (!PyType_IS_GC(Py_TYPE(object)))
@@ -36,6 +48,8 @@ static int has_attribute_equal_to(PyObject *object, Py_hash_t hash)
     return Py_TYPE(object)->tp_traverse(object, is_number, &hash);
 }
 
+/* Call an object's `__hash__`, and record whether it has used an address. Fail if the object caches such a hash in
+ * an attribute. */
 static Py_hash_t watched_hash(PyObject *object)
 {
     if (!is_app_with_undeclared_running())
@@ -66,7 +80,8 @@ static PyObject *watch_hash(PyObject *Py_UNUSED(module), PyObject *argument)
     Py_RETURN_NONE;
 }
 
-/* Had a dict or a set called the method of a watched class, `hashing_depth` would show it. */
+/* Return whether a frame runs the `__hash__` of a class that is not watched. There is no telling who has called
+ * that, so it is assumed to be a dict or a set. For a watched class, `hashing_depth` tells. */
 static int is_unwatched_hash_method(PyFrameObject *frame)
 {
     PyCodeObject *new_code = PyFrame_GetCode(frame);
@@ -79,7 +94,8 @@ static int is_unwatched_hash_method(PyFrameObject *frame)
     return is_unwatched;
 }
 
-/* The method may have called a helper. */
+/* Return whether an object is being hashed. This searches the whole stack, since `__hash__` may have called a
+ * helper. */
 static int is_hashing(void)
 {
     if (hashing_depth)
@@ -94,7 +110,9 @@ static int is_hashing(void)
 
 /* hash() */
 
-/* A `visitproc`. `is_cached`: the value is inside a tuple or a frozenset that would not hash it again. */
+/* Set `has_used_address` if a value, or a part of a tuple or a frozenset, is hashed by its address. `is_cached` is
+ * not NULL inside a tuple or a frozenset that has cached its hash. Python will not hash such parts again, so the
+ * watched ones are hashed here. This is a `visitproc`. */
 static int note_addresses(PyObject *value, void *is_cached)
 {
     hashfunc hash = Py_TYPE(value)->tp_hash;
@@ -106,7 +124,8 @@ static int note_addresses(PyObject *value, void *is_cached)
     return hash == watched_hash && is_cached && watched_hash(value) == -1 ? -1 : 0;
 }
 
-/* It raises no TypeError, which would pass for "unhashable". */
+/* The `hash` of the app's modules. Its error is a RuntimeError, since code that catches TypeError would take that to
+ * mean "unhashable". */
 static PyObject *checked_hash(PyObject *Py_UNUSED(module), PyObject *value)
 {
     int had_used_address = has_used_address;
@@ -124,6 +143,7 @@ static PyObject *checked_hash(PyObject *Py_UNUSED(module), PyObject *value)
 
 /* id() */
 
+/* Return whether the running function is a `__deepcopy__`, which needs `id()` as the key of its memo. */
 static int is_copying(void)
 {
     PyCodeObject *new_code = PyFrame_GetCode(PyEval_GetFrame());
@@ -154,6 +174,8 @@ int check_use_of_id(PyObject *value)
 
 /* Releases */
 
+/* Call a function while the first `count` of these classes hash their instances by address. Each level of the
+ * recursion replaces one class's hash slot, and restores it afterwards. */
 static PyObject *call_hashing_by_address(PyObject *function, PyObject *classes, Py_ssize_t count)
 {
     if (!count)

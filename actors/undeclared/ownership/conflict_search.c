@@ -1,16 +1,31 @@
-/* Finds the objects of a graph that could not stay what they are; see graph.h. These are the *conflicts*:
+/* Finds the objects of a graph that a restart would not restore faithfully. These are the *conflicts*:
  *
- * - an undeclared object that can change, in two actors
- * - a container in two places whose types differ
- * - an object in two places, one of which a hook or a validator has to see
- * - a __dict__ that has a declared place, or belongs to two objects
+ * - an undeclared object that can change, and that two actors hold
+ * - a container in two locations whose declared types differ
+ * - an object in two locations, one of which is *guarded*: a hook or a validator must see each change to it
+ * - a __dict__ that is also in a declared location, or belongs to two objects
  * - buffers that share their memory
  * - a key whose hash has changed
  *
- * One walk serves four purposes. A *glance* enters only what a command has brought into an actor. It misses no conflict, but
- * may suspect one in vain (moves.c). The *verdict* then enters everything in the touched actors, in an order that
- * depends only on them. A *survey* tells whether one actor is a tree. A walk along the *border* enters nothing that
- * undeclared/converting/copy_stages.c has adopted, and suspects a conflict where such a value has a declared type or a hook.
+ * For example, `Team.at("b").captain = self.captain` leaves one Player in two actors. Each actor is stored on its
+ * own, so there would be two Players after a restart.
+ *
+ * One breadth-first walk serves four purposes:
+ *
+ * - A GLANCE is the quick check of each commit. It enters only what the command has brought into an actor. It misses
+ *   no conflict, but may suspect one where there is none.
+ * - The VERDICT follows if the glance has a suspicion. It enters everything in the touched actors, and raises the
+ *   error.
+ * - A SURVEY tells whether one actor can be stored as a tree. Here any shared object or undeclared value counts as a
+ *   conflict.
+ * - A BORDER walk checks the declared part of an actor that ../converting/copy_stages.c has copied. It does not
+ *   enter the objects which that file has adopted, and suspects a conflict if one of them is in a declared or
+ *   guarded location.
+ *
+ * Invariant: only the verdict fails a command, and it depends on the actors alone. The glance may use owner numbers
+ * and reference counts, which differ between replicas.
+ *
+ * The static functions return 1 to continue the walk, and 0 to end it because of a conflict or an exception.
  */
 #include "graph.h"
 #include "handler_calls.h"
@@ -18,38 +33,42 @@
 
 enum purpose { GLANCE, VERDICT, SURVEY, BORDER };
 enum conflict { TWO_ACTORS, TWO_TYPES, PAST_HOOK, SHARED_DICT, REHASHED, CHANGED_CONSTANT }; /* as in conflicts.py */
-/* A place without any of these flags needs no visit. */
+/* A location whose shape has none of these flags cannot hold a conflict, and needs no visit. */
 enum { MAY_CONFLICT = IS_MUTABLE | IS_RECURSIVE | HAS_UNDECLARED };
-/* In the `number` of a seen object, below the position of its step. */
+/* The `number` of an entry in `seen` is the index of the object's step, shifted left by STEP_SHIFT. The lowest bit
+ * says whether the object was found in a guarded location. */
 enum { WAS_GUARDED = 1, STEP_SHIFT = 1 };
 
-/* An object whose parts are yet to be visited. The steps are kept, since they say where each object was found. */
+/* A value in the walk's queue, whose parts are to be visited. Finished steps stay in the queue, since an error has
+ * to say where an object was first found. */
 struct step {
     const struct shape *shape;
     PyObject *value;        /* a reference */
-    PyObject *actor, *root; /* the actor's name, and that of its field */
-    owner_id owner;
-    uint32_t depth;
-    int is_guarded;
-    int may_repeat; /* it has no identity, as a tuple has none, so it is entered from each of its places */
+    PyObject *actor, *root; /* the name of the actor, and of the field through which the value was reached */
+    owner_id owner; /* stands for the actor that is being walked */
+    uint32_t depth; /* 0 for the actor itself */
+    int is_guarded; /* whether a hook or a validator must see changes to the value */
+    int may_repeat; /* whether it lacks an identity, as a tuple does, and so is entered once for each reference */
 };
 
+/* The state of one walk. */
 struct conflict_search {
     enum purpose purpose;
     int has_several_actors;
-    int has_found; /* any walk but a verdict has its answer */
-    struct step here;
+    int has_found; /* whether the walk has ended at a conflict */
+    struct step here; /* the step whose parts are being visited */
     struct step *steps;
-    size_t count, capacity, taken;
+    size_t count, capacity, taken; /* of `steps`; the first `taken` have been visited */
     PyObject *buffers;      /* a list of (buffer, owner), or NULL */
-    struct moves moves;     /* of a glance at several actors */
-    const struct change *change; /* the one that such a glance is at */
-    struct object_map seen; /* under an owner: by that actor. Under 0: by any */
+    struct moves moves;     /* what a glance at several actors collects for moves.c */
+    const struct change *change; /* the change that a glance is looking at */
+    struct object_map seen; /* the objects met so far: under an owner if that actor holds them, and under 0 if any does */
 };
 
-static PyObject *describe_conflict; /* of conflicts.py */
+static PyObject *describe_conflict; /* `error_for` in conflicts.py */
 
-/* Ends the walk. `first` is where the object was found before. */
+/* End the walk at a conflict, and return 0. Only a verdict raises an error, so the other walks may pass any kind,
+ * and NULL for the rest. `first` is the step in which the object was found before. */
 static int conflict(struct conflict_search *self, enum conflict kind, PyObject *object, const struct step *first)
 {
     self->has_found = 1;
@@ -62,6 +81,7 @@ static int conflict(struct conflict_search *self, enum conflict kind, PyObject *
     return 0;
 }
 
+/* Queue a value, so that its parts are visited later. */
 static int add_step(struct conflict_search *self, const struct shape *shape, PyObject *value)
 {
     if (self->count == self->capacity) {
@@ -83,7 +103,7 @@ static int add_step(struct conflict_search *self, const struct shape *shape, PyO
     return 1;
 }
 
-/* Note that the next step has this object. */
+/* Enter an object into `seen`, with the index of the step that the caller is about to add for it. */
 static int remember(struct conflict_search *self, PyObject *object, owner_id owner)
 {
     struct mapped *entry = map_object(&self->seen, object, owner, NULL);
@@ -94,6 +114,9 @@ static int remember(struct conflict_search *self, PyObject *object, owner_id own
 
 static const struct step *step_of(const struct conflict_search *self, const struct mapped *entry) { return &self->steps[entry->number >> STEP_SHIFT]; }
 
+/* Check that no other actor of this walk holds the object. That concerns only undeclared objects that can change,
+ * since the commit gives each actor its own copy of any other. An object that has an owner already is also recorded
+ * for moves.c, since its former actor may still hold it. */
 static int check_one_actor(struct conflict_search *self, const struct shape *shape, PyObject *object)
 {
     if (!self->has_several_actors || (shape->traits & (IS_UNDECLARED | IS_CHANGELESS)) != IS_UNDECLARED)
@@ -106,9 +129,11 @@ static int check_one_actor(struct conflict_search *self, const struct shape *sha
 
 static char OWN_DICT; /* the tag of a seen dict that is the __dict__ of the object of its step */
 
+/* Return whether a location with this shape may hold the __dict__ of an object. Only an undeclared dict may, and
+ * only under the rule `more_kinds_stored`. */
 static int may_hold_attributes(const struct shape *shape) { return shape == shape->undeclared_dict && stores_more_kinds(); }
 
-/* A __dict__ with another reference may be in the state itself. */
+/* Check that an object's __dict__ belongs to no other object, and is in no location that may not hold it. */
 static int check_own_dict(struct conflict_search *self, PyObject *object)
 {
     PyObject *dict = attributes_of(object);
@@ -128,6 +153,8 @@ static int check_own_dict(struct conflict_search *self, PyObject *object)
     return entry != NULL;
 }
 
+/* Judge a second reference to an object within one actor. It is allowed if both locations give the object the same
+ * shape, and neither is guarded. */
 static int search_again(struct conflict_search *self, const struct shape *shape, PyObject *object, const struct mapped *entry)
 {
     const struct step *first = step_of(self, entry);
@@ -139,9 +166,11 @@ static int search_again(struct conflict_search *self, const struct shape *shape,
     return is_guarded ? conflict(self, PAST_HOOK, object, first) : 1;
 }
 
-/* `object` has the identity, and `value` the parts. They differ if it has to be converted. */
+/* Check an object that has an identity, and queue it if the walk meets it for the first time. `object` is what the
+ * location holds, and `value` is what the commit will store. They differ if the object has to be converted. */
 static int search_object(struct conflict_search *self, const struct shape *shape, PyObject *object, PyObject *value)
 {
+    /* The actor held this object before the command, so only the new reference to it needs a check. */
     if (self->purpose == GLANCE && owner_number(object) == self->here.owner) {
         int is_same_type = object == value && (shape->kind == OBJECT || has_shape(shape, object));
         is_same_type = is_same_type || (object == value && is_attributes_as(shape, object) && stores_more_kinds());
@@ -149,7 +178,9 @@ static int search_object(struct conflict_search *self, const struct shape *shape
     }
     if (self->purpose == BORDER && owner_number(object))
         return conflict(self, TWO_TYPES, object, NULL);
-    int has_one_reference = Py_REFCNT(object) <= 2 && !self->here.may_repeat; /* from its place, and from this walk */
+    /* One reference is from the object's location, and one from this walk. An object without others cannot be met
+     * again. */
+    int has_one_reference = Py_REFCNT(object) <= 2 && !self->here.may_repeat;
     if (has_one_reference && (self->purpose == SURVEY || self->purpose == BORDER))
         return add_step(self, shape, value);
     const struct mapped *entry = PyDict_Check(object) ? find_object(&self->seen, object, self->here.owner, &OWN_DICT) : NULL;
@@ -169,6 +200,7 @@ static int search_object(struct conflict_search *self, const struct shape *shape
 
 static int search_part(void *context, const struct shape *location, PyObject *value, const struct part *field);
 
+/* Visit a value whose shape is known. See `search_object` for `object` and `value`. */
 static int search_shaped(struct conflict_search *self, const struct shape *shape, PyObject *object, PyObject *value)
 {
     if (shape->kind == LEAF)
@@ -180,6 +212,7 @@ static int search_shaped(struct conflict_search *self, const struct shape *shape
     return add_step(self, shape, value);
 }
 
+/* Record a bytearray or an array. `are_buffers_apart` compares all of them at the end of the walk. */
 static int search_buffer(struct conflict_search *self, PyObject *buffer)
 {
     if (!self->buffers)
@@ -190,8 +223,11 @@ static int search_buffer(struct conflict_search *self, PyObject *buffer)
 
 static int are_buffers_apart(const struct conflict_search *self) { return !self->buffers || has_buffer_conflict(self->buffers, self->purpose == VERDICT) == 0; }
 
+/* `kind_of` is nonzero for a plain scalar, such as an int or a str. */
 static int may_conflict(const struct shape *location, PyObject *value) { return !kind_of(value) && location->flags & MAY_CONFLICT; }
 
+/* Visit the value in one location. A value that the commit will convert is converted here too, since the conversion
+ * may keep its parts. */
 static int search_value(struct conflict_search *self, const struct shape *location, PyObject *value)
 {
     const struct shape *shape = shape_for(location, value);
@@ -215,6 +251,7 @@ static int search_value(struct conflict_search *self, const struct shape *locati
     return done;
 }
 
+/* Visit one part of the current step. This is a `part_visitor` (graph.h). */
 static int search_part(void *context, const struct shape *location, PyObject *value, const struct part *field)
 {
     struct conflict_search *self = context;
@@ -229,6 +266,7 @@ static int search_part(void *context, const struct shape *location, PyObject *va
     return done;
 }
 
+/* Check that each key of a dict or a set can still be found under its hash. */
 static int check_hashes(struct conflict_search *self, const struct shape *shape, PyObject *container)
 {
     int has_keys = shape->traits & HAS_ENTRIES || shape->kind == DICT || shape->kind == SET || shape->kind == FROZENSET;
@@ -259,6 +297,7 @@ static int search_parts(struct conflict_search *self, const struct shape *shape,
     return done;
 }
 
+/* Visit the parts of each queued value, until the queue is empty. */
 static int take_steps(struct conflict_search *self)
 {
     while (self->taken < self->count) {
@@ -273,6 +312,7 @@ static int take_steps(struct conflict_search *self)
     return 1;
 }
 
+/* Walk one actor. `name` is for errors, and `owner` tells this actor from the walk's others. */
 static int search_actor(struct conflict_search *self, PyObject *name, const struct shape *shape, PyObject *instance, owner_id owner)
 {
     self->here = (struct step){.actor = name, .owner = owner};
@@ -330,6 +370,8 @@ int search_inside(struct conflict_search *conflict_search, const struct shape *s
     return check_own_dict(conflict_search, object) && add_step(conflict_search, shape, object);
 }
 
+/* Glance at what one change has written. The change's own `check` function finds the written values, and passes them
+ * to `search_written`. */
 static int search_change(struct conflict_search *self, struct undo_log *log, struct change change)
 {
     if (may_misplace_key(&change))
@@ -344,6 +386,7 @@ static int search_change(struct conflict_search *self, struct undo_log *log, str
     return done && take_steps(self);
 }
 
+/* Give moves.c all values that the glance has entered. */
 static int list_brought(struct conflict_search *self)
 {
     for (const struct step *step = self->steps; step < self->steps + self->count; step++)
@@ -359,18 +402,21 @@ int is_free_of_conflicts(struct undo_log *log, PyObject *const *instances, size_
     for (size_t at = 0; done && at < log->count; at++)
         done = search_change(&self, log, log->changes[at]);
     for (size_t at = 0; done && at < count; at++)
-        if (!is_actors(owner_number(instances[at]))) /* nothing says which changes are its own */
+        /* A tree has no number by which to recognize its changes, so all of it is walked, under a temporary number. */
+        if (!is_actors(owner_number(instances[at])))
             done = search_actor(&self, NULL, class_shape(log, Py_TYPE(instances[at])), instances[at], OWNER_MAX + 1 + (owner_id)at);
     done = done && are_buffers_apart(&self);
     done = done && (!self.moves.moved.count || list_brought(&self));
-    end_search(&self); /* its references would count as those of the former actor */
+    end_search(&self); /* moves.c would take the walk's references for those of the former actor */
     done = done && (!self.moves.moved.count || have_left_their_actors(&self.moves, log));
     if (self.has_several_actors) {
         free_objects(&self.moves.moved);
         free_objects(&self.moves.brought);
         free_objects(&self.moves.locations);
     }
-    return !done && PyErr_Occurred() && !ignore_wrong_value() ? -1 : done;
+    if (!done && PyErr_Occurred() && !ignore_wrong_value())
+        return -1;
+    return done;
 }
 
 /* The survey */
@@ -380,11 +426,14 @@ int needs_graph_format(const struct shape *shape, PyObject *instance)
     struct conflict_search self = {.purpose = SURVEY};
     int done = search_actor(&self, NULL, shape, instance, 1);
     end_search(&self);
-    return done || self.has_found ? self.has_found : -1;
+    if (self.has_found)
+        return 1;
+    return done ? 0 : -1;
 }
 
 /* For Python */
 
+/* Return whether the declared part of a copied actor is certain to have no wrong value and no conflict. */
 static PyObject *has_sound_border(PyObject *Py_UNUSED(module), PyObject *arguments)
 {
     struct shape *shape;

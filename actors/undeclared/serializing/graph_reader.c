@@ -1,20 +1,38 @@
-/* Reads the entries of a heap; see graph_format.py. No constructor runs, and the app's code runs only to hash and compare keys.
+/* Reads the objects of a serialized graph. graph_format.py describes the bytes, and calls each object that has an
+ * identity an *entry*.
  *
- * It makes all entries empty, and then fills them. Whatever would hash an entry comes last, since that may read others.
+ * Entries may refer to each other in cycles, so none can be built from finished parts. The reader works in passes:
+ *
+ * 1. It creates each entry as an empty object. No constructor runs.
+ * 2. It fills each entry with its attributes and items. A reference to another entry is just an index into the list
+ *    of objects.
+ * 3. It adds the keys and the set members that pass 2 has left out, which are those that hold an entry. Hashing one
+ *    runs the app's `__hash__`, which may read any attribute of any object, so it has to wait until all are filled.
+ *    An entry's *needs* say what was left out of it.
+ *
+ * A hash may even read another dict or set that pass 3 fills. So that pass repeats until every key is found under
+ * its hash.
+ *
+ * The app's code runs only to hash and compare keys. loading.py supplies a `struct layout` for each stored class,
+ * which says how to make its instances in the build that reads them. The result is not tracked yet: the caller
+ * adopts it.
  */
 #include "serialized_graph.h"
 
-/* Each round gets at least one more level of frozensets right whose members' hashes depend on other such sets. */
+/* How often pass 3 is repeated. Each round settles at least one more level of containers whose keys' hashes depend
+ * on other containers. */
 enum { ROUNDS_MAX = 100 };
 
-static PyObject *merged_keys; /* the class of an exception */
+static PyObject *merged_keys; /* the exception class MergedKeys */
 
+/* Raise the error for malformed bytes, unless another error is set already. Returns NULL. */
 static PyObject *damaged(void)
 {
     return PyErr_Occurred() ? NULL : PyErr_Format(PyExc_ValueError, "the heap is damaged");
 }
 
-/* The head of an array, and its layout. `count` is that of the parts that follow. */
+/* Read the head of an array and its first item, which is the number of a layout. Returns that layout, or NULL
+ * without an exception if the bytes are malformed. `count` receives the number of items that follow. */
 static const struct layout *read_layout(struct graph_reader *self, uint8_t head, uint64_t *count)
 {
     uint64_t number;
@@ -44,6 +62,7 @@ static PyObject *read_tuple(struct graph_reader *self, size_t count)
     return new_tuple;
 }
 
+/* Give an object the defaults of the fields that its class has gained since it was written. */
 static int set_new_fields(const struct layout *layout, PyObject *object)
 {
     Py_ssize_t first = layout->shape->count - Py_SIZE(layout->defaults);
@@ -55,6 +74,8 @@ static int set_new_fields(const struct layout *layout, PyObject *object)
     return 1;
 }
 
+/* Read an object's stored attributes. The layout's function gets them if there is one. Otherwise they are set
+ * directly, except for those that the class has dropped. */
 static int read_attributes(struct graph_reader *self, const struct layout *layout, PyObject *object)
 {
     if (layout->function) {
@@ -78,7 +99,8 @@ static int read_attributes(struct graph_reader *self, const struct layout *layou
     return !layout->defaults || set_new_fields(layout, object);
 }
 
-/* Until entries may be hashed, None stands in for one that holds any. */
+/* Read a frozenset. If it holds an entry, and entries may not be hashed yet, this returns None in its place, and
+ * records the need. */
 static PyObject *read_frozenset(struct graph_reader *self, size_t count)
 {
     size_t references = self->references;
@@ -101,6 +123,7 @@ static PyObject *read_frozenset(struct graph_reader *self, size_t count)
     return new_members;
 }
 
+/* Read a value without identity, which is written where it occurs: a frozenset, a frozen record, a tuple or a leaf. */
 static PyObject *read_in_place(struct graph_reader *self, const struct layout *layout, size_t count)
 {
     if (layout->kind == A_FROZENSET)
@@ -119,6 +142,7 @@ static PyObject *read_in_place(struct graph_reader *self, const struct layout *l
     return new_parts;
 }
 
+/* Read the number of an entry, and return a new reference to its object. */
 static PyObject *read_reference(struct graph_reader *self)
 {
     uint64_t type, number;
@@ -149,21 +173,22 @@ static PyObject *read_array(struct graph_reader *self, uint8_t head)
     return new_value;
 }
 
+/* Read the value whose first msgpack byte is `head`. */
 static PyObject *read_after(struct graph_reader *self, uint8_t head)
 {
     if (head == REFERENCE_HEAD)
         return read_reference(self);
-    if (head == 0xc0)
+    if (head == 0xc0) /* nil */
         return Py_NewRef(Py_None);
-    if (head == 0xc2 || head == 0xc3)
+    if (head == 0xc2 || head == 0xc3) /* false, true */
         return PyBool_FromLong(head == 0xc3);
-    if (head == 0xcb)
+    if (head == 0xcb) /* float 64 */
         return read_any_float(self);
-    if (head >> 5 == 5 || (head >= 0xd9 && head <= 0xdb))
+    if (head >> 5 == 5 || (head >= 0xd9 && head <= 0xdb)) /* fixstr, str 8 to str 32 */
         return read_str(&self->bytes, head);
-    if (head >= 0xc4 && head <= 0xc6)
+    if (head >= 0xc4 && head <= 0xc6) /* bin 8 to bin 32 */
         return read_bytes(&self->bytes, head);
-    if (head >> 4 == 9 || head == 0xdc || head == 0xdd)
+    if (head >> 4 == 9 || head == 0xdc || head == 0xdd) /* fixarray, array 16, array 32 */
         return read_array(self, head);
     return read_int(&self->bytes, head);
 }
@@ -183,6 +208,9 @@ static int refuse_merged(PyObject *container)
     return 0;
 }
 
+/* Fill a dict or a Table with `count` keys and values. Unless `may_hash` is set, it stops inserting at the first key
+ * that holds an entry, and records the need. Pass 3 then fills the whole mapping again, which keeps the order of its
+ * keys. */
 static int read_entries(struct graph_reader *self, PyObject *mapping, size_t count, int may_hash)
 {
     int is_dict = PyDict_Check(mapping), done = 1;
@@ -203,6 +231,7 @@ static int read_entries(struct graph_reader *self, PyObject *mapping, size_t cou
     return done && (!is_dict || self->needs & KEYS || (size_t)PyDict_GET_SIZE(mapping) == count || refuse_merged(mapping));
 }
 
+/* Fill a set from a list. An undeclared set also keeps the list's order. */
 static int add_members(const struct layout *layout, PyObject *set, PyObject *members)
 {
     for (Py_ssize_t at = 0; at < Py_SIZE(members); at++)
@@ -213,6 +242,7 @@ static int add_members(const struct layout *layout, PyObject *set, PyObject *mem
     return !layout->shape || start_order(layout->shape, set, members);
 }
 
+/* Fill a list, a deque or a set with `count` items. See `read_entries` for `may_hash`. */
 static int read_items(struct graph_reader *self, const struct layout *layout, PyObject *container, size_t count, int may_hash)
 {
     size_t references = self->references;
@@ -237,7 +267,8 @@ static int read_items(struct graph_reader *self, const struct layout *layout, Py
     return done;
 }
 
-/* It may be called again for an entry that has needs. The function of a deque empties it. */
+/* An entry that has needs is filled more than once. That is safe for a deque too, since its layout's function
+ * empties it. */
 int fill_entry(struct graph_reader *self, size_t number, int may_hash)
 {
     struct entry *entry = &self->entries[number];
@@ -273,7 +304,8 @@ int locate_entry(struct graph_reader *self, size_t number)
     return 1;
 }
 
-/* A function cannot be empty, so it is made from its name at once. */
+/* Create the empty object for an entry. A function or a buffer cannot be filled later, so it is made from its stored
+ * part at once. */
 static PyObject *new_object_for(struct graph_reader *self, const struct entry *entry)
 {
     const struct layout *layout = &self->layouts[entry->layout];
@@ -298,7 +330,9 @@ int make_empty(struct graph_reader *self, size_t number)
     return done;
 }
 
-/* Later entries lie further inside, so they come first. Negative: an exception is set. 0: it takes another round. */
+/* Run one round of filling the entries that hold postponed frozensets. It goes backward, since later entries lie
+ * deeper in the graph, and the hashes of earlier ones may depend on them. Returns 1 if all members are found under
+ * their hashes, 0 if another round is needed, and -1 with an exception. In the last round, a failure is final. */
 static int make_frozensets(struct graph_reader *self, size_t count, int is_last)
 {
     int are_right = PyList_Clear(self->frozensets) == 0;
@@ -316,7 +350,8 @@ static int make_frozensets(struct graph_reader *self, size_t count, int is_last)
     return PyErr_Occurred() ? -1 : are_right;
 }
 
-/* A key's hash may read another dict or set that is filled here. So one whose keys were hashed too early is filled again. */
+/* Fill the dicts and sets whose keys were postponed. A key's hash may read another container that is filled here, so
+ * a container whose keys turn out to be misplaced is emptied and filled again in the next round. */
 static int fill_keys(struct graph_reader *self, size_t count)
 {
     int is_right = 0;
@@ -376,8 +411,8 @@ static int read_entry_number(struct graph_reader *self, size_t count, uint64_t *
     return head && next_int(&self->bytes, *head, number) && *number < count;
 }
 
-/* A dict that is the __dict__ of an object is filled with that object. It stays a dict of its own if a release has given the
- * object slots. One that has outlived its object is watched, which tells the adoption to leave its class alone. */
+/* Make each dict that was stored as the __dict__ of an object be that __dict__ again. It is then filled with the
+ * object's attributes. If a release has given the object's class slots, the dict stays a separate one. */
 static int read_links(struct graph_reader *self, size_t count)
 {
     while (self->bytes.at != self->bytes.end) {
@@ -399,6 +434,7 @@ static int read_links(struct graph_reader *self, size_t count)
     return 1;
 }
 
+/* Run all passes over `count` entries. */
 static int read_graph(struct graph_reader *self, size_t count)
 {
     for (size_t at = 0; at < count; at++)
@@ -414,6 +450,8 @@ static int read_graph(struct graph_reader *self, size_t count)
     return meet_needs(self, count);
 }
 
+/* Fill a layout from a `Reading` of loading.py, and check that its shape has a part for each attribute that is to be
+ * set. */
 static int parse_layout(PyObject *described, struct layout *layout)
 {
     int kind;

@@ -1,7 +1,19 @@
-/* Writes the entries of a heap; see graph_format.py. It goes breadth first, so a long chain needs no stack.
+/* Writes the objects of an actor as a serialized graph. graph_format.py describes the bytes.
  *
- * A *form* is Python's tuple (kind, detail, ...) for a class. The detail of a leaf or a function takes it apart, that of an
- * object is its shape, and that of a container the names of its attributes.
+ * Each object that has an identity is an *entry*, and is written once. Wherever it occurs, the writer puts a
+ * reference, which is the entry's number. An object that is met for the first time gets the next number, and joins
+ * the end of the list of entries that are yet to be written. So the walk is breadth first: a cycle ends by itself,
+ * and a long chain needs no stack. A value without identity, such as a tuple, is written in full wherever it occurs.
+ *
+ * Invariant: the bytes depend only on the actor, and never on addresses or reference counts, since replicas compare
+ * their snapshots.
+ *
+ * Python says how each class is written, by a *form*: the tuple (kind, detail, label). The detail depends on the
+ * kind:
+ *
+ * - for a leaf or a function, it is a function that takes the value apart
+ * - for an object, it is the shape
+ * - for a container, it is the name of its one stored attribute, such as a deque's `maxlen`, or None
  */
 #include "serialized_graph.h"
 
@@ -9,7 +21,8 @@
 
 enum { SCALAR_BYTES_MAX = 9, BUFFER_FIRST = 256 };
 
-/* The attributes of one object, which keeps them alive. */
+/* The attributes of the object that is being written. They are borrowed from that object. `all` points to `few`
+ * unless there are more. */
 struct attributes {
     struct attribute {
         PyObject *name, *value;
@@ -19,6 +32,7 @@ struct attributes {
 
 /* Bytes */
 
+/* Make room for this many more bytes in the buffer. */
 static int reserve(struct writer *self, size_t bytes)
 {
     if ((size_t)(self->end - self->at) >= bytes)
@@ -35,7 +49,7 @@ static int reserve(struct writer *self, size_t bytes)
     return 1;
 }
 
-/* The head of an array, and its first item. */
+/* Write the head of an array and the number of a layout. The caller writes `count` more items. */
 static int begin(struct writer *self, size_t layout, size_t count)
 {
     if (!reserve(self, 2 * SCALAR_BYTES_MAX))
@@ -43,7 +57,8 @@ static int begin(struct writer *self, size_t layout, size_t count)
     return write_array_head(&self->at, self->end, count + 1) && write_positive(&self->at, self->end, layout);
 }
 
-/* 0 without an exception: it is an integer beyond 64 bits. */
+/* Write a plain scalar of this `kind_of`. Returns 0 without an exception for an integer beyond 64 bits, which the
+ * caller writes as a leaf. */
 static int write_scalar(struct writer *self, PyObject *value, unsigned int kind)
 {
     Py_ssize_t length = kind == HOLDS_BYTES ? Py_SIZE(value) : 0;
@@ -54,6 +69,8 @@ static int write_scalar(struct writer *self, PyObject *value, unsigned int kind)
 
 /* Classes and layouts */
 
+/* Find the cache entry with the form of a value's class. All constants share the form under None, since they are
+ * written by name. */
 static int know_class(struct writer *self, PyObject *value, struct known_class **known)
 {
     PyObject *key = is_kept_by_module(value) ? Py_None : (PyObject *)Py_TYPE(value);
@@ -69,6 +86,7 @@ static int know_class(struct writer *self, PyObject *value, struct known_class *
     return 1;
 }
 
+/* Return whether these attributes have the same names as the last instance of the class that was written. */
 static int has_names(const struct known_class *known, const struct attributes *attributes)
 {
     if (!known->names || (size_t)Py_SIZE(known->names) != attributes->count)
@@ -79,7 +97,7 @@ static int has_names(const struct known_class *known, const struct attributes *a
     return 1;
 }
 
-/* Sets `known->layout`. The value of a layout is (its number, its names). */
+/* Set `known->layout` to the number of the layout with these attribute names, and add that layout if it is new. */
 static int find_layout(struct writer *self, struct known_class *known, const struct attributes *attributes)
 {
     if (has_names(known, attributes))
@@ -104,6 +122,7 @@ static int find_layout(struct writer *self, struct known_class *known, const str
 
 static int write_part(struct writer *self, PyObject *value);
 
+/* List the fields of an object that are set, and then the items of its __dict__ if that is stored. */
 static int list_attributes(const struct shape *shape, PyObject *object, struct attributes *attributes)
 {
     PyObject *dict = shape->traits & HAS_ATTRIBUTES ? attributes_of(object) : NULL, *name, *value;
@@ -131,7 +150,7 @@ static int write_all(struct writer *self, PyObject *items)
     return 1;
 }
 
-/* The keys and values of a dict, a Table or an OrderedDict. */
+/* Write the keys and values of a dict, a Table or an OrderedDict. */
 static int write_entries(struct writer *self, PyObject *mapping)
 {
     if (PyDict_Check(mapping) && !PyODict_Check(mapping)) {
@@ -164,7 +183,7 @@ static int write_object(struct writer *self, struct known_class *known, PyObject
     return done && (!entries || write_entries(self, object));
 }
 
-/* Its head, and its one attribute if it has one. */
+/* Write the head of a container with `count` items, and its one attribute if it has one. */
 static int begin_container(struct writer *self, struct known_class *known, PyObject *container, size_t count)
 {
     struct attribute attribute = {.name = known->detail};
@@ -199,14 +218,15 @@ static int write_leaf(struct writer *self, struct known_class *known, PyObject *
         return 0;
     PyObject *new_parts = PyObject_CallOneArg(take_apart, leaf);
     struct object_map *values = self->values;
-    self->values = NULL; /* the actor does not hold these parts */
+    self->values = NULL; /* These parts were just made, so a census must not record them. */
     int done = new_parts && write_part(self, new_parts);
     self->values = values;
     Py_XDECREF(new_parts);
     return done;
 }
 
-/* `known` is valid only until the first part is written. */
+/* Write a value with all its parts. `known` is valid only until the first part is written, since the part's class
+ * may take its slot in the cache. */
 static int write_whole(struct writer *self, struct known_class *known, PyObject *value)
 {
     switch (known->kind) {
@@ -224,8 +244,12 @@ static int write_whole(struct writer *self, struct known_class *known, PyObject 
     }
 }
 
-/* What has a single reference, from the place that is being written, cannot be met again. But a tuple may have several
- * places, and is written in each. */
+/* Write the number of an entry, and make the object an entry if it is none yet.
+ *
+ * An object with a single reference cannot be met again, so it is not entered into `numbers`, which saves most of
+ * that map. This does not hold inside a tuple or another value without identity: that value may occur several times,
+ * and is written each time.
+ */
 static int write_reference(struct writer *self, PyObject *object)
 {
     size_t number = (size_t)Py_SIZE(self->entries);
@@ -248,6 +272,7 @@ static int write_reference(struct writer *self, PyObject *object)
     return write_number(&self->at, self->end, REFERENCE_TYPE, number, 4);
 }
 
+/* Write one attribute, item, key or value. */
 static int write_part(struct writer *self, PyObject *value)
 {
     unsigned int kind = kind_of(value);
@@ -273,7 +298,8 @@ static int write_part(struct writer *self, PyObject *value)
     return done;
 }
 
-/* Only what an upcaster has just made can still need a stand-in. */
+/* An object that an upcaster has just made may still need its stand-in, which is then written in its place. All
+ * others got theirs when they were adopted. */
 int write_entry(struct writer *self, PyObject *entry)
 {
     struct known_class *known;
@@ -281,7 +307,8 @@ int write_entry(struct writer *self, PyObject *entry)
         return 0;
     int is_of_other_class = known->kind == AN_OBJECT && ((struct shape *)known->detail)->type != Py_TYPE(entry);
     if (!is_of_other_class || !has_stand_in(entry)) {
-        /* The values in a __dict__ that has a place of its own are written twice, from a single reference. */
+        /* A __dict__ that the actor also holds as a dict is written twice: as the object's attributes, and as an
+         * entry. So a value in it is met twice although it has one reference, as in a tuple. */
         int has_attributes = known->kind == AN_OBJECT && ((struct shape *)known->detail)->traits & HAS_ATTRIBUTES;
         int has_shared_dict = has_attributes && Py_REFCNT(attributes_of(entry)) > 1;
         int may_repeat = has_shared_dict || (PyDict_CheckExact(entry) && Py_REFCNT(entry) > 2);
@@ -332,7 +359,7 @@ static int write_serials(struct writer *self)
     return 1;
 }
 
-/* The entry that is the __dict__ of this one, or NULL. */
+/* Return the entry that is this entry's __dict__, or NULL if the actor does not hold that dict elsewhere. */
 static const struct mapped *linked_dict(const struct writer *self, PyObject *entry)
 {
     int has_dict = self->has_shared_dicts && Py_TYPE(entry)->tp_dictoffset && !PyFunction_Check(entry) && !is_tracked(entry);
@@ -348,6 +375,8 @@ static int write_link(struct writer *self, int *has_begun, size_t holder, size_t
     return write_positive(&self->at, self->end, holder) && write_positive(&self->at, self->end, dict);
 }
 
+/* Write the serials and the links. A reader finds the links behind the serials, so a graph with links gets serials
+ * even if all are 0. */
 static int write_ending(struct writer *self)
 {
     struct object_map linked = {0};

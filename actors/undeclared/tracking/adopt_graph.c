@@ -1,26 +1,43 @@
-/* Adds the values with identity to a graph; see graph.h, and adopt_value.c for all others.
+/* Adopts the values that have an identity into a graph. adopt_value.c handles all other values, and graph.h gives
+ * the overview.
  *
- * An actor keeps its own objects. It takes any other if nothing else refers to that. Otherwise it gets one copy for all its
- * places, so no cache, constant or message of this process can lead into the state.
+ *     self.hero = self.party[0] = DEFAULTS["hero"]  # Something outside of the state refers to it too.
  *
- * Keys come last, since a copy may have another hash than its original.
+ * If the state held that very object, a write from outside would change this replica alone. But a separate copy for
+ * each location would turn one hero into two. So there are three cases:
  *
- * A commit also adopts what a command has written to an object that it has dropped, where a key's hash may raise. Whatever
- * leads to such a key is garbage, or the check would have found it. So the commit ignores the error, and goes on with the rest.
+ * - An object that the actor has already stays as it is.
+ * - An object that nothing else refers to is *taken*: it becomes tracked, and gets the actor's owner number.
+ * - Any other object is copied, once for each actor. `copies` remembers the copy, so all of the actor's locations
+ *   get the same one.
+ *
+ * Invariant: after an adoption, no cache, constant or message of this process leads to a mutable object of the
+ * state.
+ *
+ * Keys are adopted last. The copy of a key may have another hash than the original, and can only be hashed once its
+ * own parts are final. New keys are the newest entries of their dict, so they are popped, adopted and inserted
+ * again, which keeps their order.
+ *
+ * A commit also adopts what a command has written to an object that it then dropped. No check has seen such garbage,
+ * so a key's hash may raise there. The commit ignores that error, and goes on with the rest (`may_go_on`).
  */
 #include "graph.h"
 
 struct adoption adoption;
-/* By original, owner and shape: the copy. Under the owner 0: the original of each copy. */
+/* Maps (original, owner, shape) to the copy that this adoption has made. Under the owner 0, it maps each copy back
+ * to its original. */
 static struct object_map copies;
-/* Shapes and objects, alternating, whose parts were too deep to adopt at once. */
+/* A list of shapes and objects, alternating. Each object is claimed, but lay too deep for its parts to be adopted at
+ * once. */
 static PyObject *waiting;
-/* The dicts and sets whose newest keys have to be adopted, in order; and for each its shape and the number of those. */
+/* A list of the dicts and sets whose newest keys are yet to be adopted. `new_keys` maps each of them to its shape
+ * (`value`) and to the count of those keys (`number`). */
 static PyObject *keyed;
 static struct object_map new_keys;
-/* The keys whose hashes are noted once all their parts are adopted. */
+/* A list of the keys whose hashes are to be recorded (stored_keys.c) once all their parts are adopted. */
 static PyObject *unnoted;
 
+/* Append to one of the lists above, each of which is NULL while it is empty. */
 static int append_to(PyObject **list, PyObject *item)
 {
     if (!*list)
@@ -30,6 +47,7 @@ static int append_to(PyObject **list, PyObject *item)
 
 /* Keys */
 
+/* Record that `count` more of a container's newest keys have to be adopted. */
 static int add_new_keys(const struct shape *shape, PyObject *container, size_t count)
 {
     struct mapped *entry = map_object(&new_keys, container, 0, NULL);
@@ -50,7 +68,7 @@ int count_new_key(const struct shape *shape, PyObject *container, PyObject *key)
 
 int note_after_adoption(PyObject *key) { return append_to(&unnoted, key); }
 
-/* A list of the newest (key, value), newest first, which the dict has lost. */
+/* Remove a dict's newest `count` entries, and return them as a list of (key, value), newest first. */
 static PyObject *pop_newest(PyObject *dict, size_t count)
 {
     PyObject *new_items = PyList_New(0);
@@ -59,7 +77,8 @@ static PyObject *pop_newest(PyObject *dict, size_t count)
     return new_items;
 }
 
-/* `items` has the keys that the order of a set has lost. */
+/* Remove from a set the members that `pop_newest` has taken from its order. An undeclared set keeps its order as a
+ * dict with the same keys. */
 static int discard_members(PyObject *set, PyObject *order, PyObject *items)
 {
     if (!PyDict_GET_SIZE(order))
@@ -70,7 +89,7 @@ static int discard_members(PyObject *set, PyObject *order, PyObject *items)
     return 1;
 }
 
-/* The keys of `items` as the state is to hold them, oldest first. */
+/* Adopt the keys of popped items, and return a list of what the state is to hold for them, oldest first. */
 static PyObject *adopted_keys(const struct shape *location, PyObject *items)
 {
     PyObject *new_adopted = PyList_New(0);
@@ -86,7 +105,7 @@ static PyObject *adopted_keys(const struct shape *location, PyObject *items)
     return new_adopted;
 }
 
-/* `dict` is the container, or the order of a set. */
+/* Insert the popped values again under their adopted keys. `dict` is the container itself, or the order of a set. */
 static int put_back(PyObject *container, PyObject *dict, PyObject *keys, PyObject *items)
 {
     for (Py_ssize_t at = 0; at < Py_SIZE(keys); at++) {
@@ -121,6 +140,7 @@ static int adopt_newest_keys(PyObject *container)
 
 /* The parts of an object that the actor has taken */
 
+/* Adopt a dict's values now. If any key needs adopting, all keys are queued, so that they keep their order. */
 static int adopt_entries(const struct shape *shape, PyObject *dict, size_t depth)
 {
     PyObject *key, *value;
@@ -140,7 +160,8 @@ static int adopt_entries(const struct shape *shape, PyObject *dict, size_t depth
 
 static int remember(PyObject *object, owner_id owner, const struct shape *shape, PyObject *value);
 
-/* What becomes the __dict__ of an object whose own has another reference, as a new reference. That may be a place in the actor. */
+/* Return a new reference to the dict that replaces a __dict__ which has other references. One of those may be a
+ * location in this actor, so the copy is remembered like that of any dict. */
 static PyObject *adopted_attributes(const struct shape *shape, PyObject *dict)
 {
     PyObject *known = known_copy(shape->undeclared_dict, dict);
@@ -163,7 +184,8 @@ int adopt_attributes(const struct shape *shape, PyObject *object, size_t depth)
             return 0;
         dict = new_dict;
     }
-    if (is_tracked(dict)) /* Python writes attributes past the methods of a subclass */
+    /* Python writes attributes without calling a subclass's methods, so only the watcher can log them. */
+    if (is_tracked(dict))
         set_class(dict, &PyDict_Type);
     watch_dict(dict, adoption.owner);
     return adopt_entries(shape->undeclared_dict, dict, depth);
@@ -182,7 +204,7 @@ static int adopt_object(const struct shape *shape, PyObject *object, size_t dept
     return adopt_entries(shape->undeclared_dict, object, depth);
 }
 
-/* Whether the actor has this member already, and nothing can change its hash. */
+/* Return whether the actor has this member of a set already, and its hash is its address, which cannot change. */
 static int is_own_member(PyObject *member)
 {
     int is_own = Py_TYPE(member)->tp_hash == PyBaseObject_Type.tp_hash && owner_number(member) == adoption.owner;
@@ -200,6 +222,7 @@ static int adopt_undeclared_members(const struct shape *shape, PyObject *set)
     return 1;
 }
 
+/* Adopt the `default_factory` of an undeclared defaultdict, if it is a function. */
 static int adopt_factory(const struct shape *shape, PyObject *dict)
 {
     PyObject *factory = factory_of(dict), *new_copy = NULL;
@@ -247,7 +270,7 @@ int claim(const struct shape *shape, PyObject *value, PyObject *original)
         set_tracked(shape, value, 1);
     }
     if (shape->kind == OBJECT) {
-        set_note(value, NULL); /* its hash was tried for another owner */
+        set_note(value, NULL); /* any recorded hash is from another owner */
         if (!pass_serial(value, original))
             return 0;
     }
@@ -255,6 +278,7 @@ int claim(const struct shape *shape, PyObject *value, PyObject *original)
     return 1;
 }
 
+/* Claim a value for the actor, and adopt its parts: at once, or later if the recursion is too deep. */
 static int take_over(const struct shape *shape, PyObject *value, PyObject *original, size_t depth)
 {
     if (PyFunction_Check(value))
@@ -277,11 +301,13 @@ static int copy_entries(PyObject *from, PyObject *to)
     return 1;
 }
 
-/* An OrderedDict lists its entries itself. */
+/* Copy what an object has besides its fields: its __dict__, and its entries if it derives from dict. An OrderedDict
+ * has an order of its own, so it is asked for its entries. */
 static int copy_undeclared_parts(const struct shape *shape, PyObject *object, PyObject *copy)
 {
     PyObject *attributes = shape->traits & HAS_ATTRIBUTES ? attributes_of(object) : NULL;
-    if (attributes && Py_REFCNT(attributes) > 1 && attributes != object) { /* `adopt_attributes` copies it once for all its places */
+    /* The __dict__ is shared, so `adopt_attributes` makes the one copy for all its references. */
+    if (attributes && Py_REFCNT(attributes) > 1 && attributes != object) {
         if (PyObject_GenericSetDict(copy, attributes, NULL) < 0)
             return 0;
     } else if (attributes && !copy_entries(attributes, attributes_of(copy))) {
@@ -300,6 +326,7 @@ static PyObject *shallow_copy(const struct shape *shape, PyObject *value)
     return new_copy;
 }
 
+/* Return whether the actor that is adopting holds this value already, and with this shape. */
 static int is_own(const struct shape *shape, PyObject *value)
 {
     if (PyFunction_Check(value))
@@ -312,7 +339,8 @@ static int is_own(const struct shape *shape, PyObject *value)
     return is_attributes_as(shape, value) && (!adoption.is_commit || stores_more_kinds());
 }
 
-/* Another actor of this command may have got a copy of an object, and this one both that copy and the original. */
+/* Return the original of a copy that this adoption has made, or else the value itself. One actor may be given both
+ * an object and another actor's copy of it, and must end up with a single object. */
 static PyObject *original_of(PyObject *value)
 {
     const struct mapped *entry = find_object(&copies, value, 0, NULL);
@@ -328,6 +356,7 @@ PyObject *known_copy(const struct shape *shape, PyObject *value)
     return entry ? entry->value : NULL;
 }
 
+/* Add an entry to `copies`. */
 static int remember(PyObject *object, owner_id owner, const struct shape *shape, PyObject *value)
 {
     struct mapped *entry = map_object(&copies, object, owner, shape);
@@ -336,9 +365,11 @@ static int remember(PyObject *object, owner_id owner, const struct shape *shape,
     return entry != NULL;
 }
 
+/* Return whether the actor may keep this very object instead of a copy. */
 static int can_be_taken(const struct shape *shape, PyObject *value)
 {
-    if (PyFunction_Check(value)) /* a copy lacks what a restart would drop, such as its annotations */
+    /* A handler's function is always copied, which drops what a restart would drop, such as its annotations. */
+    if (PyFunction_Check(value))
         return adoption.is_loading && !owner_of_function(value);
     if (shape->kind == OBJECT && Py_TYPE(value) != shape->type)
         return 0;
@@ -387,10 +418,12 @@ int adopt_buffer(PyObject *buffer, PyObject **new_value)
     return done;
 }
 
-/* A method of a container is looked up again, since the tracked class may have its own. */
+/* A bound method is made anew for the adopted object. A built-in one is looked up again, since the container's
+ * tracked class may have its own version. */
 int adopt_method(const struct shape *shape, PyObject *method, size_t depth, PyObject **new_value)
 {
     PyObject *object = bound_object(method), *new_object;
+    /* Whoever else holds the method can reach its object. The extra reference makes the adoption copy that object. */
     PyObject *new_second_reference = Py_REFCNT(method) > 1 ? Py_NewRef(object) : NULL;
     int done = adopt_value(shape->parts[0].shape, object, depth, &new_object);
     Py_XDECREF(new_second_reference);

@@ -1,4 +1,12 @@
-/* The steps of a transaction that concern graphs; see graph.h. machine/transaction.c takes them. */
+/* The steps at the end of a transaction that has touched a graph. machine/transaction.c calls them, and graph.h
+ * gives the overview.
+ *
+ * `check_graphs` looks for conflicts, and may still fail the command. `commit_graphs` then adopts what was written,
+ * and turns each touched tree into a graph. Adoption cannot be undone, so everything that can fail a command must be
+ * found by the check.
+ *
+ * The last part of the file decides whether a new actor begins as a graph, and makes it one.
+ */
 #include "graph.h"
 #include "module_watch.h"
 #include "stopwatch.h"
@@ -12,6 +20,7 @@ static struct {
     size_t count, capacity;
 } live;
 
+/* Make `live` large enough for `count` actors. Its contents are lost. */
 static int make_room(size_t count)
 {
     if (count <= live.capacity)
@@ -26,12 +35,14 @@ static int make_room(size_t count)
     return live.capacity != 0;
 }
 
+/* Return whether a touched actor is still in the state. The command may have deleted or replaced it. */
 static int exists(const struct visit *visit)
 {
     const uint8_t *key = (uint8_t *)PyBytes_AS_STRING(visit->key);
     return table_object(visit->actors->instances, key, (uint32_t)Py_SIZE(visit->key)) == visit->object;
 }
 
+/* Fill `live` from the transaction's visits, which may name an actor several times. */
 static int list_live_actors(const struct visits *touched)
 {
     struct object_map listed = {0};
@@ -50,8 +61,12 @@ static int list_live_actors(const struct visits *touched)
 
 /* The check */
 
-/* Whether it writes nothing, as the note of a key's hash does (`log_uncounted`), or is for the watch over the modules to
- * judge. Before version 18, either failed a command here. */
+/* Return whether a logged change to a constant is no reason to fail the command here. That holds in two cases, and
+ * only while the app's modules are watched, as they are since cluster version 18:
+ *
+ * - The change writes nothing, as when a key's hash is recorded. `log_uncounted` marks such a change by `at`.
+ * - The object belongs to a module, so module_watch/ judges the write.
+ */
 static int is_harmless(const struct undo_log *log, const struct change *change)
 {
     return is_section_open() && (change->at == (Py_ssize_t)log || is_of_modules(change->owner));
@@ -65,6 +80,7 @@ int check_constants(const struct undo_log *log)
     return 1;
 }
 
+/* Search the live actors in full, and fail the command if they have a conflict. */
 static int give_verdict(struct transaction *self)
 {
     PyObject *new_actors = PyList_New(0);
@@ -87,6 +103,7 @@ int check_graphs(struct transaction *self)
     if (!list_live_actors(&self->touched))
         return 0;
     active_log = NULL; /* the walks only read, and may call the app's `__hash__` */
+    /* The quick check looks only at the written values, which is not enough once an object has changed its class. */
     int result = log->has_new_class ? 0 : is_free_of_conflicts(log, live.instances, live.count);
     if (!result)
         result = give_verdict(self);
@@ -96,6 +113,8 @@ int check_graphs(struct transaction *self)
 
 /* The commit */
 
+/* Bring the recorded hashes up to date (stored_keys.c), and count the keys that the command has added, which are
+ * adopted last. */
 static int prepare_keys(const struct undo_log *log)
 {
     for (const struct change *change = log->changes; change < log->changes + log->count; change++) {
@@ -108,6 +127,7 @@ static int prepare_keys(const struct undo_log *log)
     return 1;
 }
 
+/* Return the union of the flags of a shape's parts. */
 static unsigned int flags_inside(const struct shape *shape)
 {
     unsigned int flags = 0;
@@ -144,6 +164,7 @@ int commit_graphs(struct transaction *self)
 
 /* New actors */
 
+/* Return whether a new actor may hold a mutable record. If it holds none, it needs no search for shared objects. */
 static int has_records(const struct shape *shape, PyObject *instance)
 {
     for (const struct part *field = shape->parts; field < shape->parts + shape->count; field++) {
@@ -163,7 +184,8 @@ int begins_as_graph(const struct shape *shape, PyObject *instance)
     return has_records(shape, instance) ? needs_graph_format(shape, instance) : 0;
 }
 
-/* Take the wrong values out, and return them in a list, with None for the others. */
+/* Unset the fields whose values cannot be stored. Return a list with one item for each field: a 1-tuple with the
+ * removed value, or None. */
 static PyObject *without_wrong_values(const struct shape *shape, PyObject *instance)
 {
     PyObject *new_values = PyList_New(0);
@@ -181,7 +203,8 @@ static PyObject *without_wrong_values(const struct shape *shape, PyObject *insta
     return new_values;
 }
 
-/* A wrong value gets no number, so that the commit still checks it if it stays. */
+/* The wrong values are taken out during the adoption, and put back afterwards. They get no owner number, so the
+ * commit still checks them if the handler has not replaced them. */
 int adopt_whole(const struct shape *shape, PyObject *instance)
 {
     PyObject *new_wrong = without_wrong_values(shape, instance);

@@ -1,15 +1,25 @@
-/* Tracks undeclared objects, and takes values of any shape apart; see graph.h.
+/* Logs the writes to undeclared objects, and visits the parts of any stored value. graph.h gives the overview.
  *
- * Python reports each write to the __dict__ of a stored object to a watcher, by whatever route it comes, and before it
- * happens. So the instances outside of the state cost nothing, and their class needs no descriptors.
+ *     player.gold += 1
+ *     vars(player)["gold"] += 1
+ *
+ * Player is the app's own plain class, and a failed command must undo both of these writes. Both end in the object's
+ * __dict__. So the __dict__ of each stored object has a dict watcher, which Python calls before each change, by
+ * whatever route it comes. The class needs no descriptors, and its instances outside of the state cost nothing.
+ *
+ * Two assignments bypass the __dict__, and are logged separately here: `player.__dict__ = ...`, and
+ * `player.__class__ = ...`, which Python reports to an audit hook.
+ *
+ * Invariant: the __dict__ of every undeclared object in the state is watched, and has its actor's owner number.
  */
 #include "graph.h"
 
 #include "module_watch.h"
 #include "transaction.h"
 
+/* The id of the dict watcher, or -1 before `prepare_graphs`. */
 static int watcher = -1;
-static PyObject *order_members; /* of codec/member_order.py */
+static PyObject *order_members; /* lists a set's members in their replicated order (codec/member_order.py) */
 
 /* Shapes */
 
@@ -21,7 +31,8 @@ PyObject *bound_object(PyObject *method)
     return object && !PyModule_Check(object) ? object : NULL;
 }
 
-/* Borrowed, since `shapes` keeps it. After an error, the place's function raises that again. */
+/* Return the shape of an undeclared class, borrowed from `shapes`, or NULL if the class has none. An exception is
+ * cleared, since the caller then asks the location's function, which raises it again. */
 static struct shape *look_up_shape(PyObject *shapes, PyTypeObject *class)
 {
     PyObject *shape = PyObject_GetItem(shapes, (PyObject *)class);
@@ -58,7 +69,7 @@ struct shape *undeclared_shape_of(const struct shape *location, PyObject *value)
 
 /* Stand-ins */
 
-static PyObject *stand_ins; /* their classes, by that of the original */
+static PyObject *stand_ins; /* maps a class to the class that stands in for it */
 
 int has_stand_in(PyObject *value)
 {
@@ -77,7 +88,7 @@ static PyObject *set_stand_ins(PyObject *Py_UNUSED(module), PyObject *by_class)
     Py_RETURN_NONE;
 }
 
-static PyObject *running_entry; /* of protocol/entry_rules.py */
+static PyObject *running_entry; /* RUNNING_ENTRY of protocol/entry_rules.py */
 
 int stores_more_kinds(void)
 {
@@ -138,7 +149,8 @@ PyObject *ordered_members(PyObject *set)
 
 /* Parts */
 
-/* A visit may run code of the app, which may drop the part. */
+/* Visit a part, unless it is NULL. This holds a reference meanwhile, since the visit may run code of the app that
+ * drops the part. */
 static int visit_held(part_visitor visit, void *context, const struct shape *location, PyObject *part, const struct part *field)
 {
     if (!part)
@@ -172,7 +184,7 @@ static int visit_object(const struct shape *shape, PyObject *object, part_visito
     return !(shape->traits & HAS_ENTRIES) || visit_entries(shape->undeclared_dict, object, visit, context);
 }
 
-/* The rows of a Table hold only scalars. */
+/* Visit the values of a Table. Its keys, and the values that it packs into rows, are scalars and need no visit. */
 static int visit_table(const struct shape *shape, PyObject *table, part_visitor visit, void *context)
 {
     const struct hash_table *items = items_of(table);
@@ -220,7 +232,8 @@ int visit_parts_of(const struct shape *shape, PyObject *value, part_visitor visi
 
 /* The watcher */
 
-/* A watcher cannot refuse a write. So it logs one beyond the limit too, and leaves the failure to the commit. */
+/* Log a change to a watched dict. A watcher cannot refuse a write, so it logs one even beyond the limit of changes,
+ * and the commit fails afterwards. */
 static int on_dict_event(PyDict_WatchEvent event, PyObject *dict, PyObject *key, PyObject *value)
 {
     if (event == PyDict_EVENT_DEALLOCATED) {
@@ -241,7 +254,9 @@ static int on_dict_event(PyDict_WatchEvent event, PyObject *dict, PyObject *key,
     return 0;
 }
 
-/* The garbage collector empties the dicts of a dropped cycle, which is no write. */
+/* The garbage collector breaks a dropped cycle by emptying its dicts, which the watcher would log as a write. So the
+ * `tp_clear` slots of dict and OrderedDict are replaced by functions that end the watch first. These are the
+ * original slots. */
 static inquiry plain_dict_clear, plain_ordered_clear;
 
 static void unwatch_garbage(PyObject *dict)
@@ -321,6 +336,7 @@ static int undo_replaced_class(struct change *change)
     return 1;
 }
 
+/* Log that an object is about to get another class, if the object may be a part of the state. */
 static int log_class(struct undo_log *log, PyObject *object, PyTypeObject *class)
 {
     static const struct change_kind class_replaced = {.undo = undo_replaced_class};
@@ -330,7 +346,7 @@ static int log_class(struct undo_log *log, PyObject *object, PyTypeObject *class
         PyErr_SetString(PyExc_TypeError, "an actor cannot change its class: keep its stage in a field");
         return 0;
     }
-    if (log->undeclared_dict) { /* this makes its slots tracked */
+    if (log->undeclared_dict) { /* Making the new class's shape also makes writes to its slots logged. */
         PyObject *new_shape = PyObject_GetItem(log->undeclared_dict->parts[0].shape->undeclared_shapes, (PyObject *)class);
         if (!new_shape)
             return 0;
@@ -344,6 +360,8 @@ static int log_class(struct undo_log *log, PyObject *object, PyTypeObject *class
     return 1;
 }
 
+/* The audit hook. It sees each call of `id()`, and each assignment to an object's `__class__` or to a function's
+ * code or defaults. Returns 0, or -1 with an exception, which prevents the operation. */
 static int on_audit_event(const char *event, PyObject *arguments, void *Py_UNUSED(unused))
 {
     if (strcmp(event, "builtins.id") == 0) /* its argument is the address, and the caller holds the object */
