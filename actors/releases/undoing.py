@@ -86,7 +86,9 @@ def _signs_of_newer_code(active: App, incoming: App, state: State) -> Iterator[s
     for name in incoming.migrations_after(state.ids):
         if active.predates(incoming.migrations[name]):
             yield f"has the new migration {name}"
-    if not invertible_migrations(active, incoming):
+    rules = rules_of(state.build)
+    builds = BuildPair(active, incoming, rules, is_rollback=False, compares_values=True)
+    if not (builds.is_older or invertible_migrations(active, incoming)):
         yield "lacks no migration that has an inverse"
 
 

@@ -41,6 +41,7 @@ cluster.py       latency and throughput, against etcd and PySyncObj
 failover.py      a client's wait when the leader is killed or frozen
 far.py           distant zones and regions, against etcd
 grown.py         pauses with half a million accounts: releases, timers, deletions and snapshots
+model_releases.py  pauses of releases and rollbacks with a million objects in one actor
 
 The servers around a cluster:
 deployed.py      commands through nginx, with TLS and a JWT login, against Starlette

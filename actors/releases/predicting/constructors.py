@@ -19,7 +19,7 @@ from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from functools import cache, partial
 from types import CodeType
-from typing import Any
+from typing import Any, cast
 
 from ...app import App
 from ...machine_state.state import State
@@ -225,11 +225,12 @@ def _built_in_trials(cls: Any, suspects: Iterable[str], watch: ModuleWatch | Non
     built = set[str]()
     for value in TRIAL_ARGUMENTS:
         with suppress(Exception):
-            instance = (dict if issubclass(cls, dict) else object).__new__(cls)
+            base = cast(Any, dict if dict in cls.__mro__ else object)
+            instance: Any = base.__new__(cls)
             constructor = _with_arguments(instance.__init__, value, suspects)
             with suppress(Exception):
                 constructor() if watch is None else watch.run(constructor)
-            built.update(vars(instance))
+            built.update(cast(dict[str, object], vars(instance)))
     return built
 
 

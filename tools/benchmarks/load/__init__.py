@@ -35,4 +35,5 @@ stock_model.py   the domain model of the benchmark of aggregates
 stock_app.py     that model on leftfold    stock_client.py  a client of any system that runs it
 books_app.py     order books of plain classes, and of declared records
 books_worker.py  measures them
+model_releases_worker.py  a million orders on three replicas, and the releases that convert them
 """

@@ -8,6 +8,7 @@ import sys
 from collections.abc import Callable
 from functools import partial
 
+from ....runtime.errors import OperatorError
 from ....runtime.protocol.slots import CONTROL_SNAPSHOT
 from ...replicas.admin_client import AdminClient
 from ...replicas.local_cluster import consensus_counters, kill, leader_of
@@ -92,15 +93,9 @@ class Orders(Probed):
         """Create the orders, and have each replica write a snapshot of them."""
         for filled in range(0, orders, FILL_MAX):
             self.send(self.app.Market.fill(min(FILL_MAX, orders - filled)), range(1))
-        self.wait_out_snapshots()
-        self.snapshot_all()
-        self.wait_out_snapshots()
-
-    def snapshot_all(self) -> None:
-        """Have each replica begin a snapshot."""
         for address in self.layout.addresses:
-            with AdminClient(address) as client:
-                client.control(CONTROL_SNAPSHOT)
+            self.until(partial(_begin_snapshot, address))
+        self.wait_out_snapshots()
 
     def wait_out_snapshots(self) -> None:
         """Wait until no replica is writing a snapshot. Each writes one after a change of build."""
@@ -153,6 +148,18 @@ class Orders(Probed):
             "rollback": self.waits_ms["rollback"],
             "replay": replay_ms if has_to_replay else None,
         }
+
+
+def _begin_snapshot(address: tuple[str, int]) -> bool:
+    """Have a replica begin a snapshot. Returns False if it is still writing an earlier one."""
+    try:
+        with AdminClient(address) as client:
+            client.control(CONTROL_SNAPSHOT)
+    except OperatorError as error:
+        if "already being written" not in str(error):
+            raise
+        return False
+    return True
 
 
 def attributes(orders: int) -> dict[str, object]:
