@@ -5,6 +5,7 @@ clients.py      `Folded` and the two Python clients
 history.py      the commands that read a log: log, state, trace, replay, diff, upgrade --check
 sql.py          `leftfold sql`, in each format
 mirror.py       `leftfold mirror`
+objects.py      the tables of objects, for both of those
 console.py      the console's API
 operations.py   status, parked, effects, dead-letters, schema
 memory.py       `frees=True` and `--forget-after`

@@ -9,6 +9,7 @@ import psycopg
 from ..findings import expect
 from ..formats import MIRROR, parse_json
 from ..programs import Program, leftfold, wait_until
+from .objects import actors_with_entries, check_diaries, is_mirrored, mirrored_classes
 from .registry import reader
 from .sql import pair_rows, tables_of
 
@@ -25,6 +26,8 @@ class Mirror:
 
     def __init__(self, servers):
         self.server, self.schema = servers["postgresql"], f"mirror_{os.urandom(8).hex()}"
+        self.programs = {}
+        """The running mirrors of this schema, by their directories."""
 
     def arguments(self, classes, directory):
         """With consent to replace what another cluster has written."""
@@ -43,6 +46,10 @@ class Mirror:
     def column_names(self, table):
         with psycopg.connect(self.server.url) as connection:
             return [name for name, _ in connection.execute(COLUMNS, [self.qualified(table)])]
+
+    def select(self, statement):
+        """Return the rows of a statement as dicts of JSON values."""
+        return [row for (row,) in self.server.call(f"SELECT to_json(r) FROM ({statement}) r")]
 
     def rows(self, table):
         """Each is a dict of JSON values, without the escapes."""
@@ -78,21 +85,37 @@ def _classes(world):
     return [actor.name for actor in world.model.actors]
 
 
+def _check_objects(mirror, world):
+    for actor, diaries in actors_with_entries(world.model.actors, world.model.state):
+        if is_mirrored(actor):
+            check_diaries(actor, diaries, mirror.select, mirror.qualified)
+
+
 def follow(world):
-    """After each step on real replicas. A mirror stays with its directory until that is retired."""
-    if not hasattr(world, "mirror"):
-        world.mirror, world.mirrors = Mirror(world.servers), {}
-        world.callback(lambda: [program.kill() for program in world.mirrors.values()])
-    for directory in world.mirrors.keys() - world.members.keys():
-        world.mirrors.pop(directory).stop()
-    if world.directory not in world.mirrors:
-        arguments = world.mirror.arguments(_classes(world), world.directory)
-        world.mirrors[world.directory] = Program(*arguments)
+    """Check the running mirrors after a step on real replicas: one of the actors, and one of their
+    objects."""
+    if not hasattr(world, "mirrors"):
+        world.mirrors = Mirror(world.servers), Mirror(world.servers)
+        world.callback(lambda: [it.kill() for one in world.mirrors for it in one.programs.values()])
+    of_actors, of_objects = world.mirrors
+    _catch_up(of_actors, world, _classes(world))
+    _check(of_actors, world, _new_mirror(world) if world.model.version else of_actors)
+    if classes := mirrored_classes(world.model.actors):
+        _catch_up(of_objects, world, [*classes, "--references"])
+        _check_objects(of_objects, world)
+
+
+def _catch_up(mirror, world, words):
+    """Wait until the tables have the last step. A program stays with its directory until that is
+    retired."""
+    for directory in mirror.programs.keys() - world.members.keys():
+        mirror.programs.pop(directory).stop()
+    if world.directory not in mirror.programs:
+        mirror.programs[world.directory] = Program(*mirror.arguments(words, world.directory))
     cluster = parse_json((world.directory / "identity.json").read_text())["cluster_id"]
     has_all = f"cluster = '{cluster}' AND log_index >= {world.indexes[-1]} AND problem IS NULL"
-    text = world.mirrors[world.directory].text
-    wait_until("the mirror has caught up", lambda: world.mirror.position(has_all), text)
-    _check(world.mirror, world, _new_mirror(world) if world.model.version else world.mirror)
+    text = mirror.programs[world.directory].text
+    wait_until("the mirror has caught up", lambda: mirror.position(has_all), text)
 
 
 def _new_mirror(world):
@@ -105,3 +128,7 @@ def _new_mirror(world):
 def _once(world):
     mirror = _new_mirror(world)
     _check(mirror, world, mirror)
+    if classes := mirrored_classes(world.model.actors):
+        mirror = Mirror(world.servers)
+        leftfold(*mirror.arguments([*classes, "--references"], world.directory), "--once")
+        _check_objects(mirror, world)

@@ -1,5 +1,6 @@
 """`leftfold sql`: the actors' tables in each format, and the tables of commands and events."""
 
+import json
 import re
 from decimal import Decimal
 
@@ -12,6 +13,7 @@ from ..formats import MESSAGES, SQL, parse_json
 from ..programs import leftfold
 from ..routes import ANSWER
 from ..web_clients import key_text
+from .objects import actors_with_entries, check_diaries
 from .registry import compare_runs, expected_events, reader, some_step
 
 DICTS, RECORDS = ("dict", "defaultdict", "Counter", "Table"), ("class", "NamedTuple")
@@ -145,6 +147,17 @@ def _json(world):
                 and not any(warnings)
             ):
                 raise Wrong("a number has become text without a warning", shown)
+    _check_objects(world)
+
+
+def _check_objects(world):
+    index, version, state = some_step(world)
+
+    def select(statement):
+        return json.loads(_sql(world, statement, "--at", index, "--json").stdout)
+
+    for actor, diaries in actors_with_entries(world.model.versions[version], state):
+        check_diaries(actor, diaries, select, '"{}"'.format)
 
 
 @reader("sql --format csv", "sql", in_process=0.08, replicas=0.1)
