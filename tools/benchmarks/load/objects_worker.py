@@ -111,6 +111,7 @@ class Bench:
     def _mirror(self, url: str) -> Figures:
         classes = "Subject", *self.subject.MIRRORED_CLASSES
         session, lags_s = Session.open(Target.parse(url, "leftfold")), list[float]()
+        session.run("SET idle_session_timeout = 0")
         options = "--references", "--to", url, "--dir", DATA
         with session.connection, _running("mirror", *classes, *options) as mirror:
             wait_for_line(mirror, "Mirroring")
