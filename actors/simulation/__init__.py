@@ -29,6 +29,7 @@ shortfalls.py  what has cut a search short
 shrinking.py   the shortest and simplest history that still fails
 remedies.py    what usually cures a failure that needs an outage
 source.py      values as Python source
+saved_actors.py an actor as a block of text, if it is too large for that
 
 A *history* is a sequence of steps, such as commands, pauses and restarts. A *landmark* is something
 that a history has reached, such as a line of the App. The *way* to a landmark is that history,

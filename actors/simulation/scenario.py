@@ -32,6 +32,7 @@ from ..schema.routes import encode_body, key_and_message
 from ..system_messages import system_requests as requests
 from ..testing import START_NS, CommandFailed, Folded
 from .idle_schedules import IdleSchedules
+lazy from .saved_actors import read_saved
 
 IGNORED_SLOT = COMMAND.pack(COMMAND.size, SlotType.PING, 0, bytes(16), 0, 0, 0, 0)
 """A slot that the machine skips. `given_position` puts these before a command to raise its
@@ -333,6 +334,13 @@ class Scenario(Folded):
         instances[encoded] = actor
         self._invariants = None
         self.restart()
+
+    def given_saved(self, cls: type, key: Key, saved: str) -> None:
+        """Put an actor into the state as `given` does, from the text that the console's "Copy as
+        pytest" writes for an actor with many objects."""
+        with self._turn():
+            actor = read_saved(self.app.actor_type(cls), saved)
+        self.given(key, actor)
 
     def given_timer(self, key: Key, message: object, *, due_ns: int | None = None) -> None:
         """Give an actor a timer that is due now, or at the log time `due_ns`; `advance` fires it."""

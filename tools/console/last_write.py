@@ -54,6 +54,8 @@ class LastWrite:
         """Take the writes of a step that has just ended, and empty `writes`."""
         app, actor = self.read()
         is_replaced = actor is not self._actor
+        if not writes and not is_replaced:
+            return
         if is_replaced:  # As by a release, after which every object is a new instance.
             self._note_writes_inside()
             self._app, self._actor, self._anchor = app, actor, None

@@ -6,12 +6,18 @@
 No constructor could make objects that refer to each other. So the test creates all objects empty, and
 then fills them, as a restart does. It asserts on what the step has changed, since `==` cannot compare
 such objects.
+
+An actor with many objects, or with one that no statement can create, is saved as a block of text
+instead (actors/simulation/saved_actors.py).
 """
 
 import re
 from collections import defaultdict, deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from enum import Enum
+from functools import partial
+from itertools import chain
 from keyword import iskeyword
 from types import MethodType
 from typing import Any, Protocol
@@ -19,12 +25,18 @@ from typing import Any, Protocol
 from attrs import define, field
 
 from ...actors import App
+from ...actors.codec.extensions import is_secret
+from ...actors.simulation.saved_actors import saved_text
 from ...actors.simulation.source import fields_of
 from ...actors.undeclared.storable import kinds
-from ..objects.graph import Graph, Node
-from ..objects.values import ABSENT, Values, is_set, labeled
+from ..objects.graph import Change, Graph, Node
+from ..objects.values import ABSENT, SCALAR_CLASSES, Values, is_set, labeled
 
 NODES_MAX = 1_000
+"""The most objects and containers that a test creates with statements."""
+SAVED_BYTES_MAX = 8 << 20
+TOO_LARGE = "The actors are too large for a test."
+ASSERTIONS_MAX = 100
 ASSERTED_ITEMS_MAX, ASSERTED_DEPTH_MAX = 50, 4
 
 
@@ -54,15 +66,37 @@ class ObjectSource:
     _names: dict[Node, str] = field(factory=dict[Node, str], init=False)
 
     def __attrs_post_init__(self) -> None:
-        graph_codec = self.app.actor_type(type(self.actor)).graph_codec
-        if len(graph_codec.entries_of(self.actor)) > NODES_MAX:
-            raise Unwritable("The actors are too large for a test.")
         self._graph = Graph(Values(self.app), self.actor)
 
     # Before the step
 
+    def saved(self) -> str:
+        """Return the actor as the text that `Scenario.given_saved` takes."""
+        if any(map(self._holds_secret, self._graph.nodes.values())):
+            raise Unwritable("A test of this actor would have to contain its secrets.")
+        text = saved_text(self.app.actor_type(type(self.actor)), self.actor)
+        if len(text) > SAVED_BYTES_MAX:
+            raise Unwritable(TOO_LARGE)
+        return text
+
+    def _holds_secret(self, node: Node) -> bool:
+        values, seen = self._graph.values, set[int]()
+        parts = [*node.attributes.values(), *chain.from_iterable(labeled(node.items))]
+        for part in parts:  # It grows by the parts of tuples and frozen records.
+            if type(part) in SCALAR_CLASSES or id(part) in seen:
+                continue
+            seen.add(id(part))
+            if is_secret(part):
+                return True
+            if values.has_parts(part) and not values.has_identity(part):
+                parts += values.attributes(part).values()
+                parts += (item for _, item in labeled(values.items(part)))
+        return False
+
     def construction(self) -> tuple[list[str], str]:
         """Return the statements that build the objects, and the expression for the actor."""
+        if len(self._graph.nodes) > NODES_MAX:
+            raise Unwritable(TOO_LARGE)
         values, (root, *nodes) = self._graph.values, self._graph.nodes.values()
         if root.referrers:
             raise Unwritable("A test cannot be written for objects that refer to their actor.")
@@ -188,30 +222,32 @@ class ObjectSource:
 
     def assertions(self, actor_expression: str) -> list[str]:
         """Return the assertions on what has changed since `construction`."""
-        lines: list[str] = []
-        for (node, is_attribute, key), _, new in self._graph.update(None).changes:
-            holder = self._path(node, actor_expression)
-            if holder is None:
-                continue
-            if is_attribute:
-                absence = f"assert not hasattr({holder}, {key!r})"
-                lines += [absence] if new is ABSENT else self._asserting(f"{holder}.{key}", new)
-            elif isinstance(node.items, list) or is_set(node.value) or not self._is_plain(key):
-                lines += self._asserting(holder, node.value)
-            elif new is ABSENT:
-                lines.append(f"assert {self.source.of(key)} not in {holder}")
-            else:
-                lines += self._asserting(f"{holder}[{self.source.of(key)}]", new)
-        return [*dict.fromkeys(lines)]
+        changes = self._graph.update(None).changes
+        return _first_assertions(
+            partial(self._of_change, each, actor_expression) for each in changes
+        )
 
     def all_assertions(self, actor_expression: str) -> list[str]:
         """Return the assertions on an actor that the step has created."""
-        fields = self._graph.root.attributes.items()
-        return [
-            line
-            for name, value in fields
-            for line in self._asserting(f"{actor_expression}.{name}", value)
-        ]
+        return _first_assertions(
+            partial(self._asserting, f"{actor_expression}.{name}", value)
+            for name, value in self._graph.root.attributes.items()
+        )
+
+    def _of_change(self, change: Change, actor_expression: str) -> list[str]:
+        (node, is_attribute, key), _, new = change
+        holder = self._path(node, actor_expression)
+        if holder is None or self._is_stand_in(node.value):
+            return []
+        if is_attribute and new is ABSENT:
+            return [f"assert not hasattr({holder}, {key!r})"]
+        if is_attribute:
+            return self._asserting(f"{holder}.{key}", new)
+        if isinstance(node.items, list) or is_set(node.value) or not self._is_plain(key):
+            return self._asserting(holder, node.value)
+        if new is ABSENT:
+            return [f"assert {self.source.of(key)} not in {holder}"]
+        return self._asserting(f"{holder}[{self.source.of(key)}]", new)
 
     def _path(self, node: Node, expression: str) -> str | None:
         """Return an expression for a node, unless it lies in a set, a tuple or under an object."""
@@ -233,9 +269,15 @@ class ObjectSource:
         if not values.is_object(value):
             return [f"assert len({expression}) == {len(value)}"]
         lines = [f"assert isinstance({expression}, {self._class(value.__class__)})"]
-        for name, part in () if is_inner else values.attributes(value).items():
+        if is_inner or self._is_stand_in(value):
+            return lines
+        for name, part in values.attributes(value).items():
             lines += self._asserting(f"{expression}.{name}", part, is_inner=True)
         return lines
+
+    def _is_stand_in(self, value: object) -> bool:
+        """Return whether an object stands in for a library's, so that its attributes are private."""
+        return self._graph.values.is_object(value) and type(value) is not value.__class__
 
     def _is_plain(self, value: Any, depth: int = 0) -> bool:
         """Return whether `==` with a short literal compares a value."""
@@ -250,3 +292,14 @@ class ObjectSource:
             and len(items) <= ASSERTED_ITEMS_MAX
             and all(self._is_plain(part, depth + 1) for pair in labeled(items) for part in pair)
         )
+
+
+def _first_assertions(writers: Iterable[Callable[[], list[str]]]) -> list[str]:
+    """Collect assertions up to a limit. Leave out those on a value without a name, such as a lambda."""
+    lines: dict[str, None] = {}
+    for write in writers:
+        if len(lines) >= ASSERTIONS_MAX:
+            return [*lines, "# The step has made more changes than are asserted here."]
+        with suppress(Unwritable):
+            lines |= dict.fromkeys(write())
+    return [*lines]

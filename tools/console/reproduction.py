@@ -35,7 +35,7 @@ from ...runtime.errors import OperatorError
 from ...runtime.protocol.slots import slots_of
 from ..history.steps import DUPLICATE, OK, Step, Via
 from .index_files import Entry
-from .object_source import ObjectSource, Unwritable
+from .object_source import TOO_LARGE, ObjectSource, Unwritable
 from .trial_run import HANDLER_RAISED, failure_here, failure_in_directory
 from .values import fingerprint
 
@@ -91,6 +91,8 @@ class Reproduction:
     actors: Sequence[Actor]
     archive: SourceArchive | None
     """The sources of the build that runs the step; None if the current directory's app does."""
+    saves_objects: bool = False
+    """Whether an actor with objects is written as a block of text, and not as statements."""
     _source: AssertingText = field(factory=AssertingText, init=False)
     _given: list[str] = field(factory=list[str], init=False)
     _timer: Timer | None = field(default=None, init=False)
@@ -103,6 +105,8 @@ class Reproduction:
     _before: dict[Actor, bytes] = field(factory=dict[Actor, bytes], init=False)
     _objects: dict[Actor, ObjectSource] = field(factory=dict[Actor, ObjectSource], init=False)
     """The actors that have shared or undeclared objects before the step."""
+    _constants: list[str] = field(factory=list[str], init=False)
+    """The assignments of those blocks of text, which follow the test's function."""
     _variables: set[str] = field(factory=set[str], init=False)
     _asserts: list[str] = field(factory=list[str], init=False)
     _first_timer_id: int = field(default=0, init=False)
@@ -152,9 +156,14 @@ class Reproduction:
             else:
                 self._before[actor] = fingerprint(instance)
         if sum(map(len, self._before.values())) > STATE_BYTES_MAX:
-            raise Unwritable("The actors are too large for a test.")
+            raise Unwritable(TOO_LARGE)
         for actor, instance in instances.items():
-            if actor in self._objects:
+            if actor in self._objects and self.saves_objects:
+                name = f"SAVED_{len(self._constants) + 1}"
+                self._constants.append(f'\n\n{name} = """\n{self._objects[actor].saved()}"""\n')
+                arguments = f"{self._class(actor)}, {self._key(actor)}, {name}"
+                self._given.append(f"scenario.given_saved({arguments})")
+            elif actor in self._objects:
                 lines, expression = self._objects[actor].construction()
                 self._given += [*lines, f"scenario.given({self._key(actor)}, {expression})"]
             elif instance is not None:
@@ -217,7 +226,7 @@ class Reproduction:
             [f"{scenario}, {time}, seed={machine.seed})", *exact, position],
         ):
             source.lines = lines + rest
-            text = source.function(name)
+            text = source.function(name) + "".join(self._constants)
             if not (failure := failure_here(text, name)):
                 break
         comment = NOT_REPRODUCED if failure else ""

@@ -3,6 +3,7 @@ that it names, and exits; so nothing here has to leave the machine usable.
 """
 
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from functools import partial
 from itertools import islice
 from pathlib import Path
@@ -18,6 +19,7 @@ from ...actors.machine_state.timers import Timer
 from ...actors.protocol.slot_layout import EntryKind
 from ...actors.snapshot.reader import LoadBuild
 from ...runtime.builds.source_archive import SourceArchive
+from ...runtime.errors import OperatorError
 from ...runtime.protocol.slots import EntryHeader
 from ..history.fold import cut, with_watch
 from ..history.outputs import by_ordinal, describe, output_text
@@ -28,7 +30,7 @@ from .checkpoints import in_fork
 from .index_files import Entry, entries_from
 from .last_write import LastWrite
 from .object_views import ObjectView
-from .reproduction import Actor, Reproduction, timers_of
+from .reproduction import NOT_REPRODUCED, Actor, Reproduction, timers_of
 from .tracing import Tracer
 from .values import ABSENT, Row
 
@@ -103,7 +105,16 @@ class TimeTravel:
 
     def last_write(self, position: Position, actor: list[str], path: list[str]) -> Row:
         """Like `last_change`, for an actor with shared or undeclared objects."""
-        search, results = LastWrite(partial(self._instance, actor), path), list[Row]()
+        app, stored = self.machine.app, self._stored_name(actor)
+
+        def read() -> tuple[App, Any]:
+            """Do what `_instance` does, without looking the name up at each step."""
+            nonlocal app, stored
+            if self.machine.app is not app:
+                app, stored = self.machine.app, self._stored_name(actor)
+            return app, stored and self.machine.state.actors[stored[0]].get(stored[1])
+
+        search, results = LastWrite(read, path), list[Row]()
 
         def finished(running: Position) -> None:
             search.note_step(running, writes)
@@ -214,14 +225,27 @@ class TimeTravel:
         used = self._used_actors(entry, position[1])
         build = self.machine.build
         archive = SourceArchive.unpack(build.sources) if build and self._sources() else None
-        test = Reproduction(self.machine, self.app_name, entry, position[1], used, archive)
 
-        def before() -> None:
-            test.machine = self.machine
-            test.before()
+        def write(*, saves_objects: bool) -> Row:
+            step = entry, position[1]
+            test = Reproduction(self.machine, self.app_name, *step, used, archive, saves_objects)
 
-        run = self._run(entry, position[1], before, test.after)
-        return {"source": test.source(run.step, run.outputs)}
+            def before() -> None:
+                test.machine = self.machine
+                test.before()
+
+            run = self._run(*step, before, test.after)
+            return {"source": test.source(run.step, run.outputs)}
+
+        try:  # Statements are easier to read and to edit, so they are tried first.
+            spelled_out = in_fork(partial(write, saves_objects=False))
+        except OperatorError:
+            return write(saves_objects=True)
+        if spelled_out["source"].startswith(NOT_REPRODUCED):
+            with suppress(OperatorError):
+                saved = write(saves_objects=True)
+                return spelled_out if saved["source"].startswith(NOT_REPRODUCED) else saved
+        return spelled_out
 
     def _replay_steps(self, last: Position, finished: Callable[[Position], None]) -> None:
         """Replay up to a position, and call `finished` at least once after each step up to there."""

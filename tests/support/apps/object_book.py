@@ -74,6 +74,10 @@ class Venue(Actor[str]):
         self.book.orders[name].note = Note(text)
 
     @command
+    def sort_by_price(self) -> None:
+        self.extras["key"] = lambda order: order.price
+
+    @command
     def assign(self, name: str, attribute: str, value: Any) -> None:
         setattr(self.book.orders[name], attribute, value)
 

@@ -5,8 +5,12 @@ from browsers.chromium import browser
 from browsers.gestures import click, shows
 from object_book import Shelf, Venue, app
 from processes.console_server import console, save_log
+from pydantic import SecretStr
 
 from leftfold import Folded
+from leftfold.testing import Scenario
+from leftfold.tools.console.object_source import ObjectSource, Unwritable
+from leftfold.tools.console.reproduction import AssertingText
 
 pytestmark = pytest.mark.campaign
 
@@ -25,6 +29,11 @@ def running(tmp_path_factory):
     shelf.copy()
     fold.at(Venue, "BIG").offer("o2", 100, 1)
     fold.at(Venue, "BIG").offer_many(3, 300)
+    fold.at(Venue, "HUGE").offer_many(1_000, 1_100)
+    fold.at(Venue, "HUGE").buy(6)
+    fold.at(Venue, "LAMBDA").offer("l", 100, 5)
+    fold.at(Venue, "LAMBDA").sort_by_price()
+    fold.at(Venue, "LAMBDA").buy(4)
     with console(save_log(fold, "object_book:app", tmp_path_factory.mktemp("log") / "data")) as it:
         it.indexed()
         yield it
@@ -74,7 +83,7 @@ def test_removing_the_first_item_of_a_list_is_one_change(running):
 
 
 def test_a_long_list_of_changes_says_that_it_is_cut_off(running):
-    assert running.api("explain", step=step_of(running, "offer_many"))["more_changes"]
+    assert running.api("explain", step=step_of(running, "count=300"))["more_changes"]
     assert not running.api("explain", step=step_of(running, "buy(size=5)"))["more_changes"]
 
 
@@ -85,14 +94,34 @@ def test_a_long_list_of_changes_says_that_it_is_cut_off(running):
         ('offer(name="a"', ".book.orders) == 1"),
         ('offer(name="d"', '.book.orders["d"].side is object_book.SELL'),
         ("copy", ".right.size == 1"),
+        ("buy(size=6)", 'given_saved(Venue, "HUGE", SAVED_1)'),
+        ("buy(size=4)", '.book.orders["l"].size == 1'),
     ],
 )
 def test_copy_as_pytest_gives_a_test_that_passes(running, text, assertion):
     source = running.api("pytest", step=step_of(running, text))["source"]
     assert assertion in source and "does not reproduce" not in source
+    run_test(source)
+
+
+def run_test(source):
     names = {}
     exec(source, names)  # noqa: S102
     next(test for name, test in names.items() if name.startswith("test_step"))()
+
+
+def test_a_saved_actor_holds_no_secret():
+    venue = Venue()
+    venue.book.offer("a", 100, 5)
+    venue.book.orders["a"].note = [("password", SecretStr("hush"))]
+    with pytest.raises(Unwritable, match="its secrets"):
+        ObjectSource(app, venue, AssertingText(), set()).saved()
+
+
+def test_a_saved_actor_that_was_cut_off_is_refused():
+    text = ObjectSource(app, Venue(), AssertingText(), set()).saved()
+    with pytest.raises(ValueError, match="copy the test from the console again"):
+        Scenario(app).given_saved(Venue, "ACME", text[:-9])
 
 
 def test_a_reference_leads_to_its_object_which_shows_who_refers_to_it(running):
@@ -132,16 +161,92 @@ def test_a_search_finds_more_than_the_exact_match(running):
     assert rows[0]["label"] == "o2" and len(rows) == 111
 
 
+def open_fields(page, *labels):
+    for label in labels:
+        row = f"[...document.querySelectorAll('.field')].find(it => it.querySelector('.dim').textContent === {label!r})"
+        page.wait(f"!document.querySelector('[aria-busy=true]') && Boolean({row})")
+        page.run(f"{row}.querySelector('.link').click()")
+
+
+def shows_all(page, selector, texts):
+    found = f"[...document.querySelectorAll({selector!r})].map(it => it.textContent)"
+    page.wait(f"{found}.sort().join('|') === {'|'.join(sorted(texts))!r}")
+
+
+def open_command(page, text):
+    page.wait("document.querySelector('#app').textContent")  # It moves the buttons.
+    click(page, "nav button", "Commands")
+    click(page, "#steps .row", text)
+    shows(page, "#detail h2", text)
+
+
+@pytest.mark.long
+def test_the_page_lists_real_changes_and_copies_tests_that_run(running):
+    with browser() as tabs:
+        page = tabs.open(running.url)
+        open_command(page, "buy(size=5)")
+        paths = ["book \u203a levels \u203a 100", "book \u203a orders \u203a a"]
+        shows_all(page, "#detail table td:nth-child(2)", paths)
+        for command in "buy(size=5)", "buy(size=6)":
+            open_command(page, command)
+            click(page, "#copy", "Copy as pytest")
+            shows(page, "#test", command)
+            run_test(page.run("document.querySelector('#test').textContent"))
+        open_command(page, "count=300")
+        shows(page, "#detail", "It made more changes than are listed.")
+        assert page.errors == []
+
+
+@pytest.mark.long
+def test_the_page_shows_one_object_in_two_fields_and_finds_all_matches(running):
+    with browser() as tabs:
+        page = tabs.open(running.url)
+        open_command(page, "copy")
+        shows(page, "#detail table", "rightBox (1) {size: 1} \u2192 Box (2) {size: 1}")
+        click(page, "#detail .actions button", "State before")
+        click(page, "nav button", "SQL")
+        page.run("statement.value = 'select count(*) as boxes from Box'; run.click()")
+        shows_all(page, "#result td", ["1"])
+        click(page, "nav button", "Actors")
+        click(page, "#types button", "Shelf")
+        shows(page, "#actors", "left")
+        click(page, "#actors .row", "s")
+        page.wait("fields.textContent.match(/Box .1. .size: 1./g).length === 2")
+
+        click(page, "#latest", "Latest")
+        click(page, "#types button", "Venue")
+        click(page, "#actors .row", "BIG")
+        open_fields(page, "book", "orders")
+        shows(page, "#fields", "of 301 items")
+        page.run("document.querySelector('#item-search').focus()")
+        page.call("Input.insertText", text="o2")
+        names = [f"o{number}" for number in range(2, 303)]
+        shows_all(page, ".field .row > .dim", [name for name in names if "o2" in name])
+        assert page.errors == []
+
+
+CONTRAST = """{
+  const pen = new OffscreenCanvas(1, 1).getContext("2d");
+  const luminance = (color) => {
+    pen.fillStyle = color;
+    pen.fillRect(0, 0, 1, 1);
+    const linear = (byte) => ((byte / 255 + 0.055) / 1.055) ** 2.4;
+    const [red, green, blue] = [...pen.getImageData(0, 0, 1, 1).data].map(linear);
+    return 0.2126 * red + 0.7152 * green + 0.0722 * blue + 0.05;
+  };
+  const link = document.querySelector("#earlier");
+  luminance(getComputedStyle(link).color) / luminance(getComputedStyle(link.parentNode).backgroundColor);
+}"""
+"""The contrast ratio of the link "Previous change", as WCAG defines it for light text."""
+
+
 @pytest.mark.long
 def test_the_page_opens_an_order_and_follows_it_into_the_past(running):
     with browser() as tabs:
         page = tabs.open()
         page.go(running.url)
         click(page, "#actors .row", "ACME")
-        for label in "book", "levels", "102", "0":
-            row = f"[...document.querySelectorAll('.field')].find(it => it.querySelector('.dim').textContent === {label!r})"
-            page.wait(f"!document.querySelector('[aria-busy=true]') && Boolean({row})")
-            page.run(f"{row}.querySelector('.link').click()")
+        open_fields(page, "book", "levels", "102", "0")
         shows(page, "#object", "Order #5")
         shows(page, "#referrers", "book \u203a orders \u203a d")
         click(page, "#fields .row", "size")
@@ -174,6 +279,10 @@ def test_the_page_shows_a_slow_search_an_odd_key_and_a_trailing_space(running):
         shows(page, "#searching", "Searching for the last change of extras")
         page.run("held.resolve()")
         shows(page, "#detail .note", "This command wrote inside extras")
+        dark = {"name": "prefers-color-scheme", "value": "dark"}
+        page.call("Emulation.setEmulatedMedia", features=[dark])
+        page.wait("matchMedia('(prefers-color-scheme: dark)').matches")
+        assert page.run(CONTRAST) >= 4.5
         click(page, "nav button", "SQL")
         page.run("statement.value = `select 'a b' as a, 'a b ' as b`; run.click()")
         shows(page, "#result tr:last-child", 'a b"a b "')
