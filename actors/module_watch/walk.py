@@ -10,7 +10,6 @@ members come first. walk.c enters the containers and the plain objects.
 # pyright: reportUnknownVariableType=false
 
 import builtins
-import dataclasses
 import gc
 import sys
 import threading
@@ -35,7 +34,7 @@ from typing import Any
 
 from .. import _native
 from ..determinism.caching import CACHE_PACKAGES
-from ..undeclared.naming.paths import is_actor_class, is_from_attrs, is_plain
+from ..undeclared.naming.paths import field_defaults_in, is_actor_class, is_from_attrs, is_plain
 from ..undeclared.storable import kinds
 from ..undeclared.storable.leaves import leaf_of
 from .barriers import MUTATORS, OBSERVERS, OWN
@@ -156,7 +155,7 @@ class Walk:
             name = f"{module}.{cls.__qualname__}"
             self._enter_namespace(name, namespace, cls)
             self._scopes += ((name, each) for each in (*cls.__bases__, type(cls)))
-            for field, default in _defaults_in(namespace):
+            for field, default in field_defaults_in(namespace):
                 if callable(default) or not is_actor_class(cls):  # Each actor gets a copy.
                     self._code.append((f"{name}.{field}", default))
 
@@ -350,17 +349,6 @@ def _codes_in(code: CodeType) -> Iterator[CodeType]:
     for constant in code.co_consts:
         if type(constant) is CodeType:
             yield from _codes_in(constant)
-
-
-def _defaults_in(namespace: dict[str, Any]) -> Iterator[Member]:
-    """Yield the defaults and the factories of a record's fields, which its class keeps to itself."""
-    for field in namespace.get("__attrs_attrs__", ()):
-        yield field.name, getattr(field.default, "factory", field.default)
-    for table in "__dataclass_fields__", "__pydantic_fields__":
-        fields = namespace.get(table)
-        for name, field in fields.items() if isinstance(fields, dict) else ():
-            has_factory = field.default_factory not in (None, dataclasses.MISSING)
-            yield name, field.default_factory if has_factory else field.default
 
 
 def _slots_of(value: object) -> dict[str, object]:

@@ -14,6 +14,7 @@ from ..serializing.graph_format import Forms, Layout, layouts_of
 from .adaptation import Unreadable
 
 NAMES_SHOWN_MAX = 5
+TABLES_SHOWN_MAX = 20
 TABLE = re.compile(r"[\w.]+")
 
 
@@ -43,16 +44,28 @@ def refusal_of_changed(names: Iterable[str], succession: Succession) -> Unreadab
     names = sorted(names)
     shown = ", ".join(map(shown_name, names[:NAMES_SHOWN_MAX]))
     others = " and others" if len(names) > NAMES_SHOWN_MAX else ""
-    lasting = (shown_name(name) for name in names if not succession.has_position(name))
-    tables = dict.fromkeys(match[0] for name in lasting if (match := TABLE.match(name)))
+    tables = _tables_of(names, succession)
     remedy = (
         "to keep the stored content, leave it under its name and give the new content another name, "
         "or store a `copy.copy` of it in an upcaster"
     )
     if tables:
-        listed = ", ".join(f'"{table}"' for table in [*tables][:NAMES_SHOWN_MAX])
+        listed = _quoted(tables)
         remedy = f"to give stored objects the new content, write App(follow=[{listed}]); {remedy}"
     if any(map(succession.has_position, names)):
         remedy += "; a position in a list never follows, so add new items at the list's end"
+    changed = _tables_of(succession.changed_names(), succession)
+    if further := [table for table in changed if table not in tables]:
+        remedy += f". The same choice is needed for what actors hold of {_quoted(further)}"
     problem = f"it holds the constant {shown}{others}, whose content has changed"
     return Unreadable(f"{problem}: {remedy}", has_remedy=True)
+
+
+def _tables_of(names: Iterable[str], succession: Succession) -> list[str]:
+    """Return the entries of `App(follow=...)` that would cover these names."""
+    lasting = (shown_name(name) for name in names if not succession.has_position(name))
+    return [*dict.fromkeys(match[0] for name in lasting if (match := TABLE.match(name)))]
+
+
+def _quoted(tables: list[str]) -> str:
+    return ", ".join(f'"{table}"' for table in tables[:TABLES_SHOWN_MAX])

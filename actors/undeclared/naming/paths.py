@@ -10,17 +10,19 @@ a million rows, so each step handles all its items at once, and a name is writte
 # pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
 # pyright: reportUnknownVariableType=false
 
+import dataclasses
 import gc
 import re
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from enum import Enum
 from functools import cached_property
 from itertools import repeat
 from types import FunctionType, ModuleType, NoneType, SimpleNamespace
-from typing import Any
+from typing import Any, cast
 
 from ... import _native
+from ...codec.containers import is_named_tuple
 from ..storable import kinds
 from ..storable.leaves import leaf_of
 from .registries import MAPPINGS, key_text
@@ -122,13 +124,14 @@ class Paths:
         return _of_classes(values, named, classes), _of_classes(values, containers, classes)
 
     def _is_named(self, cls: type) -> bool:
-        """Tell whether the instances of a class may be constants. A tuple or a leaf is stored by
-        value, and an enum's member has a name of its own."""
+        """Tell whether the instances of a class may be constants. A leaf, or a tuple without field
+        names, is stored by value, and an enum's member has a name of its own."""
         if cls not in self._are_named:
             is_own = not (kinds.is_compiled(cls) or issubclass(cls, type)) and self._is_own(cls)
-            is_object = (
-                is_own and is_plain(cls) and not (issubclass(cls, tuple) or is_actor_class(cls))
-            )
+            if issubclass(cls, tuple):
+                is_object = is_own and has_named_items(cls)
+            else:
+                is_object = is_own and is_plain(cls) and not is_actor_class(cls)
             self._are_named[cls] = is_object or cls in (object, sentinel)
         return self._are_named[cls]
 
@@ -214,9 +217,12 @@ class Paths:
 
 
 def attributes_in(value: object) -> dict[str, object]:
-    """Return an object's slots and attributes, without those that a `cached_property` may add."""
-    cls = type(value)
+    """Return an object's slots and attributes, without those that a `cached_property` may add. The
+    items of a NamedTuple count as attributes."""
+    cls: Any = type(value)
     found: dict[str, object] = {}
+    if has_named_items(cls):
+        found.update(zip(cls._fields, tuple.__iter__(cast(Any, value)), strict=False))
     for name in kinds.slot_owners(cls):
         slot = kinds.class_default(cls, name)
         try:
@@ -227,6 +233,11 @@ def attributes_in(value: object) -> dict[str, object]:
         if type(name) is str and type(kinds.class_default(cls, name)) is not cached_property:
             found[name] = part
     return found
+
+
+def has_named_items(cls: type) -> bool:
+    """Tell whether a class is a NamedTuple, and no enum that derives from one."""
+    return issubclass(cls, tuple) and not issubclass(cls, Enum) and is_named_tuple(cls)
 
 
 def is_plain(cls: type) -> bool:
@@ -254,7 +265,8 @@ def _attribute_of(value: Any, name: str) -> object:
         return [entry[name == "values()"] for entry in entries]
     if issubclass(type(value), type):
         members = value._member_map_ if issubclass(value, Enum) else {}
-        return members.get(name) or (vars(value) | _defaults_in(vars(value))).get(name)
+        own = _members_of_class(value)
+        return members.get(name) or (own | _defaults_in(own)).get(name)
     if issubclass(type(value), ModuleType):
         return vars(value).get(name) if "(" not in name else _defaults_in(vars(value)).get(name)
     return attributes_in(value).get(name)
@@ -280,17 +292,33 @@ def _scope(prefix: str, members: Any) -> Holder:
     return Holder(prefix, [*public], [*public.values()], "{}", False)
 
 
-def _scopes_of_class(name: str, cls: type) -> Iterator[tuple[str, Any]]:
+def _members_of_class(cls: type) -> dict[str, object]:
+    """Return a class's members, with the defaults of a record's fields in place of their slots."""
     members = vars(cls)
     if is_actor_class(cls):  # Each actor gets a copy of a default that has no other name.
-        members = {key: each for key, each in members.items() if not is_from_attrs(each)}
-    yield f"{name}.", members
+        return {key: each for key, each in members.items() if not is_from_attrs(each)}
+    return members | dict(field_defaults_in(members))
+
+
+def field_defaults_in(namespace: Mapping[str, Any]) -> Iterator[tuple[str, object]]:
+    """Yield the defaults and the factories of a record's fields, which its class keeps to itself."""
+    for field in namespace.get("__attrs_attrs__", ()):
+        yield field.name, getattr(field.default, "factory", field.default)
+    for table in "__dataclass_fields__", "__pydantic_fields__":
+        fields = namespace.get(table)
+        for name, field in fields.items() if isinstance(fields, dict) else ():
+            has_factory = field.default_factory not in (None, dataclasses.MISSING)
+            yield name, field.default_factory if has_factory else field.default
+
+
+def _scopes_of_class(name: str, cls: type) -> Iterator[tuple[str, Any]]:
+    yield f"{name}.", _members_of_class(cls)
     for key, member in cls._member_map_.items() if issubclass(cls, Enum) else ():
         yield f"{name}.{key}.", vars(member)
 
 
 def _defaults_in(members: Any) -> dict[str, object]:
-    """Return the default arguments that a copy would not equal, under names such as `__init__(policy)`."""
+    """Return the default arguments of functions, under names such as `__init__(policy)`."""
     found: dict[str, object] = {}
     for name, function in members.items():
         if type(function) is FunctionType and (function.__defaults__ or function.__kwdefaults__):
@@ -298,14 +326,13 @@ def _defaults_in(members: Any) -> dict[str, object]:
             parameters = code.co_varnames[: code.co_argcount][::-1]
             given = dict(zip(parameters, reversed(defaults), strict=False))
             for parameter, default in (given | (function.__kwdefaults__ or {})).items():
-                if type(default).__eq__ is object.__eq__:
-                    found[f"{name}({parameter})"] = default
+                found[f"{name}({parameter})"] = default
     return found
 
 
 def _holders_of(value: Any, path: str, has_position: bool) -> Iterator[Holder]:
     cls = type(value)
-    if issubclass(cls, SEQUENCES):
+    if issubclass(cls, SEQUENCES) and not has_named_items(cls):
         items = [*value]
         yield Holder(path, range(len(items)), items, "[{}]", True)
         return

@@ -15,6 +15,7 @@ no difference, since a stored copy would have gained it too.
 
 from collections import deque
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from enum import Enum, auto
 from functools import partial
 from types import BuiltinFunctionType, FunctionType, MethodType, ModuleType, SimpleNamespace
@@ -23,7 +24,7 @@ from typing import Any
 from ..storable import kinds
 from ..storable.leaves import leaf_of
 from .names import MISSING, SCALARS, SENTINELS, Names
-from .paths import Holder, attributes_in
+from .paths import Holder, attributes_in, has_named_items
 from .registries import MAPPINGS
 
 type Pair = tuple[Any, Any]
@@ -93,6 +94,15 @@ class Succession:
         moved = (new.paths.find(f"{module}:{path}") for module in new.modules)
         heirs = {id(each): each for each in moved if id(each) in new.constants}
         return heirs.popitem()[1] if len(heirs) == 1 else MISSING
+
+    def changed_names(self) -> list[str]:
+        """List the names of all constants whose content has changed, whether or not they are stored."""
+        names: list[str] = []
+        for _, constant in self._old.constants.values() if self._new.paths else ():
+            with suppress(TypeError):  # It cannot be stored.
+                names.append(self._old.name_of(constant))
+        constants = (name for name in names if self.constant_named(name) is not MISSING)
+        return sorted(name for name in constants if self.heir_of(name) is Fate.CHANGED)
 
     def has_position(self, name: str) -> bool:
         """Tell whether a name leads through a list, so that it can never follow."""
@@ -185,6 +195,8 @@ class Succession:
         if _is_value_of_library(cls, self._old):
             return () if _are_equal(was, now) else None
         items, new_items = [*_items_of(was)], [*_items_of(now)]
+        if has_named_items(cls) and self._old.is_own(cls):  # It may gain fields.
+            items = new_items = []
         attributes, new_attributes = _attributes_of(was, self._old), _attributes_of(now, self._new)
         if len(items) != len(new_items) or not attributes.keys() <= new_attributes.keys():
             return None
@@ -215,7 +227,7 @@ class Succession:
 
 def _begins_with(path: str, beginning: str) -> bool:
     beginning = beginning.replace('"', "'")
-    return path.startswith(beginning) and path[len(beginning) :][:1] in ("", ".", "[")
+    return path.startswith(beginning) and path[len(beginning) :][:1] in ("", ".", "[", "(")
 
 
 def _plain_class(value: object) -> type:

@@ -19,6 +19,7 @@ class Price:
 class Box:
     def __init__(self, item=None): self.item = item
 """
+ROW = "import typing\nclass Row(typing.NamedTuple):\n cents: int\n part: Any = None\n"
 KEEP = "shop.kept = shop.kept or Box({0})\nreturn shop.kept.item is {0}, shop.kept.item.cents"
 COPYING = """
     @upcast(from_version=0, of=Box)
@@ -60,6 +61,11 @@ def answer(fold, module):
         ("Tea = Enum('Tea', {'v1.0 green': Price(1)})", "Tea['v1.0 green'].value"),
         ("class Menu: pass\nsetattr(Menu, 'a-b', {1: Price(1)})", "getattr(Menu, 'a-b')[1]"),
         ("class Flat: cents = 1\ndef price(given=Flat()): return given", "price()"),
+        ("def price(given=Price(1)): return given", "price()"),
+        ("@dataclass(slots=True)\nclass Slotted: item: Any = Price(1)", "Slotted().item"),
+        (f"{ROW}X = {{'a': Row(1)}}", "X['a']"),
+        (f"{ROW}X = Row(1)", "X"),
+        (f"{ROW}X = Row(2, Price(1))", "X.part"),
         ("@dataclass(slots=True)\nclass Slotted: item: Any\nX = Slotted(Price(1))", "X.item"),
     ],
 )
@@ -89,8 +95,11 @@ def test_an_object_without_a_name_that_equals_only_itself_cannot_be_stored(
             shop.step(0)
 
 
-def test_a_constant_with_its_own_hash_can_be_a_key(tmp_path):
-    top = CLASSES + "@dataclass(frozen=True)\nclass Kind: name: str\nHERB = Kind('herb')"
+@pytest.mark.parametrize(
+    "kind", ["@dataclass(frozen=True)\nclass Kind: name: str", ROW + "Kind = Row"]
+)
+def test_a_constant_with_its_own_hash_can_be_a_key(tmp_path, kind):
+    top = f"{CLASSES}{kind}\nHERB = Kind('herb')"
     body = """
         shop.kept = shop.kept or Box({})
         shop.kept.item.pop(HERB, None)
@@ -155,6 +164,62 @@ def test_other_content_is_refused_until_the_table_follows(define, changed):
     assert fold.actor(new.Shop, "main").kept.item is new.PRICES["tea"]
     fold.roll_back()  # The older build lists nothing.
     assert answer(fold, old) == "(True, 1)"
+    fold.check_replay()
+
+
+def test_the_refusal_names_every_table_that_has_changed(define):
+    top = "TEAS, CAKES, SAME = {1: Price(%d)}, {1: Price(%d)}, {1: Price(0)}"
+    fold = holding(define(top % (1, 1), "TEAS[1]"))
+    with pytest.raises(UpgradeRefused, match=r'follow=\["prices.TEAS"\].* of "prices.CAKES"(?!,)'):
+        fold.upgrade(define(top % (2, 2), "TEAS[1]").app)
+
+
+@pytest.mark.parametrize(
+    ("top", "stored", "table"),
+    [
+        (ROW + "X = {1: Row(%d)}", "X[1]", "X"),
+        (ROW + "X = Row(0, Price(%d))", "X.part", "X.part"),
+        ("def price(given=Price(%d)): return given", "price()", "price"),
+    ],
+)
+def test_a_named_tuple_or_a_default_follows_as_the_refusal_says(define, top, stored, table):
+    fold = holding(define(top % 1, stored))
+    with pytest.raises(UpgradeRefused, match=rf'follow=\["prices.{table}"\]'):
+        fold.upgrade(define(top % 2, stored).app)
+    new = define(top % 2, stored, follow=[f".{table}"])
+    fold.upgrade(new.app)
+    assert answer(fold, new) == "(True, 2)"
+    fold.check_replay()
+
+
+def test_a_named_tuple_may_gain_a_field(define):
+    fold = holding(define(f"{ROW}X = Row(1)", "X"))
+    new = define(f"{ROW} note: str = ''\nX = Row(1)", "X")
+    fold.upgrade(new.app)
+    assert answer(fold, new) == "(True, 1)"
+
+
+def test_a_rollback_to_a_build_for_version_17_copies_a_named_tuple(define):
+    build = partial(define, ROW + "X = {1: Row(1, [Row(2)])}", "X[1]")
+    with code_of_a_log(17):
+        old = build()
+    fold, new = Folded(old.app), build(scratch=[])
+    with pytest.warns(ReleaseWarning, match="constant of Row"):
+        fold.upgrade(new.app)
+    fold.at(new.Shop, "main").step(0)
+    with pytest.warns(ReleaseWarning, match="actors get copies"):
+        fold.roll_back()
+    assert fold.actor(old.Shop, "main").kept.item == old.X[1]
+    fold.check_replay()
+
+
+def test_an_undeclared_default_in_a_declared_record_stays_itself(tmp_path):
+    top = CLASSES + "@dataclass\nclass Line: price: Any = Price(1)"
+    body = "shop.line = shop.line or Line()\nreturn shop.line.price is Line().price"
+    fold, shop = opened(
+        watched_apps.define(tmp_path, top, body, members="line: Line | None = None")
+    )
+    assert [shop.step(0), shop.step(0)] == ["True"] * 2
     fold.check_replay()
 
 
