@@ -87,7 +87,7 @@ static int watch_cache_entry(struct module_watch *watch, PyObject *key, PyObject
 int note_result(struct module_watch *watch, PyObject *dict, PyObject *key, PyObject *entry, size_t number)
 {
     /* After one fleeting result, any other function may have used it, and would have made the same write without it. */
-    watch->has_fleeting |= watch->changes_count != watch->changes_at_call || has_changed_compared(watch, 1);
+    watch->has_fleeting |= watch->changes_count > watch->changes_at_call || has_changed_compared(watch, 1);
     return save_result(watch, dict, key, watch->has_fleeting) && watch_cache_entry(watch, key, entry, number);
 }
 

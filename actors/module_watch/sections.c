@@ -513,6 +513,7 @@ static PyObject *watch_new(PyTypeObject *class, PyObject *Py_UNUSED(arguments), 
     if (!self)
         return NULL;
     self->cached_max = CACHED_SLACK;
+    self->changes_at_call = SIZE_MAX; /* outside of any call, only a sweep adds results, and those are old */
     if (!(self->arrays = PyList_New(0)))
         Py_CLEAR(self);
     return (PyObject *)self;

@@ -105,6 +105,15 @@ def test_a_result_stays_cached_if_only_its_caller_has_written(define):
     assert module.rate.cache_info().misses == 1
 
 
+def test_a_result_stays_cached_when_that_of_a_stored_object_is_dropped(define):
+    top = "X = []\nclass Row: pass\n@functools.cache\ndef rate(key): return 1"
+    body = "X.append(n)\nshop.kept = shop.kept or Row()\nrate(shop.kept), rate(1)"
+    module = define(top, body, scratch=[".X"])
+    _, shop = opened(module, strict=False)
+    shop.step(0), shop.step(0)
+    assert module.rate.cache_info().hits == 1
+
+
 @pytest.mark.parametrize("memo", MEMOS)
 def test_no_handler_finds_what_its_import_has_put_into_a_listed_memo(define, memo):
     body = """
