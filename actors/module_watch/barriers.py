@@ -59,7 +59,7 @@ def prepare_barriers() -> None:
         OBSERVERS, BOOKKEEPERS, standard, MACHINE, OWN, READERS, LazyImportType
     )
     _native.intercept_caches(FUNCTOOLS_CACHE, cached_property)
-    importer = vars(_bootstrap)
+    importer: Any = vars(_bootstrap)
     importer["_load_unlocked"] = partial(_native.load_module, importer["_load_unlocked"])
     for base in MUTATORS:
         _complete(_native.new_watched_class(base), base)
