@@ -13,6 +13,7 @@
  */
 #include "module_watch.h"
 
+#include "graph.h"
 #include "logged_sources.h"
 #include "tracked.h"
 #include "type_object.h"
@@ -115,15 +116,31 @@ static int is_of_app(const struct module_watch *watch, PyFrameObject *frame)
     return is_watched;
 }
 
+/* Whether a frame runs a method that assigns an attribute of its own object. `subject` is that object, or its __dict__. */
+static int assigns_own_attribute(const struct module_watch *watch, PyFrameObject *frame, PyObject *subject)
+{
+    PyCodeObject *new_code = PyFrame_GetCode(frame);
+    PyObject *new_names = new_code->co_argcount && opcode_of(frame) == STORE_ATTR ? PyCode_GetVarnames(new_code) : NULL;
+    PyObject *new_self = new_names ? PyFrame_GetVar(frame, PyTuple_GET_ITEM(new_names, 0)) : NULL;
+    int has_dict = new_self && watched_entry(watch, new_self) && Py_TYPE(new_self)->tp_dictoffset && !PyType_Check(new_self);
+    int result = new_self == subject || (has_dict && attributes_of(new_self) == subject);
+    PyErr_Clear(); /* the method may have deleted its argument */
+    Py_XDECREF(new_self);
+    Py_XDECREF(new_names);
+    Py_DECREF(new_code);
+    return result;
+}
+
 /* Whether a write is a *fill*, with which a library keeps what it has computed on first use. A fill is undone, and fails
  * nothing. The app's own code makes none. A library's code makes one in two ways:
  *
  * - It writes while it serves a read, as in `URL.host`, `hash(VERSION)` or `SORTED[5]`.
- * - It assigns an attribute that `was_empty`: missing, or None. That does not count if the app is assigning one too. */
-static int is_fill(const struct module_watch *watch, int was_empty)
+ * - A method assigns an attribute of its own object that `was_empty`: missing, or None. That does not count if the app is
+ *   assigning one too. */
+static int is_fill(const struct module_watch *watch, PyObject *subject, int was_empty)
 {
     PyFrameObject *new_frame = (PyFrameObject *)Py_XNewRef(PyEval_GetFrame());
-    int fills_attribute = was_empty && new_frame && opcode_of(new_frame) == STORE_ATTR;
+    int fills_attribute = was_empty && new_frame && assigns_own_attribute(watch, new_frame, subject);
     int is_read = 0;
     while (new_frame && !is_read) {
         int opcode = opcode_of(new_frame);
@@ -178,7 +195,7 @@ static int counts(struct module_watch *watch, struct module_write *write, int wa
 {
     if (!(write->is_listed && watch->is_open) && (watch->pauses || !is_run_by_machine(watch, write)))
         return 0;
-    if (!write->is_listed && is_fill(watch, was_empty))
+    if (!write->is_listed && is_fill(watch, write->subject, was_empty))
         write->is_listed = 1;
     else
         watch->changes_count++;

@@ -31,6 +31,7 @@ class Meter:
     def name(self): return self.label
     @name.setter
     def name(self, name): self.label = name
+    def mark(self, other): other.label = 'a'
 """
 
 
@@ -44,7 +45,7 @@ def test_a_library_may_fill_in_its_object(tmp_path, read):
     fold.check_replay()
 
 
-@pytest.mark.parametrize("change", ["X.tick()", "X.label = 'a'", "X.name = 'a'"])
+@pytest.mark.parametrize("change", ["X.tick()", "X.label = 'a'", "X.name = 'a'", "Meter().mark(X)"])
 def test_a_fill_is_undone_and_any_other_change_fails(tmp_path, monkeypatch, change):
     installed = tmp_path / "site-packages"
     installed.mkdir()
