@@ -10,11 +10,14 @@
  *
  * Each function may give up, as when the dict has been compacted. tracked_dict.c then fills the dict again from its
  * key order.
+ *
+ * The same layout lets the stand-in of an OrderedDict find its first key, and move a key to the end, in constant time.
  */
 #include "graph.h"
 #include "type_object.h"
 
-/* These are DKIX_EMPTY, PERTURB_SHIFT and DICT_KEYS_GENERAL of CPython's dict. */
+/* The first three are DKIX_EMPTY, PERTURB_SHIFT and DICT_KEYS_GENERAL of CPython's dict. `first_position` notes the
+ * number of leading holes once it has had to pass NOTED_HOLES_MIN of them. */
 enum { EMPTY_SLOT = -1, PERTURB_SHIFT = 5, GENERAL_KEYS = 0, NOTED_HOLES_MIN = 64 };
 
 /* The key and the value of an entry. The hash precedes them, except in a dict whose keys are all strings. */

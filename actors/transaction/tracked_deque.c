@@ -1,7 +1,8 @@
 /* Logs the writes to a deque in the state.
  *
- * As in a list (tracked_list.c), every write is a *splice*: at an index, some items make way for others. The only
- * method here is `_splice`, and tracked_collections.py builds all others from it.
+ * As in a list (tracked_list.c), every write is a *splice*: at an index, some items make way for others. This file
+ * has the four methods that append and pop at the ends, and `_splice`, from which tracked_collections.py builds the
+ * rarer ones.
  *
  * A deque can be changed cheaply only at its ends, so a splice rotates its position to the right end, pops and
  * appends there, and rotates back. At either end, it costs only what it adds and removes.

@@ -12,7 +12,8 @@
  *
  * Only the app's own code is checked, and only in an app with undeclared values. own_code.py prepares that code in
  * three ways. It *marks* each module with a global, gives it `checked_hash` under the name `hash`, and has its
- * classes *watched*, which means that `watched_hash` becomes their hash slot.
+ * classes *watched*, which means that `watched_hash` becomes their hash slot. The mark is False in a library of the
+ * build, which may ask for the `id()` of code, and of containers that are not stored.
  */
 #include "graph.h"
 

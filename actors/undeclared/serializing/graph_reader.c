@@ -412,7 +412,11 @@ static int read_entry_number(struct graph_reader *self, size_t count, uint64_t *
 }
 
 /* Make each dict that was stored as the __dict__ of an object be that __dict__ again. It is then filled with the
- * object's attributes. If a release has given the object's class slots, the dict stays a separate one. */
+ * object's attributes. If a release has given the object's class slots, the dict stays a separate one.
+ *
+ * A link from a dict to itself marks a __dict__ that has outlived its object. That dict is watched, which tells the
+ * adoption to leave its class alone.
+ */
 static int read_links(struct graph_reader *self, size_t count)
 {
     while (self->bytes.at != self->bytes.end) {

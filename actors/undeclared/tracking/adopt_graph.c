@@ -222,7 +222,7 @@ static int adopt_undeclared_members(const struct shape *shape, PyObject *set)
     return 1;
 }
 
-/* Adopt the `default_factory` of an undeclared defaultdict, if it is a function. */
+/* Adopt the `default_factory` of an undeclared defaultdict, unless it has no parts (`factory_of`). */
 static int adopt_factory(const struct shape *shape, PyObject *dict)
 {
     PyObject *factory = factory_of(dict), *new_copy = NULL;
