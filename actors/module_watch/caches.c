@@ -10,6 +10,7 @@
 #include "module_watch.h"
 
 #include "graph.h"
+#include "type_object.h"
 
 static ternaryfunc original_cache_call;
 static PyObject *original_property_get;
@@ -223,7 +224,7 @@ static PyObject *intercept_caches(PyObject *Py_UNUSED(module), PyObject *argumen
         return NULL;
     original_cache_call = cache_class->tp_call;
     cache_class->tp_call = call_cache;
-    Py_RETURN_NONE;
+    return redirect_special_method(cache_class, "__call__", (void *)call_cache) ? Py_NewRef(Py_None) : NULL;
 }
 
 int add_cache_hooks(PyObject *module)

@@ -8,6 +8,17 @@ int refuse_python(const char *reason)
     return 0;
 }
 
+int redirect_special_method(PyTypeObject *class, const char *name, void *replacement)
+{
+    PyObject *new_members = PyType_GetDict(class);
+    PyObject *method = new_members ? PyDict_GetItemString(new_members, name) : NULL;
+    Py_XDECREF(new_members);
+    if (!method || !Py_IS_TYPE(method, &PyWrapperDescr_Type))
+        return refuse_python("a special method does not wrap its slot");
+    ((PyWrapperDescrObject *)method)->d_wrapped = replacement;
+    return 1;
+}
+
 #define HAS_SLOT(type, field, slot) ((void *)layout_of(&type)->field == PyType_GetSlot(&type, slot))
 
 static int are_classes_known(void)

@@ -93,4 +93,7 @@ static inline struct type_object *layout_of(PyTypeObject *type)
 int require_known_layouts(void);
 /* Raise the RuntimeError that names the supported version, and return 0. */
 int refuse_python(const char *reason);
+/* Make a special method of a compiled class, such as `__next__`, call the function that replaces its slot. The method has
+ * its own pointer to the original function. 0 with RuntimeError: the class has no such method. */
+int redirect_special_method(PyTypeObject *class, const char *name, void *replacement);
 int add_python_versions(PyObject *module);

@@ -1,13 +1,14 @@
-/* Fails a loop over a stored dict once that dict has gained a key.
+/* Fails a handler's loop over a dict once that dict has gained a key.
  *
  *     for shelf in self.stock:
  *         self.stock[shelf + 10] = self.stock.pop(shelf)
  *
  * Python notices only a change of the dict's size, so it lets this loop run. But which keys the loop meets depends
  * on the holes that earlier deletions have left in the dict's memory. A restart closes those holes, so replicas
- * would differ.
+ * would differ. The rule holds for all dicts, since a copy inherits the holes of its original, and the __dict__ of a
+ * new object gets its layout from earlier instances.
  *
- * This file replaces the `next` slot of Python's dict iterators. An iterator over a stored dict is listed from its
+ * This file replaces the `next` slot of Python's dict iterators. An iterator in a handler is listed from its
  * first step until it ends or is freed. When a dict gains a key, its listed iterators are *spoiled*: their next step
  * raises the RuntimeError that Python raises when it does notice.
  */
@@ -18,7 +19,7 @@
  * KINDS_COUNT is the number of iterator classes: for keys, values and items, each forward and reversed. */
 enum { SPOILED = -2, FORWARD_KINDS_COUNT = 3, KINDS_COUNT = 6 };
 
-/* The iterators that are in a loop over a stored dict, oldest first. They are borrowed. */
+/* The iterators that are in a handler's loop, oldest first. They are borrowed. */
 static struct {
     struct dict_iterator **all;
     size_t count, capacity;
@@ -164,6 +165,8 @@ int watch_dict_loops(void)
         plain_next[kind] = classes[kind]->tp_iternext;
         classes[kind]->tp_iternext = replacements[kind];
         classes[kind]->tp_dealloc = end_iterator;
+        if (!redirect_special_method(classes[kind], "__next__", (void *)replacements[kind]))
+            return 0;
     }
     return 1;
 }

@@ -97,6 +97,12 @@ def test_a_function_that_uses_such_a_result_runs_in_each_handler_too(define):
     assert [shop.step(1), shop.step(0)] == ["[1]"] * 2
 
 
+def test_a_function_that_is_called_by_its_special_method_runs_in_each_handler_too(define):
+    top = f"{MEMOS['list']}\n{CACHES['cache']}"
+    _, shop = opened(define(top, "rate.__call__(1)\nreturn X", scratch=[".X"]))
+    assert [shop.step(0), shop.step(0)] == ["[1]"] * 2
+
+
 def test_a_result_stays_cached_if_only_its_caller_has_written(define):
     top = "X = []\n@functools.cache\ndef rate(n): return [n]"
     module = define(top, "X.append(n)\nrate(1)\nX.append(n)", scratch=[".X"])

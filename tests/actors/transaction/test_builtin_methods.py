@@ -195,6 +195,33 @@ def test_a_backward_loop_begins_with_the_keys_that_its_dict_has_then() -> None:
     assert run(stored(lambda: dict.fromkeys(range(4))), rename_first) == "[99, 3, 1, 0]"
 
 
+@pytest.mark.parametrize("begin", [iter, reversed])
+def test_the_method_next_of_an_iterator_fails_as_a_loop_does(begin: Any) -> None:
+    def rename(store: Store) -> None:
+        step = begin(store.content).__next__
+        store.content[99] = store.content.pop(step())
+        with pytest.raises(RuntimeError, match="keys changed"):
+            step()
+
+    assert run(stored(lambda: dict.fromkeys(range(3))), rename) == "None"
+
+
+def test_an_iterator_that_its_method_next_has_ended_spoils_no_later_one() -> None:
+    def work(_: Store) -> list[int]:
+        ended = iter({1: 1})
+        next(ended)
+        with pytest.raises(StopIteration):
+            ended.__next__()
+        del ended  # The next iterators reuse its memory.
+        entries = {1: 1, 2: 2}
+        next(iter(entries))
+        later = iter(entries)
+        entries[3] = entries.pop(1)
+        return [*later]
+
+    assert run(stored(list), work) == "[2, 3]"
+
+
 def test_a_loop_over_a_local_dict_may_assign_and_may_end_with_a_new_key() -> None:
     def work(_: Store) -> dict[int, int]:
         entries = dict.fromkeys(range(3), 0)
