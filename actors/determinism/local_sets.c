@@ -1,7 +1,10 @@
-/* The fast paths for the order of sets that are not stored; see codec/local_sets.py and codec/member_order.py.
+/* The fast paths for the order of *local* sets, those that a handler uses without storing them in an actor. See
+ * codec/local_sets.py and codec/member_order.py.
  *
- * Sets have no watcher. So the methods that add members are replaced, to report them to a set's queue. Removals need no
- * report, since `pop` skips the members that have left.
+ * `pop` must take the same member on every replica. So a set that is popped gets a *queue*, a list of its members in
+ * order, and the queue must learn of members that are added later. CPython has no way to watch a set, so the methods
+ * that add members are replaced by ones that report them. Removals need no report, since `pop` skips the members
+ * that have left.
  */
 #include "plain.h"
 #include "graph.h"
@@ -12,7 +15,7 @@
 static PyObject *local_orders;
 static PyObject *queue_name, *heap_name, *added_name, *inherited_name, *pop_in_python;
 
-/* Borrowed, or NULL. It sets no exception. */
+/* Return a borrowed reference to the set's `LocalOrder`, or NULL if it has none. This sets no exception. */
 static PyObject *local_order_of(PyObject *set)
 {
     if (!PyDict_GET_SIZE(local_orders))
@@ -51,7 +54,7 @@ static PyObject *list_in(PyObject *order, PyObject *name)
     return new_list;
 }
 
-/* The order of a set that has been popped, borrowed; or NULL. */
+/* Return the borrowed order of a set that has a queue, because it has been popped. Otherwise return NULL. */
 static PyObject *order_with_queue(PyObject *set)
 {
     PyObject *order = local_order_of(set);
@@ -111,7 +114,7 @@ static PyObject *unite_reported(PyObject *set, PyObject *other)
     return add_each(set, other) ? Py_NewRef(set) : NULL;
 }
 
-/* Steals the result of a method that may have added members, and returns it. */
+/* Discard the set's queue after a method that may have added unknown members, and pass on that method's result. */
 static PyObject *without_queue(PyObject *set, PyObject *new_result)
 {
     PyObject *order = new_result ? order_with_queue(set) : NULL;
@@ -163,6 +166,8 @@ static PyObject *watch_local_sets(PyObject *Py_UNUSED(module), PyObject *pop)
 
 enum { UNDECIDED = 2, FEW_MEMBERS_MAX = 8, SORTED_QUEUE_MAX = 1 << 16, COMPARED_DEPTH_MAX = 4 };
 
+/* Return the serial number by which a member is sorted, or 0 if it is not sorted by one. Only an object that is
+ * hashed by its address is, unless it is an actor. */
 static uint64_t sorting_serial(PyObject *member)
 {
     uint64_t serial = Py_TYPE(member)->tp_hash == PyBaseObject_Type.tp_hash ? serial_of(member) : 0;
@@ -252,7 +257,8 @@ static int queue_added(PyObject *queue, PyObject *added)
 
 /* `pop` */
 
-/* NULL, without an exception: the queue has run out. */
+/* Remove and return the next member of the queue that is still in the set. NULL without an exception means that the
+ * queue has run out. */
 static PyObject *pop_from_queue(PyObject *set, PyObject *queue)
 {
     while (Py_SIZE(queue)) {
@@ -331,6 +337,7 @@ static struct numbered *sort_numbered(struct numbered *all, size_t count)
     return from;
 }
 
+/* Return the sorted members as a list, or None if two have the same serial. */
 static PyObject *list_numbered(const struct numbered *sorted, size_t count)
 {
     for (size_t at = 1; at < count; at++)
