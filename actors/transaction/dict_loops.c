@@ -80,7 +80,7 @@ __attribute__((noinline)) static int begin_or_refuse(struct dict_iterator *itera
     return list_iterator(iterator);
 }
 
-/* Take one step of any dict iterator in the process. `next` is the original slot. */
+/* Take one step of any dict iterator in the process. `kind` is the position of its original slot in `plain_next`. */
 static inline PyObject *next_of(PyObject *object, size_t kind)
 {
     struct dict_iterator *iterator = (struct dict_iterator *)object;
