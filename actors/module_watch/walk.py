@@ -144,7 +144,11 @@ class Walk:
             self._watch.list_key(*self._listed_keys.pop())
 
     def _enter_globals(self, namespace: dict[str, Any]) -> None:
+        """Watch a module's globals, unless a handler is still importing it. A circular import leads
+        to such a module, which is added when its import ends."""
         name = namespace.get("__name__")
+        if self._watch.is_open and getattr(namespace.get("__spec__"), "_initializing", False):
+            return
         if type(name) is str and self._is_watched(name):
             self._enter_namespace(name, namespace)
 

@@ -146,6 +146,16 @@ def test_an_import_that_changes_a_module_fails_each_time(define, counter):
             call(0)
 
 
+@pytest.mark.parametrize("way_back", ["import late", "from late import rate"])
+def test_a_circular_import_passes_at_once_and_is_watched_afterwards(define, way_back):
+    files = {"late": "def rate(): pass\nimport later\nSEEN = []", "later": way_back}
+    body = "import late\nif n: late.SEEN.append(n)\nreturn late.SEEN"
+    _, shop = opened(define("", body, files=files))
+    assert [shop.step(0), shop.step(0)] == ["[]"] * 2
+    with pytest.raises(ActorFailed, match=r"late\.SEEN"):
+        shop.step(1)
+
+
 def test_a_module_stays_imported_after_a_harmless_write(define):
     body = "SCORES[n]\nimport late\nshop.kept = shop.kept or late.Plan()\nreturn type(shop.kept) is late.Plan"
     _, shop = opened(define("SCORES = defaultdict(int)", body, files={"late": "class Plan: pass"}))
