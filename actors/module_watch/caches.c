@@ -155,9 +155,11 @@ int renew_properties(struct module_watch *watch)
     watch->properties = (struct object_map){0};
     int done = 1;
     watch->is_busy++;
-    for (const struct mapped *entry = former.all; done && entry < former.all + former.count; entry++)
+    for (size_t at = 0; done && at < former.count; at++) {
+        const struct mapped *entry = &former.all[at];
         if (watched_entry(watch, entry->object))
             done = keep_results(watch, entry->object, entry->value) && watch_results(watch, entry->value);
+    }
     free_objects(&former);
     watch->is_busy--;
     return done;

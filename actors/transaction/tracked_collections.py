@@ -62,6 +62,8 @@ class Deque(deque[Any]):
         self._splice(0, 0, added)
 
     def insert(self, at: int, item: Any, /) -> None:
+        if RUNNING_ENTRY.rules.builtins_followed:
+            at = index(at)  # A deque refuses a bad index first.
         if self._excess(1):
             raise IndexError("deque already at its maximum size")
         self._splice(slice(index(at), None).indices(len(self))[0], 0, [item])

@@ -10,6 +10,7 @@ from collections import OrderedDict
 from functools import partial
 from itertools import count, islice
 from random import Random
+from reprlib import recursive_repr
 from types import FunctionType
 from typing import Any, Self
 
@@ -97,6 +98,13 @@ class StoredOrder(dict[Any, Any]):
     __hash__ = None  # pyright: ignore[reportAssignmentType]
 
     def __repr__(self) -> str:
+        if RUNNING_ENTRY.rules.builtins_followed:
+            return self._repr_unless_nested()
+        return repr(self.copy())
+
+    @recursive_repr()
+    def _repr_unless_nested(self) -> str:
+        """Show an OrderedDict that holds itself as Python does."""
         return repr(self.copy())
 
     def __reduce_ex__(self, protocol: Any) -> Any:

@@ -120,12 +120,18 @@ def operations(cls: type) -> list[Any]:
 
 
 def shown(value: Any) -> str:
+    if isinstance(value, frozenset):  # A handler sees its members in sorted order.
+        return f"frozenset({sorted(map(shown, value))})"
     return re.sub(" at 0x[0-9a-f]+", "", repr(value))
 
 
 def picture(value: Any) -> Any:
     """Describe a result by its class and its items, in order unless it is a set."""
     name = value.__class__.__name__
+    if isinstance(value, Counter):  # Python's own repr never ends for a Counter that holds itself.
+        return name, shown(
+            [(key, "itself" if item is value else item) for key, item in value.items()]
+        )
     if isinstance(value, dict):
         return name, getattr(value, "default_factory", None), shown([*value.items()])
     if isinstance(value, set | frozenset):
