@@ -5,12 +5,13 @@ import json
 import pytest
 from paths import APPS
 from processes.command import leftfold
+from processes.console_server import console, save_log
 from processes.replica import replica
-from secret_logins import Login, Vault
+from secret_logins import Login, Vault, app
 from services.external_services import Postgresql
 from services.mirror_site import Site
 
-from leftfold import BlockingClient
+from leftfold import BlockingClient, Folded
 
 pytestmark = pytest.mark.campaign
 SECRET, MASK = "hush-hush", "**********"
@@ -57,3 +58,18 @@ def test_the_mirror_masks_it(site):
     tables = site.sql("SELECT tablename FROM pg_tables WHERE tablename LIKE 'vault%'")
     rows = [site.sql(f"SELECT * FROM {name}") for (name,) in tables]
     assert SECRET not in repr(rows)
+
+
+@pytest.mark.long
+def test_copy_as_pytest_replaces_it_and_still_runs(tmp_path):
+    fold = Folded(app)
+    for password in SECRET, f"another {SECRET}":
+        fold.at(Vault, "a").join(Login(name="ann", password=password))
+    with console(save_log(fold, "secret_logins:app", tmp_path / "data")) as running:
+        running.indexed()
+        source = running.api("pytest", step=running.api("overview")["steps"])["source"]
+    assert SECRET not in source and "does not reproduce" not in source, source
+    assert 'SecretStr("secret 2")' in source and "secret 3" not in source
+    names = {}
+    exec(source, names)  # noqa: S102
+    next(test for name, test in names.items() if name.startswith("test_step"))()

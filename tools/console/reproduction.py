@@ -15,6 +15,7 @@ from uuid import UUID
 from attrs import define, evolve, field
 
 from ...actors.access.private_events import decode_audience
+from ...actors.codec.extensions import Secret, is_secret
 from ...actors.effect import Cancelled, GaveUp
 from ...actors.errors import ContextMisuse
 from ...actors.machine.machine import Machine
@@ -59,6 +60,7 @@ class AssertingText(FunctionText):
     """The text of a test, which also writes the values that the test compares with."""
 
     _is_expected: bool = field(default=False, init=False)
+    _secret_numbers: dict[str, int] = field(factory=dict[str, int], init=False, repr=False)
 
     def assertion(self, expression: str, value: Any) -> str:
         """A statement that the expression has this value."""
@@ -69,7 +71,10 @@ class AssertingText(FunctionText):
             self._is_expected = False
 
     def of(self, value: Any) -> str:
-        """NaN equals nothing, so an assertion has a stand-in for it, at any depth."""
+        """Write a value. A secret becomes a placeholder. NaN equals nothing, so an assertion has a
+        stand-in for it, at any depth."""
+        if is_secret(value):
+            return self._placeholder(value)
         text = super().of(value)
         if not self._is_expected:
             return text
@@ -78,6 +83,12 @@ class AssertingText(FunctionText):
         if type(value) in (float, Decimal) and isnan(value):
             return f"{self.module('pytest')}.approx({text}, nan_ok=True)"
         return text
+
+    def _placeholder(self, secret: Any) -> str:
+        """Write a made-up secret. Equal secrets get the same one, since a handler may compare them."""
+        content = secret.content if isinstance(secret, Secret) else secret.get_secret_value()
+        number = self._secret_numbers.setdefault(content, len(self._secret_numbers) + 1)
+        return f'{self.name("pydantic", "SecretStr")}("secret {number}")'
 
 
 @define(eq=False)
