@@ -1,9 +1,9 @@
 """Encrypts backups to public keys, and decrypts them, in the age format (age-encryption.org).
 
-The cryptography is pyrage's, an optional dependency. Whoever takes a backup has only public keys and
-cannot read the result, so a backup is verified before it comes here. Decryption authenticates piece
-by piece: its output may be used only once it has returned. No message quotes a secret key, or
-what was given as a public key and is none.
+The cryptography is pyrage's, an optional dependency. Whoever takes a backup has only public keys
+and cannot read the result, so a backup is verified before it comes here. Decryption authenticates
+the file piece by piece, so its output may be used only once `decrypt` has returned. No error
+message quotes a secret key, or an invalid public key, which might be a secret key given by mistake.
 """
 
 from base64 import b64decode, b64encode
@@ -57,8 +57,9 @@ def parse_recipients(keys: Sequence[str]) -> list[Any]:
 
 
 def encryption_text(keys: Sequence[str]) -> str:
-    """Whether a backup is encrypted, and to which public keys. An SSH key is named as `ssh-keygen -l`
-    does."""
+    """Say whether a backup is encrypted, and to which public keys. An SSH key is named by its
+    fingerprint, as `ssh-keygen -l` prints it.
+    """
     return f"encrypted to {', '.join(map(_name_of, split_keys(keys)))}" if keys else "not encrypted"
 
 
@@ -77,7 +78,8 @@ def encrypt(source: Path, recipients: Sequence[Any]) -> Path:
             pyrage.encrypt_io(plain, encrypted, list(recipients))
     except pyrage.EncryptError as error:
         raise OSError(0, f"encryption failed ({error})") from None
-    # pyrage ignores an error in its last write.
+    # pyrage ignores an error in its last write, so check the file's size. The format is a header
+    # whose last line begins with "--- ", a nonce, and the data with one tag for each piece.
     size = source.stat().st_size
     payload_bytes = NONCE_BYTES + size + TAG_BYTES * max(1, -(-size // PIECE_BYTES))
     with target.open("rb") as encrypted:

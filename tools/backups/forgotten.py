@@ -1,7 +1,13 @@
-"""The list of what a restore forgets, and its summary. docs/operations/restoring.md has the format.
+"""Lists and summarizes what a restore forgets. docs/operations/restoring.md has the format.
 
-It joins each effect's start with its result, and keeps in memory only the effects in between. Entries
-that no log could show are reported as gaps, so that an incomplete list never looks complete.
+A restore takes the cluster back to an earlier entry, but the outside world has seen what came after
+it. That includes *effects* (work that a worker has done for an actor, such as an HTTP call),
+*posts* (commands to and from other clusters), and exported or imported streams. If a later log has
+survived, forgotten_worker.py replays it, and this module turns that worker's lines into the list.
+
+Each effect's start is joined with its result, and only the effects that have started but not ended
+are kept in memory. Entries that no log could show are reported as gaps, so that an incomplete list
+never looks complete.
 """
 
 import time
@@ -83,6 +89,8 @@ def list_forgotten(logs: LaterLogs, restored_ns: int, write: Callable[[bytes], o
 
 @define(eq=False)
 class _Listing:
+    """The list while it is being written."""
+
     summary: Summary
     restored_ns: int
     write: Callable[[bytes], object]
@@ -131,13 +139,14 @@ class _Listing:
         self.write(encode_line({"kind": "summary", **self.summary.fields()}))
 
     def _note_gap_until(self, index: int) -> None:
+        """Record the entries after the last listed one, up to `index`, as a gap, if there are any."""
         if index > self.summary.last:
             self.summary.gaps.append((self.summary.last + 1, index))
             self.summary.last = index
 
     def _take_effect(self, event: EffectEvent) -> None:
         effect, key = event.effect, event.effect.effect_key
-        # The earlier effect with this key has ended in a gap.
+        # A second start with the same key means that the earlier effect has ended in a gap.
         if event.stage == "start" and key in self._unfinished:
             self._write_effect(self._unfinished.pop(key))
         first = self._unfinished.setdefault(key, event)
@@ -150,7 +159,8 @@ class _Listing:
 
     def _write_effect(self, first: EffectEvent) -> None:
         effect, period = first.effect, first.period
-        # Without a start in the list, it was started either before the restored point or in a gap.
+        # Only an effect whose start is not in the list has a period. It was started either before
+        # the restored point, so that the restored cluster still has it, or later, in a gap.
         if period is not None and period.started_ns <= self.restored_ns:
             effect.fate = "gives_up" if period.give_up_ns <= time.time_ns() else "runs_again"
         else:
@@ -162,7 +172,7 @@ class _Listing:
 
 
 def summary_lines(summary: Summary) -> Iterator[str]:
-    """The summary for an operator."""
+    """Yield the summary as lines for an operator."""
     if not summary.is_known:
         yield (
             f"No log at hand goes beyond entry {summary.after}, so leftfold cannot know what this "

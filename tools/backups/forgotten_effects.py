@@ -1,8 +1,14 @@
 """Follows every effect through the replay of a lost log, for forgotten_worker.py.
 
-An effect may end without a result: its actor is deleted, an operator discards it, or a rollback drops
-it. A restore revives it all the same. So after each entry, the effects that are followed here are
-compared with the machine's, and whatever has gone is reported, whichever way it went.
+An *effect* is work that a worker does for an actor, such as an HTTP call. The state machine stores
+a pending effect as a timer, and a worker takes a *lease* on it to run it. The *lost log* is what
+came after the point to which a cluster is restored. The operator must learn what became of each
+effect there, since the restored cluster may run it again.
+
+An effect may end without a result: its actor is deleted, an operator discards it, or the rollback
+of a release drops it. A restore revives the effect all the same. So after each entry, the effects
+that are followed here are compared with the machine's, and every effect that has disappeared is
+reported, whatever the cause.
 """
 
 from collections.abc import Iterable, Iterator
@@ -61,7 +67,7 @@ class EffectTrail:
     def started(
         self, timer: Timer, at: Moment, command: Cause | None, caller: str | None
     ) -> Iterator[EffectEvent]:
-        """A handler has started an effect."""
+        """Report an effect that a handler has started. It replaces any earlier effect with its key."""
         key = decode_effect(timer.body).key
         yield from self.removed(key, at)
         followed = self._followed[key] = Followed(timer, self.machine.app, is_inherited=False)
@@ -70,7 +76,7 @@ class EffectTrail:
         yield event
 
     def retried(self, keys: Iterable[str], at: Moment) -> Iterator[EffectEvent]:
-        """An operator has asked to run these effects, which were given up, again."""
+        """Report as started the given-up effects that an operator has asked to run again."""
         timers = self.machine.state.timers
         for key in keys:
             id = timers.effects.by_key.get(key)
@@ -78,12 +84,12 @@ class EffectTrail:
                 yield from self.started(timers.by_id[id], at, command=None, caller=None)
 
     def answered(self, effect: Effect) -> EffectEvent:
-        """An actor has got a result."""
+        """Report the end of an effect whose actor has received a result."""
         followed = self._followed.pop(effect.effect_key, None)
         return EffectEvent(stage="end", effect=effect, period=followed and _period(followed))
 
     def removed(self, key: str, at: Moment) -> Iterator[EffectEvent]:
-        """The effect with this key, if there was one, is gone without a result."""
+        """Report that the effect with this key is gone without a result, if it was being followed."""
         self._ignored.discard(key)
         if followed := self._followed.pop(key, None):
             yield _event("end", followed, at, "removed")
@@ -97,12 +103,17 @@ class EffectTrail:
         for key in (*touched, *running):
             yield from self._compare_one(key, at)
         pending = self.machine.state.timers.effects.by_key
+        # Each of the machine's effects is either followed or ignored. So the full scan is needed
+        # only if the counts disagree.
         if len(pending) != len(self._followed) + len(self._ignored):
             for key in [key for key in self._followed if key not in pending]:
                 yield from self.removed(key, at)
             self._ignored = {key for key in pending if key not in self._followed}
 
     def _compare_one(self, key: str, at: Moment) -> Iterator[EffectEvent]:
+        """Report how one effect has changed: it is gone, has a result that its actor has yet to
+        get, was given up early, or has been attempted since before the replay.
+        """
         timers, followed = self.machine.state.timers, self._followed.get(key)
         if (id := timers.effects.by_key.get(key)) is None:
             yield from self.removed(key, at)
@@ -111,7 +122,7 @@ class EffectTrail:
             self._ignored.add(key)
             return
         first, now = decode_effect(followed.timer.body), decode_effect(timers.by_id[id].body)
-        if now.phase is FINISHED:  # The effect's actor is quarantined.
+        if now.phase is FINISHED:  # The result waits, because the effect's actor is quarantined.
             self._ignored.add(key)
             result = self._result_of(timers.by_id[id], now)
             yield _event("end", self._followed.pop(key), at, "completed", result)
@@ -159,6 +170,9 @@ def _event(
 
 
 def _period(followed: Followed) -> RetryPeriod | None:
+    """Return the retry period of an effect that was pending before the replay, and None for any
+    other.
+    """
     if not followed.is_inherited:
         return None
     effect = decode_effect(followed.timer.body)

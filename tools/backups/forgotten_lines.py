@@ -1,6 +1,8 @@
 """The JSON lines that forgotten_worker.py writes, most of which are also lines of the final list.
 
-docs/operations/restoring.md describes the final ones. A line's `kind` is its tag.
+The list tells an operator what a restore forgets: what happened in the *lost log*, after the
+restored point, and reached beyond the cluster. forgotten.py assembles it, and
+docs/operations/restoring.md describes its lines. A line's `kind` is its tag.
 """
 
 from typing import Any, Literal, TypedDict
@@ -49,7 +51,9 @@ class Cause(Struct, kw_only=True):
 
 
 class Effect(MessageLine, tag="effect", kw_only=True):
-    """The worker leaves the fate to forgotten.py, which knows the restored point."""
+    """An effect, and what became of it in the lost log. `fate` is what the restored cluster will do
+    with it. The worker leaves that field to forgotten.py, which knows the restored point.
+    """
 
     effect_key: str
     fate: Fate | None = None
@@ -60,7 +64,7 @@ class Effect(MessageLine, tag="effect", kw_only=True):
 
 
 class PostSent(MessageLine, tag="post_sent", kw_only=True):
-    """A post to another cluster."""
+    """A post, which is a command for an actor in another cluster."""
 
     post: str | None
     cluster: str

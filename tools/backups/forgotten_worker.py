@@ -1,8 +1,14 @@
 """Replays a part of a log, and writes a JSON line for each thing that reached beyond the cluster.
 
-It runs in a process of its own (history/worker.py), with the arguments DIRECTORY AFTER LAST. The
-reason for a restore may be a command that crashes or never returns, so the lines are flushed after
-each entry. forgotten_lines.py defines them, and forgotten.py makes the list from them.
+A restore forgets that part of the log, but the outside world does not: workers have run *effects*,
+other clusters have exchanged *posts* (commands) with this one, and streams have been exported or
+imported. Releases are listed too. A *step* is one command, timer or result within an entry,
+numbered by its *ordinal* (history/steps.py).
+
+This module runs in a process of its own (history/worker.py), with the arguments DIRECTORY AFTER
+LAST. It lists the entries after AFTER, up to LAST. The reason for a restore may be a command that
+crashes or never returns, so the lines are flushed after each entry. forgotten_lines.py defines
+them, and forgotten.py makes the list from them.
 """
 
 import sys
@@ -57,7 +63,8 @@ from .forgotten_lines import (
 )
 
 COMMANDS = (Via.CLIENT, Via.IDEMPOTENCY_KEY, Via.OPERATOR)
-"""The steps that nothing repeats after a restore."""
+"""The kinds of step that count as forgotten commands, since nothing repeats them after a restore.
+"""
 ARRIVALS = (Via.EFFECT, Via.POST, Via.RETURNED_POST)
 APPLIED = (Status.OK.name, Status.REPLY_TOO_LARGE.name)
 
@@ -75,7 +82,9 @@ class Commit:
 
 @define(eq=False)
 class OutsideWork(Steps):
-    """Follows a machine: call `lines` after each entry that it applies."""
+    """Collects what a machine does to the outside world. Call `lines` after each entry that the
+    machine applies.
+    """
 
     _trail: EffectTrail = field(init=False)
     _commits: dict[int, Commit] = field(factory=lambda: defaultdict(Commit), init=False)
@@ -97,7 +106,9 @@ class OutsideWork(Steps):
         self.machine.on_migrations = lambda names: self._migrations.extend(names.values())
 
     def committing(self, position: Position, outputs: Sequence[Output]) -> None:
-        """Note the effects. Decoding them now would run the app's code inside the machine."""
+        """Record the effects that a step starts, cancels or deletes with their actor. They are
+        decoded later, since decoding them now would run the app's code inside the machine.
+        """
         for output in outputs:
             if type(output) is SetTimer and output.effect is not None:
                 owner = output.actor_type, output.key
@@ -114,13 +125,15 @@ class OutsideWork(Steps):
     def result(
         self, position: Position, actor_type: int, key: bytes, message: object, result: object
     ) -> None:
-        """The key of any other result is in the worker's request."""
+        """Record the key of an effect that was given up. The key for any other result is found
+        later, in the request with which the effect's worker has reported it.
+        """
         Steps.result(self, position, actor_type, key, message, result)
         if isinstance(result, GaveUp):
             self._abandoned[position[1]] = result.key
 
     def lines(self, entry: EntryHeader, body: memoryview, egress: bytes) -> Iterator[WorkerLine]:
-        """The lines of the entry that the machine has just applied, given its outputs."""
+        """Yield the lines of the entry that the machine has just applied. `egress` has its outputs."""
         yield from self._release(entry)
         steps = {step.ordinal: step for step in self.of(entry, body, egress)}
         posts: dict[int, list[Post]] = {}
@@ -209,7 +222,11 @@ class OutsideWork(Steps):
     def _arrival(
         self, step: Step, slot: memoryview | None, posts: Sequence[Post], at: Moment
     ) -> Iterator[WorkerLine]:
-        """A result or a post. One that was parked counts only the first time, when it has a slot."""
+        """Yield the line for an effect's result or for an incoming post.
+
+        `slot` is the request that has delivered it. If its handler failed and was parked, a later
+        retry has no such slot, so the arrival is listed only once.
+        """
         if step.ordinal in self._abandoned:
             yield self._answered(step, self._abandoned[step.ordinal], "abandoned", at)
         elif slot is not None and step.via == Via.EFFECT:
@@ -269,7 +286,9 @@ def _ordinal_of(post: Post) -> int:
 
 
 def _name_of(post: Post) -> str | None:
-    """A post's position and time in its sender's log. A return names it from cluster version 10 on."""
+    """Return the position and time of a post in its sender's log. A returned post is named after
+    the original, which it records only from cluster version 10 on; before that, return None.
+    """
     stamp = post.stamp if post.failure is None else post.original
     return None if stamp is msgspec.UNSET else f"{position_text(stamp[1:])}@{stamp[0]}"
 

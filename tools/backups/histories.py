@@ -1,11 +1,14 @@
 """Which history a log or a backup belongs to.
 
 If all data directories are lost, the usual config starts an empty cluster under the old cluster id.
-So the id of a history is random, and is in the log itself (actors/protocol/build_record.py). A member
-that rejoins with an empty directory gets it with the log or a snapshot.
+The old log and the new log then have the same cluster id but nothing else in common: they are two
+*histories*, whose backups must not be mixed. So each history has a random id, which is stored in
+the log itself (actors/protocol/build_record.py), at the entry `HistoryId.since`. A member that
+rejoins with an empty directory gets the id with the log or a snapshot.
 
-Before cluster version 11, logs had no such id. A backup without one can only belong to a history that
-got its id after the backup's last entry, which rules out every history that began with one.
+Before cluster version 11, logs had no such id. A backup without an id can only belong to a history
+that got its id after the backup's last entry. That rules out every history that has had an id from
+its beginning.
 """
 
 from contextlib import suppress
@@ -53,7 +56,9 @@ def _newest_stored_id(log: History) -> tuple[int, HistoryId | None]:
     for index, file in sorted(log.snapshots.items(), reverse=True):
         with suppress(OperatorError, SnapshotRefused):
             return index, read_header(snapshot_content(file, log.identity, index)).history or None
-    if log.first > 1:  # A later entry has another leader's proposal, which never took effect.
+    # Only the first id in a log takes effect, and the start of this log is gone. An id in a later
+    # entry may be another leader's ineffective proposal.
+    if log.first > 1:
         raise OperatorError(
             f"{log.directory} has no intact snapshot, and its log begins at entry {log.first}: "
             "use another replica's directory, or another backup."

@@ -1,8 +1,12 @@
 """Finds the logs that go on after a restored point, and replays what they have beyond it.
 
-A log may end in entries that a later leader has replaced. So the most up-to-date log is read first,
-and each of the others only for what precedes it. A backup of a series is fetched only if it is needed,
-and only one is on disk at a time. A log that cannot be read or replayed leaves a gap and a warning.
+A restore uses these logs to reach a point after its backup's end, and to list what it forgets
+(forgotten.py). They come from surviving data directories and from newer backups.
+
+A log may end in uncommitted entries that a later leader has replaced. So the most up-to-date log is
+read first, and each of the others only for the entries before those that are already covered. A
+backup of a series is fetched only if it is needed, and only one is on disk at a time. A log that
+cannot be read or replayed leaves a gap and a warning.
 """
 
 import heapq
@@ -46,7 +50,9 @@ class LaterLogs:
     """The newer backups, each with the location of its series."""
 
     def add(self, location: str) -> None:
-        """Use a data directory, a backup or a series too. Raises OperatorError."""
+        """Add the logs at a location: a data directory, a backup, or a series of backups. Raises
+        OperatorError.
+        """
         cluster, lineage = self.backup.identity.cluster_id, lineage_of(self.backup)
         if is_series(location):
             series = list_series(location, cluster.hex())
@@ -71,7 +77,9 @@ class LaterLogs:
             self._opened.append(history)
 
     def continuations(self, moment: int | datetime) -> Iterator[History]:
-        """The logs that may have a moment after the backup's end, the most up-to-date first."""
+        """Yield the logs that may reach a moment after the backup's end: first the opened logs, the
+        most up-to-date first, and then the best backup of a series.
+        """
         yield from sorted(self._opened, key=_end_of, reverse=True)
         newer = sorted(self._stored, key=lambda stored: stored.last)
         if isinstance(moment, datetime):
@@ -81,14 +89,15 @@ class LaterLogs:
             yield self.stack.enter_context(open_log(self._stored[stored], self.key_files, stored))
 
     def restore_from(self, log: History, index: int) -> None:
-        """The restored point is in this later log, and not in the backup."""
+        """Move the restored point to entry `index` of a later log, which takes the backup's place."""
         self._opened = [each for each in (self.backup, *self._opened) if each is not log]
         self._stored = {each: at for each, at in self._stored.items() if each.last > log.last}
         self.backup, self.index = log, index
 
     def lines(self) -> Iterator[WorkerLine]:
-        """The lines of forgotten_worker.py, in the order of the log."""
+        """Replay the logs, and yield the lines of forgotten_worker.py in the order of the entries."""
         parts: list[BinaryIO] = []
+        # The logs are replayed from the newest back. The entries after `listed_after` are covered.
         listed_after: int | None = None
         with closing(self._fetch_each()) as fetched:
             opened = sorted([*self._opened, self.backup], key=_end_of, reverse=True)
@@ -118,7 +127,9 @@ class LaterLogs:
                 self.warnings.append(f"The backup {stored.name} was not read: {error}")
 
     def _last_shared(self, history: History) -> int:
-        """The restored point, unless the backup has entries before it that this log has replaced."""
+        """Return the last entry, up to the restored point, on which this log agrees with the
+        backup. It is earlier than that point if the backup has entries that this log has replaced.
+        """
         index = min(self.index, history.last)
         while _differ_at(index, self.backup, history):
             index -= 1
@@ -170,4 +181,7 @@ def _differ_at(index: int, *logs: History) -> bool:
 
 
 def _end_of(history: History) -> tuple[int, int]:
+    """Return the key by which Raft compares how up-to-date logs are: the last term, then the last
+    index.
+    """
     return history.log_index.last_term, history.last

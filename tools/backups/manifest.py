@@ -51,7 +51,7 @@ class Manifest:
     cluster_id: str
     replica_id: int
     first: int
-    """The first index that it can be restored to."""
+    """The first entry that the backup can be restored to. `last` is the last."""
     last: int
     snapshot: int
     """The index of the backup's newest snapshot, or 0 if it has none and holds the whole log."""

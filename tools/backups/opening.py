@@ -1,6 +1,7 @@
 """Opens what an operator names as a backup or a log: a directory, a tar, stdin or a series.
 
-A tar is unpacked into a scratch directory, and only if it holds nothing but a backup's files.
+A *series* is a folder or a bucket with many backups (series.py). A tar is unpacked into a scratch
+directory, and only if it holds nothing but a backup's files.
 """
 
 import io
@@ -50,14 +51,19 @@ def open_log(
     stored: StoredBackup | None = None,
     reach: int | None = None,
 ) -> Generator[History]:
-    """The log in a replica's directory or a backup; with `stored`, in that backup of a series.
-    `reach` is an entry to be replayed, which a replica may have only in its history."""
+    """Yield the log in a replica's directory or in a backup. With `stored`, `location` is a series,
+    and the log is that of this backup in it.
+
+    `reach` is an entry that will be replayed. A replica may have it only among the older files that
+    it keeps for debugging.
+    """
     with temporary_directory(SCRATCH) as scratch:
         if stored is not None:
             location = str(open_store(location).get(stored.name, scratch))
         with unpacked(location, scratch, key_files) as (directory, name):
-            # A directory may be a replica's, whose backup.json is no manifest. The log's own
-            # checksums still apply.
+            # Verify only an unpacked tar against its manifest. A directory may be a replica's,
+            # whose backup.json is a record of its scheduled backups. The log's own checksums still
+            # apply.
             if directory != Path(location):
                 verify(directory, name)
             yield open_history(directory, reach)
@@ -77,7 +83,9 @@ def is_series(location: str) -> bool:
 
 
 def list_series(location: str, cluster: str, history: str = "") -> dict[StoredBackup, int]:
-    """The backups whose ids have these prefixes, with their sizes, by history and oldest first."""
+    """Return the sizes of the backups whose cluster id and history id begin with these prefixes.
+    The backups are grouped by history, oldest first.
+    """
     sizes = open_store(location).sizes()
     backups = {
         stored: sizes[stored.name]
@@ -103,7 +111,9 @@ def list_series(location: str, cluster: str, history: str = "") -> dict[StoredBa
 def unpacked(
     backup: str, directory: Path, key_files: Sequence[Path] = (), name: str = ""
 ) -> Generator[tuple[Path, str]]:
-    """Yield the backup as a directory, and its name for messages."""
+    """Yield the backup as a directory, and its name for messages. A tar is decrypted if need be,
+    and unpacked on the file system of `directory`.
+    """
     if backup != STDIN and os.path.isfile(encrypted := os.path.join(backup, ENCRYPTED_NAME)):
         backup = encrypted
     if backup != STDIN and Path(backup).is_dir():
@@ -115,7 +125,8 @@ def unpacked(
             with _open_tar(backup) as file:
                 _refuse_compressed(file.peek(1), name)
                 if is_encrypted(file.peek(1)):
-                    # Without a name, so that no kill leaves plain text that was not authenticated.
+                    # The file has no name, so a kill cannot leave behind plain text that was not
+                    # authenticated.
                     with tempfile.TemporaryFile(dir=scratch) as plain:
                         decrypt(file, plain, name, key_files)
                         plain.seek(0)
@@ -145,7 +156,9 @@ def _open_tar(backup: str) -> Generator[io.BufferedReader[Any]]:
 
 
 def _refuse_compressed(start: bytes, name: str) -> None:
-    """A backup that was compressed afterwards is intact, and must not be reported as damaged."""
+    """Raise OperatorError if a file begins like a compressed one. A backup that was compressed
+    afterwards is intact, and must not be reported as damaged.
+    """
     for program, magic in COMPRESSORS.items():
         if start.startswith(magic):
             raise OperatorError(

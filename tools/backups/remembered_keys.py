@@ -1,7 +1,8 @@
-"""The public keys of a replica's `backup-encrypt-to`, as a file in its directory.
+"""Records in a replica's directory the public keys to which its backups are encrypted.
 
-The setting may come from a flag, a variable or a config file that only the service knows of. So each
-start records it where `leftfold backup` finds it, wherever and by whomever that is run.
+The setting `backup-encrypt-to` may come from a flag, a variable or a config file that only the
+service knows of. So each start records it where `leftfold backup` finds it, wherever and by
+whomever that is run.
 """
 
 import re
@@ -13,12 +14,16 @@ from ...runtime.replica.durable_files import replace
 
 KEYS_NAME = "backup-keys.txt"
 NEXT_KEY = re.compile(r"[\s,]+(?=age1\w{50}|[\w@.-]+[ \t]+AAAA)")
-"""The gap before an age key, or before an SSH key of any type, whose data always begins so."""
+"""The gap before an age key, or before an SSH key of any type, whose data always begins with AAAA.
+"""
 
 
 def split_keys(texts: Sequence[str]) -> tuple[str, ...]:
-    """The keys in these texts, of which each may be a whole file. A key that follows an SSH key would
-    otherwise pass as its comment. What is not a key is kept, to be refused rather than ignored."""
+    """Split texts, each of which may be a whole file, into single keys.
+
+    An SSH key may end in a comment, so a second key on its line would otherwise pass as that
+    comment. Text that is not a key is kept, so that it is later refused rather than ignored.
+    """
     keys: list[str] = []
     for text in texts:
         lines = [line.strip() for line in text.splitlines()]

@@ -1,7 +1,8 @@
 """Finds the entry that `leftfold restore --to` means, in the backup or else in a later log.
 
-A restore never stops short of that point: if no log is known to reach it, it fails, and names the
-latest point that some log does reach.
+The operator gives a *moment*: an entry's index, or a time. A *later log* is that of a surviving
+data directory or a newer backup (later_logs.py). A restore never stops short of the moment: if no
+log is known to reach it, the restore fails, and names the latest point that some log does reach.
 """
 
 from datetime import datetime
@@ -15,7 +16,9 @@ from .series import local_text
 
 
 def index_in_backup(backup: History, moment: int | datetime | None) -> int:
-    """The last entry of the backup up to this moment. Raises OperatorError if it begins later."""
+    """Return the backup's last entry up to this moment, or its very last for None. Raises
+    OperatorError if the backup begins later.
+    """
     first = max(1, backup.earliest or 0)
     if backup.earliest is None or backup.last < first:
         raise OperatorError(
@@ -30,11 +33,14 @@ def index_in_backup(backup: History, moment: int | datetime | None) -> int:
 
 
 def reach(logs: LaterLogs, moment: int | datetime, taken: datetime) -> None:
-    """Move the restored point into a later log, if the backup, which was `taken` then, ends before
-    the moment. Raises OperatorError if none has it."""
+    """Move the restored point into a later log if the backup ends before the moment. `taken` is
+    when the backup was taken. Raises OperatorError if no log reaches the moment.
+    """
     backup = logs.backup
     if logs.index < backup.last or moment == backup.last:
         return
+    # A backup that was taken after the moment covers it, even if its last entry is earlier: the
+    # cluster may have been idle in between.
     is_covered = isinstance(moment, datetime) and moment <= taken
     latest, latest_index = backup, backup.last
     for log in logs.continuations(moment):
@@ -43,6 +49,8 @@ def reach(logs: LaterLogs, moment: int | datetime, taken: datetime) -> None:
         index = index_at(log, moment)
         # A member's last entries may have been replaced by another leader's.
         last = log.committed if _has_peers(log) else log.last
+        # The log reaches the moment if it goes on after that entry, if the moment names that very
+        # entry, or if the backup covers the moment anyway.
         if index <= last and (index < log.last or index == moment or is_covered):
             if index > backup.last:
                 logs.restore_from(log, index)

@@ -2,7 +2,8 @@
 
 A new directory is written under another name, and then renamed. An existing directory is never
 replaced, since it may be a mounted volume, a link, or the property of the service's user. It is
-filled from a scratch directory inside it, and gets its identity last.
+filled from a scratch directory inside it, and gets its identity file last, since that file marks a
+directory as a replica's.
 """
 
 import os
@@ -47,7 +48,7 @@ def scratch_directory(directory: Path, kind: str) -> Generator[Path]:
 
 
 def move_into_place(staging: Path, directory: Path) -> None:
-    """Give `directory` the replica in a scratch directory. Raises OSError or OperatorError."""
+    """Move the restored replica from `staging` to `directory`. Raises OSError or OperatorError."""
     if not directory.exists():
         staging.rename(directory)
         sync_directory(directory.parent)
@@ -64,7 +65,9 @@ def move_into_place(staging: Path, directory: Path) -> None:
 
 
 def _hand_over(staging: Path, target: os.stat_result) -> None:
-    """Make the files private, which the target may not be. Root also gives them to its owner."""
+    """Make the files private, since the target directory may not be. If this runs as root, also
+    give them to the target's owner.
+    """
     for path in staging.rglob("*"):
         path.chmod(PRIVATE_DIRECTORY if path.is_dir() else PRIVATE_FILE)
         if os.geteuid() == 0 and path.stat().st_uid != target.st_uid:

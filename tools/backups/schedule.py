@@ -1,12 +1,15 @@
 """When a backup is due, and on which replica.
 
-Time is divided into periods, the same on all machines. A replica takes a backup when its slot in a
-period has begun and the store has none for that period. Followers go first, in order of id, and the
-leader last, so with a shared store it only acts if no follower did. There is no lock, so replicas
-that start together may each take one. A replica that is not serving takes none, nor does a follower
-whose disk is full, since its stale state would take the place of a newer backup. Backups that reach
-their maximum age are removed in any case. Only backups of the replica's own history count, and the
-replica warns of any others as soon as it serves.
+Every replica runs this schedule, and they usually share one *store* (a folder or a bucket). Time is
+divided into periods, the same on all machines. A replica takes a backup when its slot in a period
+has begun and the store has none for that period. Followers go first, in order of id, and the leader
+last, so with a shared store the leader only acts if no follower did. There is no lock, so replicas
+that start together may each take one.
+
+A replica that is not serving takes no backup, nor does a follower whose disk is full, since its
+stale state would take the place of a newer backup. Backups that reach their maximum age are removed
+in any case. Only backups of the replica's own history count (histories.py), and the replica warns
+of backups of other histories as soon as it serves.
 """
 
 import time
@@ -60,7 +63,7 @@ class Schedule:
     warn: Callable[[str], None]
     retention: Retention = field(factory=Retention)
     _expiry_s: float | None = field(default=None, init=False)
-    """When the ages were last checked."""
+    """When the store was last checked for backups of the maximum age."""
     _done_period: int | None = field(default=None, init=False)
     """The last period that is known to have a backup."""
     _failed_period: int | None = field(default=None, init=False)
@@ -70,7 +73,9 @@ class Schedule:
     _settled: tuple[Identity, Lineage] | None = field(default=None, init=False)
     """The directory's history once it cannot change, which saves reading the log again."""
     _others: int | None = field(default=None, init=False)
-    """How many backups of other histories it has warned of; None until it has looked."""
+    """The number of backups of other histories at the last look at the store; None before the
+    first.
+    """
 
     def start(self, now_s: float) -> None:
         """Check the directory and the store now, not when a backup is due. Raises OperatorError."""
@@ -132,7 +137,8 @@ class Schedule:
             lineage = self._lineage()
             stored, _ = split_own(self._cluster_backups(), lineage.history)
             for backup in retention.too_old(stored, now):
-                # A log without an id may be an empty one that is about to get its own.
+                # A log without a history id may be a new, empty one that is about to get its id. It
+                # must not expire the lost cluster's backups, which go beyond its own end.
                 is_own = lineage.history or backup.last <= lineage.last
                 if is_own and self.store.remove(backup.name):
                     stored.remove(backup)
@@ -145,6 +151,8 @@ class Schedule:
 
     def _take_if_due(self, now_s: float) -> None:
         period = int(now_s // self.every_s)
+        # `_served_s` is when the replica was last known to serve. Its health is not checked once a
+        # period has its backup, so that time does not count as an outage.
         if period == self._done_period or self._served_s is None:
             self._served_s = now_s
         if period == self._done_period:
@@ -164,6 +172,7 @@ class Schedule:
                 "then, backups are left to the other replicas."
             )
         is_due = now_s % self.every_s >= self._offset_s(identity.replica_id, health.is_leader)
+        # Look at the store once even before a backup is due, to warn early of other histories.
         if not is_due and self._others is not None:
             return
         stored = self._survey(now_s)
@@ -213,7 +222,9 @@ class Schedule:
         return self._record
 
     def _record_newest(self, stored: list[StoredBackup], now_s: float) -> None:
-        """A backup that a wrong clock has dated in the future must not look fresh forever."""
+        """Record the newest verified backup. Ignore any that a wrong clock has dated in the future,
+        since it would look fresh forever.
+        """
         good = [backup for backup in stored if backup.verified]
         dated = [backup for backup in good if backup.taken.timestamp() < now_s + self.every_s]
         record = self._record_at(now_s)

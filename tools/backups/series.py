@@ -2,11 +2,14 @@
 
     20261223T140000.125Z_from_20261223T125958.031Z_entry_1042_cluster_5d1c…e6a7_replica_2.tar
 
-From cluster version 11 on, `_history_<id>_since_<entry>` follows the replica (histories.py).
-`_unverified` before the suffix marks one whose replay differed, and `.age` after it an encrypted one.
-The name holds everything needed to choose one, so a series has no index that two writers could
-corrupt. Files with other names, and backups of other clusters or histories, never expire. Backups are
-ordered by their last entry, since a machine's clock may be wrong. Nothing here does I/O.
+A *series* is the set of backups in one folder or bucket. The name above gives when the backup was
+taken, the earliest time that it can restore, its last entry, its cluster and its replica. From
+cluster version 11 on, `_history_<id>_since_<entry>` follows the replica; a *history* tells apart
+unrelated logs with the same cluster id (histories.py). `_unverified` before `.tar` marks a backup
+whose trial replay differed, and `.age` after `.tar` marks an encrypted backup. The name holds
+everything needed to choose a backup, so a series has no index that two writers could corrupt. Files
+with other names, and backups of other clusters or histories, never expire. Backups are ordered by
+their last entry, since a machine's clock may be wrong. Nothing here does I/O.
 """
 
 import re
@@ -110,7 +113,11 @@ def split_own(
 
 
 def _history_of(backup: StoredBackup, known: Iterable[HistoryId]) -> HistoryId | None:
-    """A backup without an id belongs to the history that went longest without one, if it fits."""
+    """Return the history that a backup belongs to, or None.
+
+    A backup without an id is assigned to the known history that got its id last, provided that the
+    backup ends before that happened.
+    """
     if backup.history:
         return backup.history
     latest = max(known, key=lambda history: (history.since, history.value), default=None)
@@ -118,7 +125,7 @@ def _history_of(backup: StoredBackup, known: Iterable[HistoryId]) -> HistoryId |
 
 
 def other_histories_warning(count: int) -> str:
-    """What to tell the operator of a cluster whose series has so many backups that are not its own."""
+    """Return the warning for a series that has `count` backups of other histories."""
     return (
         f"The series has {counted(count, 'backup')} of another history with this cluster's id, so "
         "the cluster may have started empty after a loss of its data. If so, stop it and restore: "
@@ -133,7 +140,8 @@ def _log_order(backup: StoredBackup) -> tuple[int, datetime, int]:
 
 @frozen
 class Retention:
-    """Which backups are kept: for each (count, unit), the newest of each of the last periods.
+    """The policy for which backups are kept. A rule (count, unit) keeps the newest backup of each
+    of the last `count` periods: (7, "d") keeps one a day for seven days.
 
     Only periods with a backup count, so an outage expires nothing. Without rules, all are kept. An
     unverified backup never displaces a verified one. `max_age_s` overrides the rules, but whatever
@@ -204,8 +212,9 @@ class Retention:
 
 
 def dates_of(backups: Sequence[StoredBackup], now: datetime) -> list[datetime]:
-    """When these backups, oldest first, were taken. One that a wrong clock has dated in the future
-    gets the date of the next."""
+    """Return when each of these backups, given oldest first, was taken. A backup that a wrong clock
+    has dated in the future gets the date of the next backup, or `now`.
+    """
     dates = [now]
     for backup in reversed(backups):
         dates.append(backup.taken if backup.taken <= now else dates[-1])
@@ -213,7 +222,9 @@ def dates_of(backups: Sequence[StoredBackup], now: datetime) -> list[datetime]:
 
 
 def choose(backups: Sequence[StoredBackup], moment: int | datetime | None) -> StoredBackup:
-    """The backup that covers a moment, or else the last one before it. Raises OperatorError."""
+    """Return the backup that covers a moment (an entry's index, a time, or None for the latest), or
+    else the last backup before it. Raises OperatorError.
+    """
     clusters = sorted({backup.cluster for backup in backups})
     if len(clusters) > 1:
         raise OperatorError(
@@ -240,7 +251,8 @@ def choose(backups: Sequence[StoredBackup], moment: int | datetime | None) -> St
         raise OperatorError(
             f"No backup reaches back to {local_text(moment)}: name a time after {begins}."
         )
-    # Prefer the later one: a follower may have lacked the last entries before its backup.
+    # Prefer the latest backup. One that a follower took just after the moment may lack the last
+    # entries before it.
     return covering[-1]
 
 

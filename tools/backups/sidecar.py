@@ -1,6 +1,7 @@
 """`leftfold backup --every` as a sidecar of `leftfold run`.
 
-It is restarted if it exits, and whatever happens to it, the replica keeps running.
+A *sidecar* is a child process that runs another `leftfold` command (tools/replicas/sidecar.py).
+This one is restarted if it exits, and whatever happens to it, the replica keeps running.
 """
 
 from collections.abc import Sequence
@@ -38,7 +39,9 @@ def backup_arguments(
 
 
 def backup_sidecar(arguments: list[str], report: OnEvent) -> Sidecar:
-    """The unstarted schedule. `report` gets its events as a replica's notices and warnings."""
+    """Return the backup process, not yet started. `report` gets its events, translated into a
+    replica's notices and warnings.
+    """
 
     def translate(event: str, fields: dict[str, Any]) -> None:
         if event == "backup":

@@ -1,7 +1,8 @@
 """Turns a folder that holds a single backup into a series, when a second backup is written there.
 
-The first backup is stored in the series and read back before any of its files is removed. So the folder
-can be restored at every moment.
+A *series* is a set of tar files with systematic names (series.py). The first backup is stored in
+the series and read back before any of its files is removed. So the folder can be restored at every
+moment.
 """
 
 import contextlib
@@ -29,7 +30,9 @@ def holds_backup_of(folder: Path, cluster_id: str) -> bool:
 
 
 def start_series(folder: Path, store: Store, scratch: Path) -> None:
-    """Make the folder's backup the first of its series, `store`. Raises OperatorError."""
+    """Pack the folder's backup into a tar, and store it as the first backup of the series `store`.
+    Raises OperatorError.
+    """
     manifest = verify(folder)
     name = _as_stored(folder, manifest).name
     paths = [member.path for member in manifest.members]

@@ -66,7 +66,7 @@ def owner_to_serve(directory: Path) -> Owner | None:
 
 
 class Store(Protocol):
-    """Files by name."""
+    """A flat collection of files, addressed by name."""
 
     def sizes(self) -> dict[str, int]:
         """The size of each file."""
@@ -137,7 +137,9 @@ class Folder:
 
     def put(self, source: Path, name: str) -> None:
         """Copy, sync, compare, and rename."""
-        # Directory locks are invisible to other machines, which may share this folder.
+        # Abandoned scratch directories are recognized by their locks, which are invisible to other
+        # machines that share this folder. So each machine uses its own name, and cleans up only its
+        # own.
         writer = self.path / os.uname().nodename
         with self._errors():
             is_new = not self.path.exists()
@@ -153,6 +155,7 @@ class Folder:
                         with suppress(OSError):
                             os.fchown(copy.fileno(), *self.owner)
                     os.fsync(copy.fileno())
+                    # Drop the copy from the page cache, so that the comparison reads the disk.
                     os.posix_fadvise(copy.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
                     if _differs(source, copy):
                         raise _altered(str(self.path))
@@ -305,7 +308,9 @@ def _s3_config(profile: Container[str]) -> Any:
 
 
 def _add_md5(params: dict[str, Any], **_: object) -> None:
-    """A bucket with Object Lock refuses an upload without a checksum, and this one is the most widely known."""
+    """Add an MD5 checksum to an upload. A bucket with Object Lock refuses an upload without a
+    checksum, and MD5 is the most widely supported.
+    """
     body, digest = params["Body"], hashlib.md5(usedforsecurity=False)
     start = body.tell()
     while chunk := body.read(CHUNK_BYTES):

@@ -1,7 +1,9 @@
 """Sends an operator's requests to one running replica.
 
-None of them enters the log: the session is a random number that is never opened. TLS and tokens are
-configured by LEFTFOLD_TLS_AUTHORITY (a PEM file) and LEFTFOLD_TOKEN.
+A request is a query, or a *control request*, which the replica's consensus process answers itself,
+such as one for its status or its members. No request enters the log as a command, so the client
+opens no session: it sends a random number as its session id. TLS and tokens are configured by
+LEFTFOLD_TLS_AUTHORITY (a PEM file) and LEFTFOLD_TOKEN.
 """
 
 import os
@@ -38,8 +40,9 @@ from .token_refusals import BadToken, OtherUser, refusal_text
 DEADLINE_S = 30.0
 RECEIVE_BYTES = 1 << 20
 ATTEMPTS_MAX = 50
-"""How often to connect for one member. A proxy that picks one of five at random then misses it once
-in 70,000 times."""
+"""How many connections to make in search of one member. Behind a proxy that picks one of five
+replicas at random, all the attempts miss that member once in 70,000 searches.
+"""
 REFUSALS = {
     1: "it is not the leader",
     2: "it is not ready yet",
@@ -92,7 +95,9 @@ def recorded_address(directory: Path) -> Address | None:
 
 @cache
 def _trust_for(credentials: Credentials) -> Trust:
-    """The connections of a command share what they learn about the members."""
+    """Return the one `Trust` for these credentials, so that all connections of a command share what
+    they learn about the members.
+    """
     return Trust()
 
 
@@ -123,7 +128,11 @@ class AdminClient:
         return self
 
     def _reach(self, member: MemberAddress) -> None:
-        """Connect until this member answers."""
+        """Connect until this member answers. The address may be a proxy that picks another member
+        for each connection.
+        """
+        # An address that only a replica has advertised may lead to an unrelated server. Unless TLS
+        # vouches for that server, the greeting must not simply send it the token.
         is_trusted = member.is_given or self.credentials.authority is not None
         for _ in range(ATTEMPTS_MAX):
             self._connect()
@@ -169,11 +178,11 @@ class AdminClient:
             self._socket.close()
 
     def inspect(self, actor: str, key: bytes) -> frames.Answer:
-        """The state of one live actor as JSON."""
+        """Return the state of one live actor as JSON."""
         return self._ask(SlotType.QUERY, 0, key, actor.encode())
 
     def query(self, request: Command[Reply]) -> Reply:
-        """The leader's answer to a system request that changes nothing."""
+        """Return the leader's answer to a system request that changes nothing."""
         encoded = call(NO_KEY, request)
         answer = self._ask(SlotType.QUERY, SYSTEM, NO_KEY, encoded.body, encoded.version)
         if answer.status != Status.OK:

@@ -1,4 +1,9 @@
-"""What waits (runtime/logic/backlogs.py) and what expires, as lines for `status` and `top`."""
+"""Words a replica's backlogs and expiring certificates for `leftfold status` and `top`.
+
+An *effect* is work that a handler has asked an outside worker to do. It is pending until it is
+done, or *given up* after its retry period. A *hold* keeps events in the cluster until an exporter
+has read them. The logic process reports both (runtime/logic/backlogs.py).
+"""
 
 from collections.abc import Iterator
 from typing import Any
@@ -9,7 +14,9 @@ from ..terminal.plurals import counted
 
 
 def effect_lines(report: dict[str, Any] | None, now_s: float) -> Iterator[str]:
-    """The classes that have effects pending or given up, after what a restore means for them."""
+    """Yield lines for each class that has effects pending or given up. If the cluster was restored
+    from a backup, a first line may say what that means for its effects.
+    """
     if report and report.get("awaits_purpose"):
         yield AWAITS_PURPOSE
     elif report and report.get("is_copy"):
@@ -30,7 +37,9 @@ def effect_lines(report: dict[str, Any] | None, now_s: float) -> Iterator[str]:
 
 
 def _reasons_to_wait(effects: dict[str, Any]) -> Iterator[str]:
-    """A replica of an older release reports none."""
+    """Yield the reasons why a class's effects are still pending. A replica of an older release
+    reports no reasons, so the keys may be missing.
+    """
     if (groups := effects.get("groups", 0)) > 1:
         yield f"{groups:,} groups take turns"
     if effects.get("paused"):
@@ -43,7 +52,7 @@ def _reasons_to_wait(effects: dict[str, Any]) -> Iterator[str]:
 
 
 def hold_lines(report: dict[str, Any] | None, now_s: float) -> Iterator[str]:
-    """The holds whose exporters are a minute or more behind."""
+    """Yield a line for each hold whose exporter is a minute or more behind."""
     for name, hold in report["holds"].items() if report else ():
         if not hold["is_dropped"] and (age_s := now_s - (hold["oldest_s"] or now_s)) >= 60:
             limit = f", of at most {_duration(hold['age_max_s'])}" if hold["age_max_s"] else ""
@@ -51,7 +60,7 @@ def hold_lines(report: dict[str, Any] | None, now_s: float) -> Iterator[str]:
 
 
 def certificate_lines(status: dict[str, Any], now_s: float) -> Iterator[str]:
-    """The certificates in a report of `status` that expire soon, or have expired."""
+    """Yield a warning for each certificate in `status` that expires soon, or has expired."""
     if warning := expiry_warning(status["certificate_end_s"] or 0, now_s):
         yield warning
     elif status["counters"].get("gateway", {}).get("certificate_expired"):
@@ -62,7 +71,7 @@ def certificate_lines(status: dict[str, Any], now_s: float) -> Iterator[str]:
 
 
 def token_lines(status: dict[str, Any]) -> Iterator[str]:
-    """A token file that waits for its repair."""
+    """Yield a warning if the gateway has failed to reload the token file."""
     if status["counters"].get("gateway", {}).get("token_file_unusable"):
         yield "The token file is missing or has an error, so the previous tokens are still valid."
 

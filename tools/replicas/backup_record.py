@@ -1,8 +1,9 @@
 """The health of scheduled backups, for `leftfold status` and the metrics.
 
-The schedule records it in a file in the replica's directory. The last good backup is the cluster's
-newest in the store, whichever replica took it. A dead schedule writes nothing, so its last backup
-becomes overdue.
+The process that takes the backups (the *schedule*, tools/backups/schedule.py) records their health
+in a file in the replica's directory. The last good backup is the cluster's newest in the store,
+whichever replica took it. A schedule that has died writes nothing, so the recorded backup ages
+until it is reported as overdue.
 """
 
 from collections.abc import Iterator
@@ -18,8 +19,9 @@ from .oldest_copies import date_text
 
 RECORD_NAME = "backup.json"
 OVERDUE_PERIODS = 2.5
-"""After this many periods without a backup, one is overdue. Two backups in a row may be nearly two
-periods apart."""
+"""The number of periods (`every_s`) without a backup after which a backup is overdue. Two backups
+in a row may be nearly two periods apart.
+"""
 
 
 @define
@@ -38,7 +40,9 @@ class BackupRecord:
     oldest_s: float | None = None
     """When the cluster's oldest backup was taken."""
     of_other_histories: int = 0
-    """How many backups have this cluster's id, but are not of its history."""
+    """How many backups have this cluster's id, but come from a log that has diverged from this
+    cluster's (tools/backups/histories.py).
+    """
 
     @classmethod
     def load(cls, directory: Path) -> BackupRecord | None:
@@ -71,7 +75,7 @@ def backup_status(directory: Path, now_s: float) -> dict[str, Any] | None:
 
 
 def backup_lines(status: dict[str, Any] | None) -> Iterator[str]:
-    """The status of the backups in human-readable form."""
+    """Yield the result of `backup_status` in human-readable form."""
     if status is None:
         return
     age_s = status["age_s"]

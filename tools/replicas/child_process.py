@@ -54,7 +54,7 @@ class Child:
     port: int = field(default=0, init=False)
     ready: dict[str, Any] = field(factory=dict[str, Any], init=False)
     seen_s: dict[str, float] = field(factory=dict[str, float], init=False)
-    """When each kind of event was first seen."""
+    """The `time.perf_counter()` at which each kind of event was first seen, by the event's name."""
 
     def start(self, errors: BinaryIO | None = None) -> None:
         """Start the replica, and wait until it serves. Raises OperatorError if it does not."""

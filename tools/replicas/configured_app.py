@@ -1,7 +1,9 @@
 """Imports an application before its replica starts, and finds settings that would have no effect.
 
-A name under `[app]` that the application does not ask for is an error. An environment variable that
-its own modules read gets a warning, since the logic process does not inherit it.
+An app reads its settings by calling `setting(NAME, ...)` while it is imported. A name under `[app]`
+in leftfold.toml that the app never asks for is an error. If the app's own modules read an
+environment variable, that gets a warning, since the logic process, which runs the app, does not
+inherit the environment.
 """
 
 from ...actors import App
@@ -26,7 +28,8 @@ def default_app(command: str) -> str:
 def configured_app(name: str, file: SettingsFile, *, strict: bool = True) -> tuple[App, list[str]]:
     """Return the App and any warnings about it. Raises OperatorError.
 
-    Unless `strict`, the file may be meant for another app.
+    With `strict=False`, the file may be meant for another app, so its settings are ignored if this
+    app declares none.
     """
     values = file.app_values()
     with variables_read(name) as variables:

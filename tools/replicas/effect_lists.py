@@ -1,4 +1,9 @@
-"""Reads the lists of pending and given-up effects from a cluster, page by page."""
+"""Reads the lists of pending and given-up effects from a cluster, page by page.
+
+An effect is work that a handler has asked an outside worker to do. Each page is a separate query,
+and effects keep ending between the queries, so the pages are read from the last to the first (see
+`_newest_first`).
+"""
 
 from collections.abc import Callable, Iterator
 
@@ -15,7 +20,7 @@ PageRequest = Callable[[int, int], ListEffects | ListEffectsOf | ListGivenUp]
 def first_rows(
     client: BlockingClient, request: PageRequest, limit: int
 ) -> tuple[list[EffectRow], int]:
-    """The oldest effects of a list, and its length."""
+    """Return the oldest `limit` effects of a list, and the length of the whole list."""
     page = client.query(NO_KEY, request(0, limit))
     wanted = min(limit, page.total)
     if len(page.rows) >= wanted:
@@ -26,16 +31,19 @@ def first_rows(
 
 
 def all_keys(client: BlockingClient, request: PageRequest, total: int) -> list[str]:
-    """The keys of a list that had this length, oldest first."""
+    """Return the keys of all effects in a list, oldest first. `total` is the list's length when it
+    was last seen.
+    """
     keys = dict.fromkeys(row.key for row in _newest_first(client, request, total))
     return [*reversed(keys)]
 
 
 def _newest_first(client: BlockingClient, request: PageRequest, count: int) -> Iterator[EffectRow]:
-    """The first `count` effects of a list, from the last one back.
+    """Yield the oldest `count` effects of a list, in reverse order.
 
-    Effects that end meanwhile move the others toward the pages that are yet to be read. So none is
-    missed, but some may come twice.
+    When an effect ends, it leaves the list, and all later effects move toward the front. Read
+    backward, they move into the pages that are yet to be read. So no effect is missed, but some may
+    be yielded twice.
     """
     with progress("Listing", count, "effects") as advance:
         for end in range(count, 0, -ROWS_MAX):

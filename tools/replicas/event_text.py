@@ -1,6 +1,8 @@
 """The wording of a supervisor's events, for `leftfold run` and for the replicas of `leftfold up`.
 
-An event that has no wording here is shown as JSON, so none is lost.
+The supervisor is the process that starts and monitors a replica's four processes. It reports what
+happens as *events*, each a name with fields. These have nothing to do with the events that actors
+emit. An event that has no wording here is shown as JSON, so none is lost.
 """
 
 import json
@@ -21,7 +23,8 @@ from ..terminal.log_lines import ERROR, INFO, NOTICE, WARNING
 
 FRAMES_HEADER = "The handler's stack (most recent call last):\n"
 """The heading of a handler's stack. It differs from Python's usual one, so that a search of the
-output for that finds only real crashes."""
+output for "Traceback" finds only real crashes.
+"""
 SLOW_SHOWN = 5
 LOGGING_LEVELS = {"WARNING": WARNING, "ERROR": ERROR, "CRITICAL": ERROR}
 
@@ -119,7 +122,9 @@ def _quarantined(fields: dict[str, Any], directory: Path) -> Iterator[tuple[str,
 
 
 def quarantine_lines(report: dict[str, Any] | None, *, new: bool = False) -> Iterator[str]:
-    """A report as lines, newest first. With `new`, only the new ones."""
+    """Yield a line for each quarantined actor in the logic process's report, newest first. With
+    `new`, list only the actors that the report counts as new.
+    """
     if report is None:
         return
     count = report["new"] if new else report["count"]
@@ -140,7 +145,7 @@ def quarantine_lines(report: dict[str, Any] | None, *, new: bool = False) -> Ite
 
 
 def slow_lines(status: dict[str, Any], directory: object) -> Iterator[str]:
-    """The latest lines of the slow log, and how to look into the longest of their calls."""
+    """Yield the latest entries of the slow log, and how to look into the longest call among them."""
     events = latest_events(status, SLOW_SHOWN)
     for event in events:
         yield f"slow: {event.line()}"
@@ -149,7 +154,7 @@ def slow_lines(status: dict[str, Any], directory: object) -> Iterator[str]:
 
 
 def breakpoint_text(fields: dict[str, Any], directory: object) -> str:
-    """What the replica prints for a `breakpoint` event."""
+    """Return what the replica prints for a `breakpoint` event."""
     skipped = f"A replica does not stop at the breakpoint() in {fields['place']}."
     if fields["position"] is None:
         return f"{skipped} Queries are not in the log: to stop there, run this one in a Folded."
@@ -158,7 +163,7 @@ def breakpoint_text(fields: dict[str, Any], directory: object) -> str:
 
 
 def traceback_text(failure: dict[str, Any], directory: object) -> str:
-    """What the replica prints for a `handler_failed` event."""
+    """Return what the replica prints for a `handler_failed` event."""
     where = f"{failure['index']}.{failure['ordinal']}"
     outcome = (
         "rolled back and parked (`leftfold parked`)" if failure["is_parked"] else "rolled back"

@@ -6,9 +6,12 @@
 4. the default directory that exists;
 5. the address on which `leftfold run` would listen here.
 
-A single replica's directory comes before that of `leftfold up`. Nothing here opens a connection:
-find_leader.py chooses among the addresses. A command that gets them from a replica's directory also
-gets that replica's credentials (own_credentials.py), unless it is a server or a worker.
+There are two default directories: that of a single replica (`leftfold run`), which comes first, and
+that of a local cluster (`leftfold up`).
+
+Nothing here opens a connection: find_leader.py chooses among the addresses. A command that gets its
+addresses from a replica's directory also gets that replica's credentials (own_credentials.py),
+unless the command is a server or a worker.
 """
 
 import os
@@ -33,7 +36,9 @@ DEFAULT_PORT = 7700
 
 @frozen
 class Target:
-    """The cluster that a command means. A method that picks a way to it says so on stderr."""
+    """The cluster that a command means. A method that chooses a directory or an address for the
+    user announces its choice on stderr.
+    """
 
     directory: Path
     connect: str | None = None
@@ -60,7 +65,10 @@ class Target:
         return is_under_dev(self.directory) or _layout_in(self.directory) is not None
 
     def addresses(self, *, changes: bool = False) -> list[Address]:
-        """Where the cluster serves now. A command that `changes` something always names them."""
+        """Return the addresses at which the cluster serves now. A command that changes something
+        passes `changes`, so that the addresses of a cluster that it has found by itself are always
+        announced.
+        """
         return [parse_address(each) for each in self.address_list(changes=changes).split(",")]
 
     def address_list(self, *, changes: bool = False) -> str:
@@ -79,7 +87,8 @@ class Target:
     def awaited_address_list(self) -> str:
         """The addresses for a server or a worker, which may start before its cluster does."""
         if self.is_from_variable:
-            # It may share its environment with a replica that starts later, or in another container.
+            # This process may share LEFTFOLD_DIR with a replica that starts later, or that runs in
+            # another container. So an empty directory is no error here.
             return evolve(self, is_given=False)._address_list(is_named=True)
         if self.is_stopped and not _has_data(self.directory):
             raise OperatorError(
@@ -98,7 +107,7 @@ class Target:
         return evolve(self, directory=layout.replica(id).directory)
 
     def replica(self) -> Path:
-        """The directory of `one_replica`."""
+        """Return the directory of `one_replica`, and announce it if there was a choice."""
         chosen = self.one_replica().directory
         self.announce(chosen)
         return chosen
@@ -114,11 +123,16 @@ class Target:
         return chosen
 
     def announce(self, chosen: Path) -> None:
-        """Name the directory that is used, which is this one or inside it, if there was a choice."""
+        """Name the `chosen` directory on stderr, if there was a choice. It is either
+        `self.directory` or a replica's directory inside it.
+        """
         if self.reason or chosen != self.directory:
             self._say(str(chosen))
 
     def _address_list(self, *, is_named: bool) -> str:
+        """Return the addresses, separated by commas. With `is_named`, announce even an obvious
+        choice on stderr, unless it came from --connect.
+        """
         if self.connect:
             return self.connect
         if not _has_data(self.directory):
@@ -134,8 +148,12 @@ class Target:
         return text
 
     def _why_without_data(self) -> str:
-        """Why a configured directory gives no address, and so no CA or token. Without this, whatever
-        answers at the configured address would seem to have a problem with TLS."""
+        """Explain why a configured directory gives no address, or return "" if there is no `reason`
+        to show.
+
+        Such a directory gives no CA and no token either. Without the explanation, a replica that
+        answers at the configured address would seem to have a problem with TLS.
+        """
         if not self.reason:
             return ""
         try:

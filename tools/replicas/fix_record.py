@@ -1,7 +1,9 @@
 """The state of a replica's FIX acceptor, for `leftfold status` and the metrics.
 
-The acceptor replaces a file in the replica's directory every second. An acceptor that is dead or
-stuck writes nothing, so it counts as down.
+The acceptor is the process that serves FIX connections, and its *members* are the counterparties
+that log on to it. The acceptor replaces a file in the replica's directory every second. An acceptor
+that is dead or stuck writes nothing, so a file older than `STALE_S` means that the acceptor is
+down.
 """
 
 from collections.abc import Iterator
@@ -63,7 +65,7 @@ def fix_status(directory: Path, now_s: float) -> dict[str, Any] | None:
 
 
 def fix_lines(status: dict[str, Any] | None) -> Iterator[str]:
-    """The status of the FIX acceptor in human-readable form."""
+    """Yield the result of `fix_status` in human-readable form."""
     if status is None:
         return
     members: list[str] = status["members"]

@@ -1,4 +1,8 @@
-"""`leftfold fix --sessions`: the FIX sessions of a cluster, whichever acceptors their members use."""
+"""Implements `leftfold fix --sessions`, which lists the FIX sessions of a cluster.
+
+Each counterparty (a *member*) has one session. Sessions are actors, so the list comes from the
+cluster, and is the same whichever acceptor process a member connects to.
+"""
 
 from typing import Any
 
@@ -37,6 +41,7 @@ def print_sessions(app: App, connect: str, *, json: bool) -> None:
 
 
 def _last_member(statuses: list[SessionStatus]) -> str:
+    """Return the member after which the next page begins, or "" for the first page."""
     return statuses[-1].member if statuses else ""
 
 

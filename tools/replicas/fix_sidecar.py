@@ -1,6 +1,8 @@
 """`leftfold fix` as a sidecar of a replica or of a local cluster.
 
-It reads [fix] from the config file itself. If it exits or hangs, it is restarted on the same port.
+A *sidecar* is a child process that runs another `leftfold` command (sidecar.py). This one is the
+FIX acceptor. It reads [fix] from the config file itself. If it exits or hangs, it is restarted on
+the same port.
 """
 
 from pathlib import Path
@@ -15,13 +17,15 @@ PORT_SETTINGS = {"--port": "`port` under [fix]"}
 
 
 def fix_sidecar(app: str, connect: str, directory: Path, report: OnEvent, *options: str) -> Sidecar:
-    """An acceptor, not yet started. `report` gets its events as a replica's notices and warnings,
-    and the status of the replica in `directory` includes it."""
+    """Return an acceptor that is not yet started. `report` gets its events, translated into a
+    replica's notices and warnings. The acceptor records its status in the replica's `directory`.
+    """
     arguments = ["fix", app, "--connect", connect, "--report-to", str(directory), *options]
 
     def translate(event: str, fields: dict[str, Any]) -> None:
         if event == "ready":
             host, port = fields["address"]
+            # Restart on the same port, even if the system has chosen it.
             sidecar.arguments = [*arguments, "--port", str(port)]
             address = address_text((host, port))
             report("notice", {"sentence": f"For FIX on {address}.", "fix": address})
@@ -39,7 +43,7 @@ def fix_sidecar(app: str, connect: str, directory: Path, report: OnEvent, *optio
 def replica_fix_sidecar(
     config: ReplicaConfig, address: tuple[str, int], report: OnEvent, config_file: Path | None
 ) -> Sidecar:
-    """An acceptor for the replica that serves at `address`, with that replica's credentials."""
+    """Return an acceptor for the replica that serves at `address`, with that replica's credentials."""
     options = () if config_file is None else ("--config", str(config_file))
     connect = certified_address(config, address)
     sidecar = fix_sidecar(config.app, connect, config.directory, report, *options)

@@ -1,8 +1,9 @@
-"""Does a program's imports once, and forks it for each run, since they are most of its start.
+"""Starts a program quickly many times, by doing its imports once and forking for each run.
 
-A server has one fork at a time. It exits when the process that started it closes it or dies, and
-the kernel then kills the fork. It has read neither the app nor the config file, and it is replaced
-when packages are installed or removed. So a fork runs the code that a new interpreter would.
+The *server* is the process that has done the imports, and a *fork* is one run. A server has one
+fork at a time. The server exits when its owner closes it or dies, and the kernel then kills the
+fork. The server has read neither the app nor the config file, and it is replaced when packages are
+installed or removed. So a fork runs the code that a new interpreter would.
 
 A request is one message on the server's socket. It carries the fork's descriptors, a file with its
 `Invocation`, and a socket on which the server sends the fork's id, and later its exit code.
@@ -35,7 +36,9 @@ REQUEST_BYTES_MAX = 1024
 
 @frozen
 class Invocation:
-    """What a fork has instead of a command line."""
+    """The arguments, environment and working directory of one run, which a fork cannot get from the
+    operating system as a new process would.
+    """
 
     arguments: list[str]
     environment: dict[str, str]
@@ -49,7 +52,7 @@ class Invocation:
             return cls(**json.load(file))
 
     def adopt(self) -> None:
-        """Continue as if this process had been started with it."""
+        """Make this process look as if it had been started with this invocation."""
         sys.argv[1:] = self.arguments
         os.environ.clear()
         os.environ.update(self.environment)
@@ -107,9 +110,9 @@ class ForkServer:
     """A server, as the process that starts it sees it."""
 
     command: Sequence[str]
-    """Runs a program that calls `next_fork` after its imports."""
+    """The command line of a program that calls `next_fork` after its imports."""
     environment: Callable[[], Mapping[str, str]]
-    """The environment that the interpreter must have been started with."""
+    """Returns the environment that the server needs. If that changes, the server is replaced."""
     _process: subprocess.Popen[bytes] | None = field(default=None, init=False)
     _requests: socket.socket = field(init=False)
     _started_with: object = field(default=None, init=False)
@@ -169,7 +172,7 @@ class ForkServer:
 
 
 def _installation_times() -> list[int]:
-    """When a package was last added to, or removed from, each folder of packages."""
+    """Return when a package was last added to, or removed from, each folder of packages."""
     folders = (*site.getsitepackages(), site.getusersitepackages())
     return [os.stat(folder).st_mtime_ns for folder in folders if os.path.isdir(folder)]
 
@@ -216,7 +219,9 @@ def _report_on(pid: int, reports: socket.socket, requests: socket.socket) -> Non
 
 
 def _renumber(descriptors: list[int], numbers: list[int]) -> None:
-    """Give the descriptors these numbers, which some of them may have now."""
+    """Move each descriptor to its new number. A new number may still be in use by another of the
+    descriptors, so all are first copied above the highest new number.
+    """
     copies = [fcntl.fcntl(each, fcntl.F_DUPFD, max(numbers) + 1) for each in descriptors]
     for descriptor in descriptors:
         os.close(descriptor)

@@ -1,9 +1,9 @@
 """Whether a replica is serving and is the leader, for scripts, probes and `status`.
 
-A replica whose logic or disk has stalled or whose gateway spins, or a follower that is far behind,
-does not count as serving. For probes and `status`, neither does a replica whose certificate has
-expired. The information comes from the files in the replica's directory, so asking costs the
-replica nothing.
+A running replica does not count as *serving* if it knows no leader, if its logic process or its
+disk has stalled, if its gateway spins without doing work, or if it is a follower that is far
+behind. For probes and `status`, an expired certificate also means that it is not serving. The
+information comes from the files in the replica's directory, so asking costs the replica nothing.
 """
 
 from collections.abc import Mapping
@@ -22,6 +22,8 @@ from .status_file import FINAL_STATES, is_leftfold, take_sample
 
 LEADER = list(Role).index(Role.LEADER)
 """The value of consensus's `role` counter on a leader."""
+# The lags of the logic process at which `status` mentions the lag, and at which a follower stops
+# counting as serving.
 NOTICED_MS, FAR_BEHIND_MS = 1_000, 10_000
 DISK_STALLED = "its disk has stopped storing the log"
 
@@ -54,7 +56,7 @@ def health_while_running(directory: Path, record: Mapping[str, Any]) -> Health:
     """The health of a replica with this status, for a caller who knows that its processes run."""
     state: str = record["state"]
     if record.get("stuck") and state not in FINAL_STATES:
-        stuck = record["stuck"]  # Omit its message: it has a path, and anyone may ask.
+        stuck = record["stuck"]  # Omit its message, which contains a path: probes need no token.
         return Health(True, False, False, f"stuck in {position_name(stuck)}")
     if state == "draining":  # A draining replica keeps the lead until its servers have stopped.
         return Health(True, False, _health_after_start(directory, record).is_leader, state)
@@ -84,8 +86,9 @@ def _health_after_start(directory: Path, record: Mapping[str, Any]) -> Health:
 
 
 def health_for_clients(directory: Path) -> Health:
-    """The replica's health for a client that has yet to connect. Backups need no valid
-    certificate."""
+    """Return the replica's health for a client that has yet to connect, and so needs the replica's
+    certificate to be valid. Backups do not need that, and use `health_of`.
+    """
     health = health_of(directory)
     gateway = take_sample(directory).roles.get(GATEWAY) if health.is_running else None
     if gateway is not None and gateway.counters.get("certificate_expired"):
@@ -94,7 +97,9 @@ def health_for_clients(directory: Path) -> Health:
 
 
 def memory_line(consensus: Mapping[str, int]) -> str:
-    """Usage and limit, by the counters of consensus; empty if it has not measured them."""
+    """Describe the memory in use and its limit, from the counters of the consensus process. Return
+    "" if it has not measured them.
+    """
     limit = consensus.get("memory_limit_bytes")
     if not limit:
         return ""
@@ -103,7 +108,7 @@ def memory_line(consensus: Mapping[str, int]) -> str:
 
 
 def overload_line(consensus: Mapping[str, int]) -> str:
-    """How long the leader has been overloaded, by the counters of consensus; empty if it is not."""
+    """Say how long the leader has been overloaded, or return "" if it is not."""
     if not (seconds := consensus.get("overloaded_s")):
         return ""
     line = f"overloaded for {seconds:,} s: logic is not keeping up"
@@ -113,7 +118,7 @@ def overload_line(consensus: Mapping[str, int]) -> str:
 
 
 def lag_line(consensus: Mapping[str, int]) -> str:
-    """How far logic is behind, by the counters of consensus; empty if clients would not notice."""
+    """Say how far the logic process is behind, or return "" if clients would not notice."""
     lag_ms = consensus.get("logic_lag_ms", 0)
     if lag_ms < NOTICED_MS:
         return ""

@@ -53,6 +53,8 @@ class HealthServer(ThreadedServer):
     ) -> None:
         self.directory = directory
         self.missing_servers = missing_servers
+        # A status file that exists already is from an earlier run. The answer stays "starting"
+        # until the supervisor has replaced that file.
         self.stale_signature = self.signature()
         self.slots = threading.BoundedSemaphore(REQUESTS_MAX)
         self.lock = threading.Lock()

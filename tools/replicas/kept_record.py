@@ -1,7 +1,9 @@
 """The kept states of a replica and of its peers, for `leftfold status` and `leftfold kept`.
 
-A replica's own kept states are read from its directory (runtime/journal/kept_files.py). Other
-members report only the entries of their releases.
+When a new build of the app is released, a replica keeps a copy of the state from just before the
+release for some time. That copy is a *kept state*. A replica's own kept states are read from its
+directory (runtime/journal/kept_files.py). For other members, only the log index of each such
+release is known.
 """
 
 from collections.abc import Iterator
@@ -60,15 +62,19 @@ def kept_lines(status: list[dict[str, Any]]) -> Iterator[str]:
 
 
 def obstacle_to_keeping(replica: Path) -> str:
-    """Why the replica, as it runs or last ran, would keep no state; empty if it knows no reason."""
+    """Say why the replica, as it runs or last ran, would keep no state. Return "" if it knows no
+    reason.
+    """
     journal = read_process(replica, "journal")
     words = journal.words.get("keeping_obstacle") if journal else None
     return OBSTACLES.get(words[0], "") if words else ""
 
 
 def kept_by_peers(replica: Path) -> dict[int, list[int] | None]:
-    """The entries before which each other member keeps the state; None for one that does not answer.
-    The result is empty unless this replica runs."""
+    """Return the log indexes of the releases before which each other member keeps the state, by
+    member id. The value is None for a member that does not answer. The result is empty unless this
+    replica runs.
+    """
     with suppress(OperatorError):
         if address := address_of(replica):
             use_credentials_of(replica)

@@ -1,8 +1,10 @@
 """Paths that a long-running command can still use after its working directory is deleted.
 
-Deployment tools keep the data outside of a release's folder, link it from there, and later delete the
-folder, or put another one in its place. Data must stay the same, so its links are followed once. A
-token file or a certificate is renewed by replacing a link, so its links are followed at each reload.
+Deployment tools keep the data outside of a release's folder, link it from there, and later delete
+the folder, or put another one in its place. The two kinds of path need opposite treatment. A data
+directory must stay the same one, so its links are resolved once (`lasting_path`). A token file or a
+certificate is renewed by replacing a link, so its links are kept, and followed at each reload
+(`renewable_path`).
 """
 
 import os
@@ -27,7 +29,9 @@ def renewable_path(path: str | None) -> str:
 
 
 def _working_directory() -> Path:
-    """The name by which the shell has entered it, which may be a link to the current release."""
+    """Return the working directory under the name by which the shell entered it. That name may be a
+    link to the current release, which `Path.cwd()` would resolve.
+    """
     named = Path(os.environ.get("PWD", ""))
     with suppress(OSError):
         if named.is_absolute() and named.samefile("."):

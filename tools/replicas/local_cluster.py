@@ -61,7 +61,7 @@ class LocalReplica:
 
 @frozen
 class Layout:
-    """The content of `cluster.json`."""
+    """The replicas of a local cluster and their addresses, as stored in `cluster.json`."""
 
     directory: Path
     app: str
@@ -142,7 +142,9 @@ class Layout:
         return layout
 
     def add(self, id: int, port: int) -> LocalReplica:
-        """Add one more replica."""
+        """Add a replica that serves clients on `port`, and peers on `port + 100`. Port 0 picks free
+        ports.
+        """
         host = f"127.0.0.{id + 1}"
         client_port, peer_port = (port, port + 100) if port else free_ports(host, 2)
         replica = LocalReplica(
@@ -188,7 +190,12 @@ def free_ports(host: str, count: int) -> list[int]:
 
 
 def _reserve(host: str, port: int) -> bool:
-    """Leave a free port in TIME_WAIT. Only a server, which sets SO_REUSEADDR, can bind it then."""
+    """Reserve a port, and return whether it was free.
+
+    A connection is made and closed, which leaves the port in TIME_WAIT for a minute. During that
+    time only a socket with SO_REUSEADDR can bind it: a server can, but another call of this
+    function cannot.
+    """
     with socket.socket() as listener:
         try:
             listener.bind((host, port))

@@ -1,8 +1,9 @@
 """Addresses that know which member they should lead to.
 
-Through a tunnel, the address that a member advertises may belong to an unrelated server. Through a
-proxy, one address may lead to another member each time. AdminClient checks both before it sends a
-request.
+A *member* is a replica of a cluster, and it *advertises* the address at which it serves clients. An
+operator who works through a tunnel may find an unrelated server at that address. Through a proxy,
+one address may lead to another member each time. So AdminClient checks the cluster's id and the
+member's id before it sends a request.
 """
 
 from typing import Any, Self
@@ -16,11 +17,15 @@ class MemberAddress(tuple[str, int]):
     cluster_id: bytes
     replica_id: int
     is_given: bool
-    """Whether the user gave this address, so that it may be sent a token without a proof."""
+    """Whether the user gave this address, so that the server there gets the token without first
+    proving that it belongs to the cluster.
+    """
 
     @classmethod
     def of(cls, address: tuple[str, int], cluster: str, id: int, *, is_given: bool) -> Self:
-        """The address of this member of the cluster with this id in hexadecimal."""
+        """Return `address`, marked as that of member `id`. `cluster` is the cluster's id in
+        hexadecimal.
+        """
         member = cls(address)
         member.cluster_id = bytes.fromhex(cluster)
         member.replica_id = id
@@ -29,7 +34,9 @@ class MemberAddress(tuple[str, int]):
 
 
 def advertised(membership: dict[str, Any], id: int) -> MemberAddress:
-    """Where a member serves, according to a replica's list. Raises OperatorError if it is not said."""
+    """Return where member `id` serves, according to a replica's member list. Raises OperatorError
+    if the list has no address for it.
+    """
     serves = {member["id"]: member["serves"] for member in membership["members"]}
     if membership["leader_serves"]:  # A leader that removes itself is no longer listed.
         serves[membership["leader"]] = membership["leader_serves"]
@@ -38,7 +45,9 @@ def advertised(membership: dict[str, Any], id: int) -> MemberAddress:
 
 
 def pinned(address: tuple[str, int], membership: dict[str, Any], id: int) -> MemberAddress:
-    """An address at which this member has answered, for further requests to the same member."""
+    """Mark an address at which member `id` has answered, so that further requests reach the same
+    member.
+    """
     if isinstance(address, MemberAddress):
         return address
     return MemberAddress.of(address, membership["cluster"], id, is_given=True)

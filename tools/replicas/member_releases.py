@@ -1,4 +1,9 @@
-"""Completes a replica's list of members with the lag of each, and describes their releases."""
+"""Completes a replica's list of members with the lag of each, and describes their releases.
+
+The list is a replica's reply to CONTROL_MEMBERS. Its "last" and "commit" are the indexes of the
+last entry and of the last committed one. A member's "match" is the last entry that it is known to
+have stored, and "applied" the last that it has applied. Either may be None.
+"""
 
 import json
 from contextlib import suppress
@@ -28,6 +33,7 @@ def add_lags(membership: dict[str, Any]) -> None:
 
 
 def _applied_by(member: dict[str, Any], membership: dict[str, Any]) -> int | None:
+    """Ask a member for the last entry that it has applied. Return None if it does not answer."""
     with (
         suppress(OperatorError),
         AdminClient(advertised(membership, member["id"]), REPLY_TIMEOUT_S) as client,
@@ -39,7 +45,7 @@ def _applied_by(member: dict[str, Any], membership: dict[str, Any]) -> int | Non
 
 
 def release_lines(members: list[dict[str, Any]]) -> list[str]:
-    """One line for each combination of leftfold and Python among the members."""
+    """Return a line for each combination of leftfold and Python among the members."""
     ids: dict[Release, list[str]] = {}
     for member in members:
         ids.setdefault(Release(member["release"], member["python"]), []).append(str(member["id"]))

@@ -1,4 +1,7 @@
-"""`leftfold metrics` as a sidecar, for a replica that has a container to itself."""
+"""`leftfold metrics` as a sidecar, for a replica that has a container to itself.
+
+A *sidecar* is a child process that runs another `leftfold` command (sidecar.py).
+"""
 
 from typing import Any
 
@@ -8,7 +11,9 @@ from .web_sidecar import RESTART_S
 
 
 def metrics_sidecar(config: ReplicaConfig, port: int, report: OnEvent) -> Sidecar:
-    """An endpoint, not yet started. `report` gets its events as a replica's notices and warnings."""
+    """Return a metrics endpoint that is not yet started. `report` gets its events, translated into
+    a replica's notices and warnings.
+    """
 
     def translate(event: str, fields: dict[str, Any]) -> None:
         if event == "ready":

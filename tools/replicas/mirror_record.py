@@ -1,7 +1,8 @@
 """The state of the mirrors beside a replica, for `leftfold status` and the metrics.
 
-Each mirror replaces a file in the replica's directory every few seconds. The lag is computed when
-the file is read, so a dead mirror's lag keeps growing.
+A *mirror* is a process that copies the actors' state into PostgreSQL tables (tools/mirror/). Each
+mirror replaces a file in the replica's directory every few seconds. The lag is computed when the
+file is read, so a dead mirror's lag keeps growing.
 """
 
 from collections.abc import Iterator
@@ -30,7 +31,9 @@ class MirrorRecord:
     warning: str = ""
     """What is missing from the tables, or may have been wrong."""
     difference: str = ""
-    """Why the mirror has started over, until it next agrees with a snapshot."""
+    """The difference that made the mirror start over. It is cleared when the mirror next agrees
+    with a snapshot.
+    """
     classes: tuple[str, ...] = ()
     omitted: tuple[str, ...] = ()
     has_references: bool = False
@@ -39,7 +42,9 @@ class MirrorRecord:
 
     @classmethod
     def resume(cls, directory: Path, target: str, now_s: float) -> MirrorRecord:
-        """The record of a new process. Restarts hide neither a lag nor a difference."""
+        """Return the record for a mirror that is starting. It inherits the previous process's
+        `fresh_s` and `difference`, so that a restart hides neither a lag nor a difference.
+        """
         last = _load(_path(directory, target)) or cls(target, now_s)
         return cls(target, last.fresh_s, difference=last.difference)
 

@@ -1,7 +1,10 @@
 """The date of a replica's oldest copy of deleted data, for `leftfold status`.
 
-Consensus finds it (runtime/consensus/compaction/forgetting_schedule.py). The backups' oldest copy
-is in backup_record.py.
+Data that the app has deleted lives on in old log entries, snapshots and the like. With
+`--forget-after`, a replica removes all such copies within that period. The consensus process finds
+the oldest copy, and the `Keeper` that holds it
+(runtime/consensus/compaction/forgetting_schedule.py). The backups' oldest copy is in
+backup_record.py.
 """
 
 from collections.abc import Iterator
@@ -31,7 +34,9 @@ def date_text(time_s: float) -> str:
 
 
 def forgetting_lines(status: dict[str, Any] | None) -> Iterator[str]:
-    """What consensus has answered, in human-readable form."""
+    """Yield consensus's report on forgetting as lines, with a remedy for each keeper if forgetting
+    is overdue.
+    """
     if status is None:
         return
     period, date = period_text(status["period_s"]), date_text(status["oldest_copy_s"])

@@ -1,4 +1,9 @@
-"""The client of `leftfold call` and `leftfold set`, which sends commands whose classes it lacks."""
+"""The client of `leftfold call` and `leftfold set`, which sends commands whose classes it lacks.
+
+These tools do not import the app. They ask the cluster to turn what the operator has typed into an
+`EncodedCommand` (`prepare`), send that, and ask the cluster to turn the reply into JSON
+(`print_reply`).
+"""
 
 import getpass
 import socket
@@ -60,12 +65,14 @@ class OperatorClient(SystemClient):
     """An operator's client, which also sends commands that the cluster has encoded."""
 
     def prepare(self, request: Command[R]) -> R:
-        """Have the cluster read what the operator has typed. A mistake in it is no rejection."""
+        """Have the cluster parse what the operator has typed. A mistake in that text raises
+        OperatorError, so that it is not mistaken for a rejection by the app.
+        """
         with reading_typed_text():
             return self.query(NO_KEY, request)
 
     def query_encoded(self, query: EncodedCommand, caller: str) -> Json:
-        """The answer to a query."""
+        """Run an encoded query, on behalf of `caller` unless that is empty, and return its answer."""
         request = ShowAnswerAs(caller, query) if caller else ShowAnswer(query)
         return msgspec.msgpack.decode(self.send_wrapped(request, is_query=True).body, type=Json)
 

@@ -1,4 +1,9 @@
-"""The leader's overview of effects, holds and sources, as `status` shows it."""
+"""The leader's overview of effects, holds and sources, as `status` shows it.
+
+*Effects* are work that handlers have asked outside workers to do. A *hold* keeps events until an
+exporter has read them, and is *dropped* if it exceeds its limits. A *source* is a stream from which
+an importer sends commands.
+"""
 
 from collections.abc import Iterator
 from typing import Any
@@ -13,7 +18,7 @@ lazy from ...runtime.streams.records import position_text
 
 
 def overview_fields(overview: Overview) -> dict[str, Any]:
-    """The overview as plain values."""
+    """Convert the overview to plain values, for `status --json`."""
     holds = {
         name: {
             "position": position_text(hold.position),
@@ -32,7 +37,7 @@ def overview_fields(overview: Overview) -> dict[str, Any]:
 
 
 def overview_lines(fields: dict[str, Any]) -> Iterator[str]:
-    """The result of `overview_fields` in human-readable form. Each value may be None."""
+    """Yield the result of `overview_fields` in human-readable form. Each value may be None."""
     if fields["effects"]:
         yield f"effects: {fields['effects']} pending; `leftfold effects` lists them"
     for name in fields["holds"] or ():

@@ -1,8 +1,9 @@
 """Lets an operator's command use the CA and the token file of the replica that it runs beside.
 
-Whoever can read those files already has that access. They are used only for a replica that was found
-by its directory, never for an address in --connect, and only where the environment names no others.
-They are passed on in the environment, which all of a command's clients and children read.
+This grants nothing new: whoever can read those files already has that access. The credentials are
+used only for a replica that was found by its directory, never for an address in --connect, and only
+where the environment names no others. They are put into the environment, where all of a command's
+clients and child processes look for them.
 """
 
 import contextlib
@@ -30,7 +31,8 @@ def use_credentials_of(directory: Path, config: Path | None = None) -> None:
     if authority and os.access(authority, os.R_OK):
         os.environ.setdefault(AUTHORITY_VARIABLE, authority)
     if options.token_file and os.path.isfile(options.token_file):  # Reading a pipe could hang.
-        with contextlib.suppress(OperatorError):  # The replica's refusal names the variable.
+        # Without a token, the replica's refusal says which variable to set.
+        with contextlib.suppress(OperatorError):
             tokens = read_token_file(Path(options.token_file))
             os.environ.setdefault(TOKEN_VARIABLE, secret_for("operator", tokens))
 

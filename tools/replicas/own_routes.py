@@ -1,7 +1,8 @@
 """The table [routes] of leftfold.toml: the paths of a site that a service of the app's own answers.
 
-`leftfold dev` and `leftfold deploy` put that service and the web server behind one origin. Guarantee:
-no value needs quoting in a proxy's configuration or a unit, and no path hides the web server's.
+An example is a login service under /auth/. `leftfold dev` and `leftfold deploy` put that service
+and the web server behind one origin. The checks here guarantee that no value needs quoting in a
+proxy's configuration or a systemd unit, and that no path hides a path of leftfold's web server.
 """
 
 import re

@@ -22,9 +22,9 @@ def find_tokens(
 ) -> tuple[tuple[str, ...], tuple[Token, ...], str]:
     """Return the environment's secret, the file's tokens, and the file's name, if any.
 
-    `file` takes precedence over the environment, and that over the file of the last start
-    (`last_start`). A gateway that reloads the file reports the lines that grant nothing; otherwise
-    they are reported here. Raises OperatorError.
+    The first of these is used: `file`, the environment, and the file of the last start
+    (`last_start`). With `is_reloaded`, the gateway will read the file again, and warn about lines
+    that grant nothing. Otherwise the warnings are printed here. Raises OperatorError.
     """
 
     def warn(message: str) -> None:

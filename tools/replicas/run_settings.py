@@ -1,4 +1,8 @@
-"""The options of `leftfold run` from LEFTFOLD_* and `[run]`, and of the servers from their tables.
+"""Fills in a command's options from LEFTFOLD_* variables and from leftfold.toml.
+
+`leftfold run` reads the variables and the table `[run]`. The servers (`leftfold web`, `fix` and
+`mirror`) read only their own tables. `App`, `Argument` and `Token` are those of cyclopts, the
+command line parser, to which a setting is handed as if it had been typed.
 
 A flag overrides a variable, and a variable overrides leftfold.toml. Names, types and ranges come
 from the command's signature, so every flag is also a setting. An invalid value is reported with its
@@ -100,7 +104,9 @@ def fill_in_server(table: str, arguments: ArgumentCollection) -> None:
     explicit = {name for name, option in options.items() if option.tokens}
     if "dir" in explicit:
         explicit.add("connect")  # Otherwise the file's addresses would override the flag.
-    explicit.discard("omit")  # Omitting one more field must not publish the others.
+    # --omit adds to the file's list. If it replaced the list, the fields in the file would be
+    # published.
+    explicit.discard("omit")
     for name, setting in server_settings_of(table, options, file).items():
         if name not in explicit:
             _set(name, options[name], setting)
@@ -122,6 +128,7 @@ def configured_location(file: SettingsFile) -> dict[str, Setting]:
     """The settings `dir`, `host` and `port`. A mistake in another does not keep an operator from
     reaching the replica. Raises OperatorError."""
 
+    # This stand-in for the command has only the wanted options, so only those are checked.
     def location(*, dir: str = "", host: str = "", port: Port = 0) -> None: ...
 
     return _only(location, file)
@@ -136,6 +143,7 @@ def configured_access(file: SettingsFile) -> dict[str, str]:
 
 
 def _only(command: Callable[..., None], file: SettingsFile) -> dict[str, Setting]:
+    """Return the settings of `[run]` and the environment that are parameters of `command`."""
     options = options_of(App(default_command=command).assemble_argument_collection())
     table = {name: value for name, value in file.table("run").items() if name in options}
     return settings_of(options, evolve(file, tables={"run": table}))
@@ -171,9 +179,11 @@ def settings_of(options: dict[str, Argument], file: SettingsFile) -> dict[str, S
     explicit = {name for name, option in options.items() if option.tokens}
     from_environment, from_file = dict(_from_environment(options)), _from_file(options, file)
     if "tls-certificate" not in {*explicit, *from_environment, *from_file}:
-        # Then it was set for the operator's commands, which read the same variable.
+        # This replica has no TLS. So LEFTFOLD_TLS_AUTHORITY, if set, is meant for the operator's
+        # commands, which read the same variable.
         from_environment.pop("tls-authority", None)
-    # The variable overrides the file, like every other variable.
+    # LEFTFOLD_TOKEN is no option's variable, but it overrides the config's `token-file` as if it
+    # were.
     if os.environ.get(TOKEN_VARIABLE):
         from_file.pop("token-file", None)
     settings: dict[str, Setting] = {}
@@ -220,7 +230,7 @@ def _from_environment(options: dict[str, Argument]) -> Iterator[tuple[str, Setti
 
 
 def _items(name: str, text: str) -> list[str]:
-    """The values in the variable of a list."""
+    """Split the text of an environment variable into the values of a list option."""
     if name == "backup-encrypt-to":
         # An SSH key has spaces. Text without any key is kept, to be refused rather than ignored.
         return re.findall(r"ssh-[^,\n]+|[^,\s]+", text) or [text]
@@ -268,6 +278,7 @@ def _is_list(option: Argument) -> bool:
 
 
 def _kind(option: Argument) -> type:
+    """Return the option's scalar type, wherever it is nested in the hint. The default is str."""
     hints: list[Any] = [option.hint]
     for hint in hints:
         hints += get_args(hint)

@@ -1,9 +1,11 @@
-"""Whether a replica's web server and FIX acceptor listen. It is not ready for traffic until they do.
+"""Whether a replica's web server and FIX acceptor listen.
 
-They start after the replica, and stop before it.
+The replica is not ready for traffic until these *servers* listen. They run as its child processes
+(*sidecars*), start after the replica, and stop before it.
 
-For `status` and the metrics, each has an empty file in the replica's directory, such as `web.up` or
-`web.down`. It is renamed, because that needs no free space.
+For `status` and the metrics, each server has an empty file in the replica's directory, such as
+`web.up` or `web.down`. A change of state renames the file, because renaming works even on a full
+disk.
 """
 
 from __future__ import annotations
@@ -26,7 +28,9 @@ START_S_MAX = 60.0
 
 @define(eq=False)
 class Servers:
-    """The sidecars' threads write it, and the probes' threads read it."""
+    """The state of a replica's servers. The sidecars' threads write it, and the threads of the
+    health probes read it.
+    """
 
     _directory: Path
     _is_listening: dict[str, bool]
@@ -36,7 +40,9 @@ class Servers:
 
     @classmethod
     def expecting(cls, directory: Path, **is_expected: bool) -> Self:
-        """Wait for the servers of these commands, which start only once the replica serves."""
+        """Create the state before the servers start. `is_expected` says whether "web" and "fix"
+        will run.
+        """
         return cls(directory, {command: False for command in NAMES if is_expected[command]})
 
     def record(self) -> None:

@@ -1,11 +1,14 @@
 """Lets the supervisor of `leftfold run` share its imports with the four processes.
 
-They need the replica's hash seed and a clean environment, which only a new interpreter can have. So
-before it imports much, the program executes itself again with both. The new interpreter imports
-what the four need, forks their template, and then takes its own environment back.
+A replica is a supervisor and four processes (gateway, consensus, journal and logic). The four are
+forked from a *template* process. To run deterministically, the template needs the replica's hash
+seed and a clean environment, and Python takes both only when it starts. So before it imports much,
+`leftfold run` executes itself again with that seed and environment. This second interpreter imports
+what the four need, forks the template, restores the original environment, and continues as the
+supervisor.
 
-The options have not been parsed by then, so the seed is a guess. A wrong one only costs time: the
-supervisor then starts another template, as it does after a crash.
+The options have not been parsed when the program executes itself, so the seed is a guess. A wrong
+guess only costs time: the supervisor then starts another template, as it does after a crash.
 """
 
 import marshal
@@ -44,7 +47,9 @@ def share_interpreter() -> None:
 
 
 def _can_start_again() -> bool:
-    """Whether this is leftfold's own program, and nothing was asked of its interpreter."""
+    """Return whether the program can safely execute itself again: it is leftfold's own program, and
+    no interpreter option, instrumentation, encoding or variable would be lost.
+    """
     program = sys.orig_argv[1 : 1 - len(sys.argv)]
     is_script = program == sys.argv[:1] and os.path.basename(sys.argv[0]) == "leftfold"
     streams = (sys.stdin, sys.stdout, sys.stderr)
@@ -58,7 +63,9 @@ def _can_start_again() -> bool:
 
 
 def _guess_seed() -> int | None:
-    """The seed of the replica, or one for a new replica; None if its cluster decides."""
+    """Return the hash seed of the existing replica, or a random seed for a new one. Return None for
+    a new member of a cluster, whose seed the cluster decides.
+    """
     file = _option("config") or "leftfold.toml"
     table: dict[str, str] = {}
     if os.path.isfile(file):  # A pipe can be read only once.
@@ -84,7 +91,9 @@ def _option(name: str, *aliases: str) -> str | None:
 
 
 def _start_again(hash_seed: int) -> None:
-    """Returns if the variables do not fit into a pipe."""
+    """Replace this process with the second interpreter. This returns only if the environment
+    variables do not fit into a pipe.
+    """
     with open("/proc/self/comm", encoding="utf-8") as name:
         added = {NAME: name.read().strip(), "PYTHONSAFEPATH": "1"}
     arguments = [sys.executable, *sys.orig_argv[1:]]
@@ -101,6 +110,7 @@ def _start_again(hash_seed: int) -> None:
 
 
 def _fork_template() -> None:
+    """Fork the template while the environment is clean, and then restore the original one."""
     with suppress(OSError), open("/proc/self/comm", "w", encoding="utf-8") as name:
         name.write(os.environ[NAME])
     del os.environ[NAME], os.environ["PYTHONSAFEPATH"]

@@ -61,11 +61,13 @@ class Sidecar:
     """How long the child may take to stop. Default: `STOP_S`."""
     inherited_fds: Sequence[int] = field(default=(), kw_only=True)
     code: bytes = field(default=b"", kw_only=True, repr=False)
-    """The records with which the child begins (sidecar_code.py)."""
+    """The initial contents of the file that `CODE_VARIABLE` names (sidecar_code.py)."""
     expendable: bool = field(default=False, kw_only=True)
     """Whether the kernel should kill this child first when memory runs out."""
     interpreter: ForkServer | None = field(default=None, kw_only=True)
-    """Forks the child (tools/forked_command.py). Without it, the child is a new interpreter."""
+    """The server from which the child is forked (tools/forked_command.py). Without it, the child is
+    a new interpreter.
+    """
     _process: subprocess.Popen[str] | Fork | None = field(default=None, init=False)
     _thread: threading.Thread | None = field(default=None, init=False)
     _spawning: threading.Lock = field(factory=threading.Lock, init=False)
@@ -162,6 +164,9 @@ class Sidecar:
             self._process.terminate()
 
     def _supervise(self) -> None:
+        """Keep the child running. This thread owns the in-memory file in which a child records the
+        app's code, so that the file outlives each child.
+        """
         code_fd = memory_file("leftfold-code")
         try:
             self._keep_running(code_fd)

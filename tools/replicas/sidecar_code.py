@@ -1,13 +1,18 @@
-"""Only a restart deploys: a server that recovers as a sidecar runs the code that it first ran.
+"""Makes a server that is restarted after a crash run the same code as at its first start.
 
-The parent holds a file in memory, which each of the sidecar's processes inherits (sidecar.py). A
+A *sidecar* is a server, such as the web server, that runs as a child of the replica, and is started
+again if it dies (sidecar.py). The app's files may have changed on disk by then. A crash must not
+deploy them: only a deliberate restart of the replica does that.
+
+So the parent holds a file in memory, which each of the sidecar's successive processes inherits. A
 process records there the config file, each module of the app, and the data files that the app reads
 while it is imported. A later process prefers those records to the disk.
 
 Libraries, pages, certificates and lists of tokens or members are always read from disk. A server that
 is nobody's sidecar keeps nothing for a later process.
 
-A server that starts others of its kind gives each a copy of its records, with their options.
+A web server that starts further web servers (web_processes.py) gives each a copy of its records, to
+which it adds that child's options.
 """
 
 import io
@@ -38,6 +43,7 @@ from .sidecar import CODE_VARIABLE
 T = TypeVar("T")
 FILE_BYTES_MAX = 16 * 1024 * 1024
 """A larger data file is read from disk again, rather than kept in memory."""
+# A record's key is (kind, name). This record holds the options that a parent passes to its child.
 OPTIONS = "options", ""
 
 
@@ -66,7 +72,9 @@ class SidecarCode:
             self._file = io.FileIO(memory_file("leftfold-code"), "r+")
 
     def for_child(self, options: Mapping[str, Any]) -> bytes:
-        """The records for a sidecar. Unlike its command line, they may hold secrets."""
+        """Return the initial records of a child, with its options. Unlike the child's command line,
+        the records may hold secrets.
+        """
         return pickle.dumps(self._records | {OPTIONS: options})
 
     @property
@@ -95,11 +103,15 @@ class SidecarCode:
         return function
 
     def build_names(self, app: App, name: str) -> str:
-        """The names of the loaded app's build, which its files on disk may no longer have."""
+        """Return the names of the loaded app's build. They are recorded, because the files on disk
+        may be those of another build by now.
+        """
         return self.recall("build", "", lambda: build_of(app, name.partition(":")[0]).text)
 
     def recall(self, kind: str, name: str, read: Callable[[], T]) -> T:
-        """The recorded value, or else what `read` returns, which is recorded unless it is None."""
+        """Return the recorded value. If there is none, call `read`, and record its result unless
+        that is None.
+        """
         if (kind, name) in self._records:
             return self._records[kind, name]
         value = read()
@@ -114,7 +126,9 @@ class SidecarCode:
         return self.recall("directory", "", Path.cwd)
 
     def _kept_file(self, path: Path) -> Path | None:
-        """A copy of what this data file first held, if it has changed since."""
+        """Return the path of a copy of what this data file first held, if the file has changed
+        since. None means that the file itself should be read.
+        """
         path = self.directory / path
         if self._file is None or not self._is_of_the_app(path):
             return None
@@ -164,7 +178,7 @@ def _content_of(path: Path) -> bytes | None:
 
 @cache
 def sidecar_code() -> SidecarCode:
-    """The code of this process."""
+    """Return this process's records, which are inherited if it is a sidecar."""
     descriptor = os.environ.pop(CODE_VARIABLE, None)
     if descriptor is None:
         return SidecarCode()

@@ -12,7 +12,9 @@ from ...shm import Counters, ShmError, Snapshot
 
 DEFAULT_DIRECTORY = Path("leftfold-data")
 FINAL_STATES = ("stopped", "failed", "parked")
-"""The states of a replica that exited by itself. One that is gone in any other state was killed."""
+"""The states of a replica that exited by itself. A replica that is gone in any other state was
+killed.
+"""
 
 
 @frozen
@@ -24,7 +26,9 @@ class Sample:
 
 
 def ring_used_bytes(roles: dict[str, Snapshot], ring: str) -> int:
-    """How full a ring is. If both of its ends say so, consensus is the one that does not stall."""
+    """Return how full a ring in shared memory is. If the processes at both of its ends report that,
+    prefer the figure of consensus, since the other process may have stalled.
+    """
     name = f"{ring}_used_bytes"
     figures = {role: each.counters[name] for role, each in roles.items() if name in each.counters}
     return figures.get("consensus", max(figures.values(), default=0))

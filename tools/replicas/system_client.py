@@ -1,4 +1,4 @@
-"""An operator's queries about effects, holds and sources, and their results as text.
+"""The client with which operators' commands send system requests, such as queries about effects.
 
 Unlike a worker's client, this one waits only briefly before it reports an error.
 """
@@ -22,7 +22,7 @@ from .token_refusals import TokenRefusals
 
 @define(eq=False)
 class SystemClient(BlockingClient):
-    """Does not use up its time to connect on a token that the cluster refuses."""
+    """A blocking client that gives up early if the cluster keeps refusing its token."""
 
     _token_refusals: TokenRefusals = field(factory=TokenRefusals, init=False)
 
@@ -33,7 +33,8 @@ class SystemClient(BlockingClient):
     def _depart(self, departure: Departure, now_s: float) -> None:
         address = self._addresses.current
         super()._depart(departure, now_s)
-        # Later on, the error must say whether a command has run.
+        # Give up early only before the session is open. After that, a command may have been sent,
+        # and the usual error says whether it has run.
         if isinstance(departure, TokenRefused) and not self.session.opened:
             assert address is not None
             self._token_refusals.note(address, self._addresses.given, self.token, now_s)
@@ -44,7 +45,7 @@ C = TypeVar("C", bound=SystemClient)
 
 @contextmanager
 def system_client(addresses: str, cls: type[C] = SystemClient) -> Generator[C]:
-    """A client whose errors are OperatorError."""
+    """Yield a client of the cluster at `addresses`, and turn its errors into OperatorError."""
     credentials = Credentials.from_environment()
     try:
         client = cls.connect(addresses, authority=credentials.authority, token=credentials.token)

@@ -1,8 +1,9 @@
 """Temporary directories and files that are removed even if their owner is killed with -9.
 
-The owner holds a lock on what it created for as long as it lives. The next process to create one of
-the same kind removes every unlocked one, together with any shared memory that replicas left there.
-A directory in which a replica is still running is left alone.
+The owner holds a lock on what it created for as long as it lives. Each directory has a *kind*,
+which is part of its name. The next process to create a directory of the same kind removes all of
+that kind that are unlocked, together with any shared memory that replicas left there. A directory
+in which a replica is still running is left alone.
 """
 
 import contextlib
@@ -108,6 +109,9 @@ def _make_directory(path: Path, private: bool) -> Path:
 
 
 def _create_locked(create: Callable[[], Path]) -> tuple[Path, int]:
+    """Create a directory, and return it with the descriptor of its lock. Until it is locked,
+    another process may remove it as abandoned, so this may take several attempts.
+    """
     while True:
         path = create()
         lock = _try_lock(path)

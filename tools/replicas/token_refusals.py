@@ -1,6 +1,7 @@
 """Ends a command's attempts to connect once all of its addresses keep refusing its token.
 
-A service goes on trying, since its token may yet be added. At a terminal, somebody is waiting.
+A long-running service goes on trying, since its token may yet be added to the replicas. A command
+at a terminal should fail soon, because somebody is waiting for it.
 """
 
 import os

@@ -1,8 +1,9 @@
 """Several web servers on the same ports, for `leftfold web --processes`.
 
 This process holds the listening sockets and serves nothing. So a web server that exits or hangs is
-replaced without losing the backlog, and no stray server can join. Every web server, including a
-replacement, gets the options and the code that this process has loaded (sidecar_code.py).
+replaced without losing the connections that wait to be accepted, and no unrelated server can bind
+the same port. Every web server, including a replacement, gets the options and the code that this
+process has loaded (sidecar_code.py).
 """
 
 import asyncio
@@ -38,8 +39,10 @@ class WebProcesses:
     _changed: asyncio.Event = field(factory=asyncio.Event, init=False)
 
     async def run(self, ready: Callable[[str, int, int], None], down: Callable[[], None]) -> None:
-        """Call `ready` as `WebServer.run` does, once all listen. Later, call `down` when none does,
-        and `ready` again when one is back. Raises OperatorError if one fails at its first start."""
+        """Call `ready` with the host, the main port and the HTTP API's port once all web servers
+        listen. Later, call `down` when none listens, and `ready` again when one is back. Raises
+        OperatorError if a web server fails at its first start.
+        """
         config = self.config
         with ExitStack() as cleanup:
             main = await self._bind("--port", config.port, config.listening_fds, cleanup)
@@ -63,7 +66,9 @@ class WebProcesses:
     async def _bind(
         self, option: str, port: int, inherited_fds: tuple[int, ...], cleanup: ExitStack
     ) -> list[socket.socket]:
-        """The first web server makes them listen. Until then, a proxy is refused and turns elsewhere."""
+        """Bind the sockets for a port, without listening. The first web server to start makes them
+        listen. Until then, a proxy's connection is refused, so the proxy tries another host.
+        """
         with explaining_failure(self.config.host, port, option):
             sockets = await sockets_of(self.config.host, port, inherited_fds)
         return [cleanup.enter_context(bound) for bound in sockets]
@@ -100,7 +105,9 @@ class WebProcesses:
             self._listening.discard(number)
             notify()
         elif not sidecar.has_been_ready or event in ("notice", "stopped"):
-            pass  # This process prints the same, and `wait_until_ready` raises any error.
+            # This process prints the same notices itself, and `wait_until_ready` raises a child's
+            # error at its first start.
+            pass
         elif event == "output":
             _print(fields["line"])
         else:  # structlog's lines have the key "event" too.
@@ -112,7 +119,9 @@ class WebProcesses:
             self._changed.clear()
 
     def _stop(self, sidecars: list[Sidecar], sockets: list[socket.socket]) -> None:
-        """The web servers accept what is left in the backlog, and finish their requests."""
+        """Stop the web servers gracefully. They accept the connections that already wait, and
+        finish their requests.
+        """
         if not self.config.listening_fds:  # Otherwise the parent goes on with the socket.
             for bound in sockets:
                 refuse_connections(bound)

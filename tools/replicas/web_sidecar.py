@@ -1,6 +1,7 @@
 """`leftfold web` as a sidecar of a replica or of a local cluster.
 
-If it exits, hangs or loses its token, it is restarted on the same port.
+A *sidecar* is a child process that runs another `leftfold` command (sidecar.py). If the web server
+exits, hangs or loses its token, it is restarted on the same port.
 """
 
 import json
@@ -29,7 +30,9 @@ PORT_SETTINGS = {"--port": "--web, or with `port` under [web]", "--http": "`http
 
 
 def with_port_settings(line: str, settings: dict[str, str]) -> str:
-    """A server that cannot listen suggests its own option. Suggest its parent's setting instead."""
+    """Correct the advice of a server that cannot listen. The server suggests its own option, but
+    the user has started only its parent, so suggest the parent's setting instead.
+    """
     for option, setting in settings.items():
         line = line.replace(f"port with {option}.", f"port with {setting} in the config file.")
     return line
@@ -47,7 +50,8 @@ def web_sidecar(
     report: OnEvent | None = None,
     options: Sequence[str] = (),
 ) -> Sidecar:
-    """A web server, not yet started. `report` gets its events as a replica's notices and warnings.
+    """Return a web server that is not yet started. `report` gets its events, translated into a
+    replica's notices and warnings.
 
     It reads [web] from the config file itself, including the port if none is given.
     """
@@ -102,7 +106,9 @@ def replica_web_sidecar(
 
 
 def reporting_environment(directory: Path) -> dict[str, str]:
-    """Makes a sidecar appear in the status and the metrics of the replica in this directory."""
+    """Return the variable that makes a sidecar appear in the status and the metrics of the replica
+    in this directory.
+    """
     return {DIRECTORY_VARIABLE: str(directory.absolute())}
 
 
@@ -116,7 +122,8 @@ def gateway_environment(config: ReplicaConfig) -> dict[str, str]:
 
 
 def renew_gateway_token(sidecar: Sidecar, config: ReplicaConfig) -> None:
-    """Restart a sidecar with another token, if the replica has a better one than it has.
+    """Restart a sidecar with the replica's best token, if its current token no longer lets it act
+    for users.
 
     A token that still works is kept, since a restart disconnects the sidecar's users.
     """
@@ -127,7 +134,9 @@ def renew_gateway_token(sidecar: Sidecar, config: ReplicaConfig) -> None:
 
 
 def certified_address(config: ReplicaConfig, address: tuple[str, int]) -> str:
-    """Where a sidecar reaches its replica: with TLS, under a name that the certificate holds."""
+    """Return the address at which a sidecar reaches its replica. With TLS, the host must be a name
+    that the replica's certificate holds.
+    """
     host, port = address
     if config.tls_certificate:
         advertised = host_of(config.peer_address) or "localhost"

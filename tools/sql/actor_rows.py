@@ -16,7 +16,10 @@ from .numbers import Array, pa
 
 
 def load_table(table: ActorTable, actors: Mapping[bytes, Any], converter: Converter) -> Any:
-    """An Arrow table of these actors, with the columns that are needed."""
+    """Return an Arrow table of these actors, or of the items of one of their dicts. Only the
+    columns that the SQL statement needs are converted; the others are left out or filled with
+    nulls.
+    """
     label, needs, names = table.label, converter.needs, converter.names()
     kind = simplified(table.kind)
     fields = kind.fields if isinstance(kind, info.DataclassType) else ()
@@ -24,7 +27,9 @@ def load_table(table: ActorTable, actors: Mapping[bytes, Any], converter: Conver
     rows: Sequence[Any] = list(actors.values())
     keys: Iterable[bytes] = actors
     item_keys: list[Any] = []
-    holders: list[type] = []  # A row that leads back to one would repeat all other rows.
+    # The classes of the objects that hold the dict. If a row refers back to its holder, converting
+    # that reference would repeat all the other rows.
+    holders: list[type] = []
     if table.path:
         for name in table.path:
             holders += set(map(type, rows))

@@ -1,8 +1,9 @@
 """The tables of an app's state: one for each actor type, and one for each dict or Table in it.
 
-An actor's table has its `key` and a column for each field. A dict, also one inside a nested state
-object, is left out of that and becomes the table ACTOR_FIELD. That has the actor's `key`, the
-`item_key`, and the fields of each record or else the `value`.
+An actor's table has its `key` and a column for each field. A dict, even inside a nested object, is
+left out of the actor's table, and becomes a table of its own: `Account.orders` becomes
+`Account_orders`. A dict's table has the actor's `key`, the `item_key`, and then the fields of each
+value if the values are records, or else one column `value`.
 """
 
 from collections.abc import Iterator
