@@ -1,9 +1,13 @@
 """Corrects many actors from a file, and applies each row at most once.
 
-The file is read first, and then the cluster says what each row would change. So a mistake anywhere
-changes nothing. Only then is a correction sent for each row, which takes effect only if its fields
-and items still hold what the cluster saw. In the same step, the cluster notes that the file is
-consumed up to that row. So wherever a run stops, the next one goes on from there.
+This is `leftfold set --from FILE`. Each row names an actor, and each of its *cells* gives a value
+for one *place* in that actor: a field, or a path into a field (row_files.py).
+
+`plan` reads the whole file, and asks the cluster what each row would change. So a mistake anywhere
+in the file changes nothing. `apply` then sends a correction for each row, which takes effect only
+if the row's places still hold what the cluster saw during planning. In the same transaction, the
+cluster records that the file is consumed up to that row (known_files.py). So wherever a run stops,
+the next run goes on from there.
 """
 
 import re
@@ -55,7 +59,10 @@ SKIPPED = frozenset((CellOutcome.LEFT_ALONE, CellOutcome.NO_ACTOR))
 NO_CHANGES = msgspec.Raw(msgspec.msgpack.encode([]))
 
 _Progress = tuple[str, str, str, int, int, int, int]
-"""A `RowProgress`. A plain tuple is encoded alike, and made in a tenth of the time."""
+"""The fields of a `RowProgress`: the file's source name, the previous and the new position, the
+row's checksum, the digest of all rows so far, and the numbers of rows passed and skipped. A plain
+tuple is encoded alike, and made in a tenth of the time.
+"""
 
 
 class _ReadRow(msgspec.Struct, array_like=True, gc=False):
@@ -96,7 +103,7 @@ class BulkCorrection:
     rows_skipped_before: int = 0
     """How many rows were skipped, among those that earlier runs have consumed."""
     planned: Counter[CellOutcome] = Factory(Counter[CellOutcome])
-    """The number of values with each outcome, in the other rows."""
+    """The number of values with each outcome, in the rows that earlier runs have not consumed."""
     examples: dict[CellOutcome, list[dict[str, Any]]] = Factory(
         lambda: {outcome: list[dict[str, Any]]() for outcome in CellOutcome}
     )
@@ -118,7 +125,9 @@ class BulkCorrection:
 
     @property
     def may_lack_zeros(self) -> bool:
-        """Whether keys that name no actor look as if a spreadsheet had made numbers of them."""
+        """Whether the keys that name no actor look as if a spreadsheet had taken them for numbers,
+        and dropped their leading zeros.
+        """
         keys = (example["key"] for example in self.examples[CellOutcome.NO_ACTOR])
         return not self.file.is_json and any(re.fullmatch(r"[1-9]\d*", key) for key in keys)
 
@@ -234,7 +243,8 @@ class BulkCorrection:
         if self._known is None:
             return
         if not self.planned[CellOutcome.SET] and any(self.planned[each] for each in SKIPPED):
-            # The cluster is not told, so the same file can be tried again with other options.
+            # Nothing would be set, and some rows are skipped. The cluster is not told that the file
+            # was consumed, so the same file can be tried again with other options.
             for planned in map(_decode_planned, self._planned_rows):
                 self._skip(planned, SKIPPED)
             return
@@ -249,8 +259,12 @@ class BulkCorrection:
                 advance(self.values_set + self.values_failed)
 
     def _send(self, batch: list[_PlannedRow], why: Any) -> None:
-        """`why` is an encoded `Attribution`. Skipped rows are saved before the cluster passes them,
-        so no crash can hide one."""
+        """Send the corrections of a batch. `why` is an encoded `Attribution`.
+
+        A row without changes needs no request of its own: the next request moves the file's
+        position past it. Skipped rows are saved to their file before that happens, so no crash can
+        hide one.
+        """
         source, _, previous, _, digest, _, _ = self._progress
         commands: list[tuple[bytes, Correct | PassRows]] = []
         corrected: list[_PlannedRow] = []

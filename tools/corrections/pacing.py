@@ -1,7 +1,9 @@
 """Sizes the batches of a bulk correction, of which one is in flight at a time.
 
 Other clients wait while the replica works on a batch. How long that takes depends on the values and
-on the app's hooks, so it is measured. The quickest batch so far stands for the network and the disk.
+on the app's code, so it is measured. The time of the quickest batch so far is taken as the fixed
+cost of the network and the disk, and the rest of a batch's time as the replica's work. Batches grow
+while that work stays within `WORK_S`, and shrink otherwise.
 """
 
 import math
@@ -12,9 +14,11 @@ from typing import TypeVar
 T = TypeVar("T")
 
 WORK_S = 0.008
-"""What a batch may add to another client's call."""
+"""The delay that a batch may add to another client's call."""
 ROWS_MAX = 200
-"""The gateway's buffer for the audit log has room for them."""
+"""The most rows in a batch of corrections. The gateway's buffer for the audit log has room for that
+many records.
+"""
 QUERY_ROWS_MAX = 1_000
 """The most rows in one query. They share a single record in the audit log."""
 BYTES_MAX = 40 * 1024
@@ -28,7 +32,9 @@ def paced(
     *,
     limit: int = ROWS_MAX,
 ) -> Iterator[list[T]]:
-    """The rows in batches. The caller must finish each one before it takes the next."""
+    """Yield the rows in batches. The time until the caller asks for the next batch is what is
+    measured, so it must finish each batch first.
+    """
     rows_max = 1
     quickest_s = math.inf
     batch: list[T] = []

@@ -28,12 +28,17 @@ KEY, ITEM_KEY, IF, SKIP = "key", "item_key", "if ", "skip "
 COLUMN = re.compile(r"((?:if|skip) +)?([^.\[]*)(.*)", re.IGNORECASE | re.DOTALL)
 """A prefix, a field, and a place inside the field."""
 HEADERS_MAX = 1_000
-"""The objects of a JSON file may have different members."""
+"""The size of the cache of headers. Each object of a JSON file may have other members, and so
+another header.
+"""
 
 Describe = Callable[[list[str]], Columns]
 """Asks the cluster about these places."""
 Cell = tuple[str, str | None, tuple[str | None] | None]
-"""The `Cell` of a request. A plain tuple is encoded alike, and made in a tenth of the time."""
+"""The `Cell` of a request: a place, its new value, and the value that it must have now. The last is
+wrapped in a tuple, or None if the row has no such condition. A plain tuple is encoded alike, and
+made in a tenth of the time.
+"""
 Written = Cells | dict[str, str]
 """A row as the file has it."""
 Row = tuple[int, str, list[Cell], Written]
@@ -73,13 +78,15 @@ class RowFile:
         return f"{self.path}, {'row' if self.is_json else 'line'} {number}"
 
     def excerpt_start(self) -> str:
-        """What precedes the rows in a file of excerpts."""
+        """Return the header for a file of skipped rows (skipped_rows.py), or "" for JSON."""
         if self.is_json:
             return ""
         return csv_line([*self._table.names, *self._added_skips()], self._table.separator)
 
     def excerpt(self, written: Written, done: Collection[int]) -> str:
-        """The row in the format of its file, which now skips the cells at the positions `done`."""
+        """Return a row in the format of its file, for a file of skipped rows. The cells at the
+        positions `done` need no correction any more, so they are marked `skip`.
+        """
         if isinstance(written, dict):
             header = _header(tuple(written))
             places = [place for place, _, _ in header.places_in([*written.values()])]
@@ -94,6 +101,7 @@ class RowFile:
         return csv_line(cells, self._table.separator)
 
     def _added_skips(self) -> list[str]:
+        """Return the `skip` columns that a file of skipped rows needs, and this file lacks."""
         header = self._table_header
         places = [place for place, _, _ in header.places]
         return [SKIP + place for place in places if len(places) > 1 and place not in header.skips]
@@ -141,7 +149,9 @@ class RowFile:
                 yield line, key, cells, written
 
     def _spelled(self, names: Sequence[str], fields: list[str]) -> tuple[str, ...]:
-        """The names of the columns as the class spells them. One that is ignored becomes empty."""
+        """Return the names of the columns as the actor's class spells them. An ignored column's
+        name becomes empty.
+        """
         known = [*fields, KEY, f"_{KEY}", ITEM_KEY]
         by_plain_name = {plain_name(name): name for name in reversed(known)}
         if not any(plain_name(name) == KEY for name in names):
@@ -177,7 +187,7 @@ def _describe_unknown(names: list[str], fields: list[str]) -> str:
 
 
 def _count_wanted(names: list[str]) -> int:
-    """A header has the key, and at least one more column."""
+    """Score a line as a candidate for the header, which has the key and at least one more column."""
     return min(2, len(names)) if KEY in map(plain_name, names) else 0
 
 

@@ -23,7 +23,7 @@ OWN_SUFFIX = re.compile(r"\.skipped(-\d+)?$")
 
 @define
 class SkippedRows:
-    """The file of one run."""
+    """The file of skipped rows that one run writes."""
 
     source: RowFile
     count: int = field(default=0, init=False)

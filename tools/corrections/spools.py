@@ -50,7 +50,11 @@ class Spool:
 
 @define
 class Places:
-    """Finds the places that are given twice. Their hashes show quickly that most files have none."""
+    """Finds the places (fields, or paths into fields) that a file sets twice in the same actor.
+
+    Only their hashes are stored at first, in a temporary SQLite database. In most files no hash
+    repeats, and the places themselves need not be compared.
+    """
 
     _database: sqlite3.Connection = field(factory=lambda: sqlite3.connect(""), init=False)
 

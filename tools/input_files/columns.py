@@ -1,12 +1,18 @@
 """Rewrites the columns of a table in the notation of `leftfold sql`, given the kind of each.
 
-A file has one decimal sign, and one order of day and month. An option sets them, or else the first
-cell that shows them; the rest of its batch counts too. An ambiguous cell before that is refused, and
-so is one that contradicts it. A cell that does not look like its kind stays as it is, for the check
-of its type. Most columns need no change, which one match over the whole batch finds out.
+People and spreadsheets write `1.234,50 €` or `31/12/2026`, and leftfold needs `1234.50` and
+`2026-12-31`. A column's *kind* (`CellKind`) says whether it should hold numbers, dates, booleans or
+text. Rows are processed in batches. Most columns need no change, which one regular expression over
+the whole batch finds out.
 
-A column of numbers may have one currency, or a percent sign in every cell. A column with a refused cell
-is left out from there on, and the rest of the file is still read, so that one error names all of them.
+A file has one decimal sign, and one order of day and month. An option sets each, or else the first
+cell that is unambiguous. That cell decides for its whole batch and all later ones. An ambiguous
+cell in an earlier batch is refused, and so is a cell that contradicts the decision. A cell that
+does not look like its kind stays as it is, so that the later check of its type reports it.
+
+A column of numbers may have one currency, or a percent sign in every cell. A column with a refused
+cell is left out from there on. The rest of the file is still read, so that one error can name all
+unreadable columns.
 """
 
 import re
@@ -145,7 +151,7 @@ class ColumnReader:
         return [at for at in self.kinds if at not in self.refusals]
 
     def describe(self) -> str:
-        """How the file was read, once it has been."""
+        """Describe how the file was read. Call this after reading it."""
         table = self.table
         parts = [f"header in line {table.header_line}", SEPARATORS[table.separator]]
         if self._sign:
@@ -156,7 +162,9 @@ class ColumnReader:
         return ", ".join(parts)
 
     def _row_batches(self) -> Iterator[list[Row]]:
-        """A full batch waits for the next row, so the last row is known to be the last."""
+        """Yield the rows in batches, without a final row of totals. A full batch is yielded only
+        once another row follows, so that the last row is known to be the last.
+        """
         batch: list[Row] = []
         start = 0
         for row in self.table.rows():
@@ -182,6 +190,7 @@ class ColumnReader:
         return False
 
     def _is_plain(self, at: int, cells: Sequence[str | None]) -> bool:
+        """Return whether these cells of a column are certain to need no rewriting."""
         kind, text = self.kinds[at], "\n".join([*filter(None, cells), ""])
         if kind is CellKind.TEXT:
             return "E+" not in text and "'" not in text
@@ -201,6 +210,7 @@ class ColumnReader:
             self._bare_numbers[at] = first
 
     def _learn(self, kind: CellKind, cells: Sequence[str | None]) -> None:
+        """Take the file's decimal sign or date order from these cells, if it is not known yet."""
         if kind in NUMBERS and self._sign is None:
             self._sign = _first_shown(_decimal_sign, cells)
         if kind in DATES and self._order is None:
@@ -242,7 +252,8 @@ class ColumnReader:
             return cell
         is_fraction = kind is CellKind.NUMBER and "." in cell
         if self._sign is None and is_fraction and self.table.separator == ",":
-            self._sign = "."  # Where a point groups thousands, commas do not separate cells.
+            # A locale that groups thousands with points would not separate cells with commas.
+            self._sign = "."
         plain = notation.plain_number(amount.number, self._sign)
         if amount.unit:
             plain = self._without_unit(at, cell, plain, amount.unit)

@@ -1,9 +1,9 @@
 """Finds the header of a CSV table and its separator, and splits the rows into cells.
 
-The header is the first line that has the names which the caller wants; anything above it is a title.
-Empty rows and repetitions of the header are left out. Spaces around a cell do not count, unless they
-are within its quotes. An empty cell is None, and `""` is the empty string. The csv module tells
-neither apart, so cells are matched here.
+The header is the first line that has the names which the caller wants; anything above it is a
+title. Empty rows and repetitions of the header are left out. Spaces around a cell do not count,
+unless they are within its quotes. An empty cell is None, and `""` is the empty string. The csv
+module cannot tell quoted cells from bare ones, which both rules need, so the cells are split here.
 """
 
 import re
@@ -31,7 +31,7 @@ class _OpenQuote(ValueError):
 
 
 def plain_name(name: str) -> str:
-    """A column's name without case, spaces and punctuation."""
+    """Return a column's name without case, spaces and punctuation, so that names can be compared."""
     return re.sub(r"[\W_]+", "", unicodedata.normalize("NFKC", name).casefold())
 
 
@@ -62,6 +62,7 @@ class Table:
                 cells: Cells = [*text.split(separator)]
                 if "" in cells:
                     cells = [cell or None for cell in cells]
+            # Leave out empty rows, and repetitions of the header.
             if any(cells) and (cells[0] != names[0] or cells[:width] != names):
                 yield number, cells
 
@@ -107,10 +108,15 @@ def find_table(
     enough: int,
     separators: Iterable[str] = SEPARATORS,
 ) -> Table | None:
-    """The table below the first line that has `enough` wanted names, or else below the line with the
-    most. None if the file is empty."""
+    """Find the header, and return the table below it, or None if the file is empty.
+
+    Each of the first lines is split with each separator, and `count_wanted` says how many of the
+    resulting names the caller wants. The header is the first line that has `enough` of them, or
+    else the line with the most. Of two equal candidates, the one with more cells wins.
+    """
     numbered: NumberedLines = enumerate(lines, 1)
     start: list[tuple[int, str]] = []
+    # The best candidate so far: its rank, its line's number, its separator and its names.
     best: tuple[tuple[int, int], int, str, list[str]] | None = None
     for number, line in numbered:
         start.append((number, line))
@@ -129,7 +135,7 @@ def find_table(
 
 
 def csv_line(cells: Sequence[str | None], separator: str) -> str:
-    """A line that is read as these cells."""
+    """Return a line of CSV that this module would read as these cells."""
 
     def written(cell: str | None) -> str:
         if cell is None:
@@ -142,7 +148,7 @@ def csv_line(cells: Sequence[str | None], separator: str) -> str:
 
 
 def _names(line: str, separator: str) -> list[str]:
-    """Empty if the line cannot be a header with this separator."""
+    """Split a line into column names, or return [] if it cannot be a header with this separator."""
     try:
         names = [(cell or "").strip() for cell in _split_quoted(line, separator)]
     except ValueError:
@@ -179,7 +185,10 @@ def _split_quoted(text: str, separator: str) -> Cells:
 
 @cache
 def _cell_pattern(separator: str) -> re.Pattern[str]:
-    """A cell with what ends it. Spreadsheets read `="007"` as text, so it counts as quoted."""
+    """Return the pattern of one cell. Its groups are the text inside quotes, the closing quote, the
+    text of a bare cell, and the separator after it. Spreadsheets read `="007"` as text, so that
+    form counts as quoted.
+    """
     sign = re.escape(separator)
     after = "" if separator == " " else " *+"
     quoted = rf'=?"((?:[^"]++|"")*+)(")?+{after}'

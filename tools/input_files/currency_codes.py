@@ -1,4 +1,8 @@
-"""The ISO 4217 codes of currencies. Other letters beside a number, such as MIO, may change its value."""
+"""The ISO 4217 codes of currencies, which may stand beside an amount in a table.
+
+Only these three-letter codes are dropped from a number. Other letters, such as MIO for millions,
+may change its value.
+"""
 
 _CODES = (
     "AED AFN ALL AMD ANG AOA ARS AUD AWG AZN BAM BBD BDT BGN BHD BIF BMD BND BOB BRL BSD BTN BWP "

@@ -6,5 +6,7 @@ ALLOCATIONS_PER_COLLECTION = 100_000
 
 
 def collect_rarely() -> None:
-    """Rows hold no cycles, and each collection would visit a whole batch of them."""
+    """Make garbage collections rare. Rows hold no cycles, and each collection would visit a whole
+    batch of them.
+    """
     gc.set_threshold(ALLOCATIONS_PER_COLLECTION)

@@ -20,10 +20,10 @@ _skip = json.JSONDecoder(parse_int=len, parse_float=len).raw_decode
 
 @define
 class JsonRows:
-    """Iterates over the line of each object, and its members."""
+    """An iterable of the objects in a file, each as its line's number and its members."""
 
     lines: Iterator[str]
-    """A long line may come in parts."""
+    """The lines of the file. A long line may come in several parts."""
     file: str
     _text: str = field(default="", init=False)
     _at: int = field(default=0, init=False)
@@ -43,7 +43,9 @@ class JsonRows:
             raise self._error("each row must be an object")
 
     def _next_character(self) -> str:
-        """Pass over spaces and commas. Empty at the end."""
+        """Skip spaces and commas, and return the next character without consuming it, or "" at the
+        end.
+        """
         while True:
             between = BETWEEN.match(self._text, self._at)
             assert between is not None
@@ -82,7 +84,9 @@ class JsonRows:
                     raise self._error(f"the JSON is malformed or truncated: {error.msg}") from None
 
     def _read_more(self) -> bool:
-        """Double what there is of an object, so that a long one is not parsed again for each line."""
+        """Read more of an incomplete object, and return False at the end of the file. The text is
+        doubled each time, so that a long object is not parsed again for each of its lines.
+        """
         parts = [self._text[self._at :]]
         length = len(parts[0])
         if length > LINE_MAX:

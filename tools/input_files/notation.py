@@ -1,4 +1,5 @@
-"""Numbers, dates and times of day, as people and spreadsheets write them. Nothing is guessed.
+"""Parses numbers, dates and times of day, as people and spreadsheets write them. Nothing is
+guessed.
 
 Each function takes the text of a cell, and raises CellError with the reason. The caller adds the
 line, and for an ambiguous cell, how to settle it.
@@ -31,7 +32,9 @@ AMBIGUOUS = re.compile(r"[-+]?[1-9]\d{0,2}[.,]\d{3}", re.ASCII)
 AMOUNT = re.compile(r"([^\d.,]{0,16})([.,]?\d(?:[\d ',.]*\d)?)([^\d.,]{0,16})", re.ASCII)
 """What precedes the digits of an amount, the digits, and what follows them."""
 UNIT = re.compile(r"[A-Z]{1,3}\$|[A-Z]{3}|[^-+() ]")
-"""It may be a currency sign, such as € or US$, a currency code, or a percent sign."""
+"""A candidate for an amount's unit: a currency sign, such as € or US$, a currency code, or a
+percent sign.
+"""
 ACCOUNTING_ZERO = re.compile(r"(\S+?) *[-\u2013\u2014]|[-\u2013\u2014] *(\S+)")
 """The accounting format of spreadsheets shows zero as a dash beside the currency."""
 SIGNS = {("", ""): "", ("+", ""): "", ("-", ""): "-", ("", "-"): "-", ("(", ")"): "-"}
@@ -92,8 +95,9 @@ class Amount(NamedTuple):
 
 
 def amount_in(text: str) -> Amount | None:
-    """A number that may have a unit, and be negative by brackets or a trailing minus. None for
-    anything else."""
+    """Parse an amount such as `$1,200`, `(35.00)` or `12 %`, or return None if the text is no
+    amount. Brackets or a trailing minus make it negative.
+    """
     cleaned = clean(text)
     if NUMBER.fullmatch(cleaned):
         return Amount(cleaned, "")
@@ -124,7 +128,7 @@ def _is_currency(text: str) -> bool:
 
 
 def as_fraction(percentage: str) -> str:
-    """A hundredth of a plain number without an exponent, exactly."""
+    """Divide a plain number without an exponent by 100, exactly."""
     return format(Decimal(f"{percentage}E-2"), "f")
 
 
@@ -138,7 +142,9 @@ def decimal_sign(text: str) -> DecimalSign | None:
 
 
 def plain_number(text: str, sign: DecimalSign | None) -> str:
-    """A number as Python writes it. Its thousands may be grouped."""
+    """Rewrite a number as Python writes it, without separators of thousands. `sign` is the file's
+    decimal sign, or None if that is not known yet.
+    """
     cleaned = clean(text)
     match = NUMBER.fullmatch(cleaned)
     if match and sign is None and AMBIGUOUS.fullmatch(cleaned):
@@ -167,7 +173,7 @@ def date_order(text: str) -> DateOrder | None:
 
 
 def split_date(text: str) -> tuple[str, str]:
-    """The date with which a cell begins, if it does, and the rest."""
+    """Split a cell into the date with which it begins, or "", and the rest."""
     cleaned = clean(text)
     for pattern in (YEAR_FIRST, YEAR_LAST, DAY_MONTH, MONTH_DAY):
         if match := pattern.match(cleaned):
@@ -176,7 +182,9 @@ def split_date(text: str) -> tuple[str, str]:
 
 
 def date_of(text: str, order: DateOrder | None, *, century: int | None = None) -> date:
-    """The date that `split_date` has found. A year of two digits needs a `century`, such as 2000."""
+    """Parse the date that `split_date` has found. A year of two digits needs a `century`, such as
+    2000.
+    """
     if match := YEAR_FIRST.fullmatch(text):
         year, _, month, day = match.groups()
     elif match := YEAR_LAST.fullmatch(text):
@@ -212,7 +220,7 @@ def split_zone(clock: str) -> tuple[str, int | None]:
 
 
 def clock_ns(clock: str, cell: str) -> int:
-    """A time of day, which is a part of this cell, in nanoseconds since midnight."""
+    """Parse a time of day into nanoseconds since midnight. `cell` is the whole cell, for errors."""
     if MINUTES_ONLY.fullmatch(clock):
         raise CellError(
             f"a spreadsheet has cut off the hours of {quoted(cell)}: format the column as "

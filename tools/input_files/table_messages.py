@@ -61,7 +61,9 @@ class _Message(msgspec.Struct, gc=False):
 
 
 class TableSource(LineSource):
-    """The messages that a table was turned into. They are known by its path and the command."""
+    """The temporary file of messages, as a source for the importer. The cluster identifies it by
+    the path of the CSV file and the command's name.
+    """
 
     def __init__(self, path: Path, command: str) -> None:
         super().__init__(str(path))
@@ -110,6 +112,8 @@ class TableMessages:
             messages = self._messages(batch, arguments)
             if self._columns.refusals:  # The reader raises, once it has looked for more.
                 continue
+            # Blank lines stand for the lines without a row, so that each message keeps its line's
+            # number.
             before = [last_line, *batch.lines]
             padded = (
                 b"\n" * (line - previous - 1) + message
@@ -272,6 +276,7 @@ class TableMessages:
         names = [self.route.message.__name__] * len(keys)
         messages = [*map(_encode, map(_Message, keys, names, fields))]
         is_large = max(map(len, messages)) > OUTSIDE_BYTES_MAX
+        # Where the checks above may not be enough, read each message as the import will.
         if self._has_unusual_cells or is_large or needs_constructors(self.route.message):
             for line, message in zip(batch.lines, messages, strict=True):
                 if reason := self.read(message).unreadable:
@@ -300,6 +305,9 @@ class TableMessages:
         return [*self._each(batch, at, key)]
 
     def _values(self, batch: Batch, at: int, name: str) -> Sequence[object]:
+        """Convert the column at position `at` to values of the argument `name`. At the first cell
+        that does not fit, the column is refused.
+        """
         argument = self._fields[name]
         if values := _converted(batch.columns[at], argument.type):
             return values
@@ -337,8 +345,10 @@ class TableMessages:
 
 
 def _checked_as_sent(plain: object, cls: Any, **options: bool) -> object:
-    """Check a cell with its constructors, and return the cell itself in the JSON of messages. The
-    import calls them on that JSON, so their result here would be constructed a second time."""
+    """Check a cell by calling the constructors of its type, but return the cell unconstructed, in
+    the JSON form of messages. The import calls the constructors on that JSON, so a constructed
+    value would pass through them twice.
+    """
     if reason := extreme_number(built_from_plain(plain, cls, **options)):
         raise ValueError(f"{reason}: {REMEDY}")
     return to_plain(translated(plain, cls, **options))
@@ -354,7 +364,9 @@ def _may_be_empty_text(info: inspect.Type) -> bool:
 
 
 def _converted(cells: Column, info: inspect.Type) -> list[object] | None:
-    """A column of ordinary scalars, in one call. None if its cells must be read one by one."""
+    """Convert a column of ordinary scalars in one call, or return None if its cells must be read
+    one by one.
+    """
     members = [each for each in alternatives(info) if not isinstance(each, inspect.NoneType)]
     if len(members) != 1 or type(members[0]) not in SCALARS:
         return None

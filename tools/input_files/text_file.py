@@ -95,7 +95,7 @@ class TextFile:
     def _checked(self, line: str, number: int) -> str:
         if UNDECODED.search(line):
             raise self._undecodable(number)
-        # Files that were joined have a mark at the start of each.
+        # Any line may begin with a byte order mark, if several files were concatenated.
         return line.removeprefix(BYTE_ORDER_MARK)
 
     def _undecodable(self, number: int) -> TableError:

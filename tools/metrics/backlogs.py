@@ -1,7 +1,9 @@
 """The metrics of what waits or expires: effects, held events, dead letters and certificates.
 
-Ages are computed at each scrape, so they grow while the log is idle. A replica that is not running has
-no samples, because its last report says nothing about the cluster.
+An *effect* is work for an outside worker, a *hold* keeps events for an exporter, and a *dead
+letter* is an imported message that could not be applied. The figures come from the logic process's
+last report. Ages are computed at each scrape, so they grow while the log is idle. A replica that is
+not running has no samples, because its last report says nothing about the cluster.
 """
 
 from collections.abc import Callable, Iterator
@@ -18,7 +20,9 @@ Gauge = tuple[str, str, Callable[[Fields], float | None]]
 """Name, help text, and the value for one item; None if it has no sample."""
 
 UNUSED_TURN_S = 5
-"""Longer than a report's delay, or a failover."""
+"""How long a turn must go unused to show that no worker wants it (see `_is_rate_limited`). It is
+longer than a report's delay, or a failover.
+"""
 EFFECT_GAUGES: tuple[Gauge, ...] = (
     ("pending", "Effects that have no result yet.", lambda each: each["pending"]),
     ("oldest_age_seconds", "Age of the oldest pending effect.", lambda each: each["age_s"]),
@@ -72,7 +76,9 @@ HOLD_GAUGES: tuple[Gauge, ...] = (
 
 
 def backlog_metrics(reading: Reading, now_s: float) -> Iterator[Metric]:
-    """Every effect class starts at zero, or `increase` would miss its first loss."""
+    """Yield these metrics. Every effect class has a sample from the start, or Prometheus's
+    `increase` would miss its first loss.
+    """
     report: Fields = (reading.alive and reading.status.get("backlogs")) or {}
     effects: dict[str, Fields] = {
         name: each | {"is_rate_limited": _is_rate_limited(each, now_s)}
@@ -103,7 +109,11 @@ def backlog_metrics(reading: Reading, now_s: float) -> Iterator[Metric]:
 
 
 def _is_rate_limited(effects: Fields, now_s: float) -> bool:
-    """A turn that nobody takes shows that the effects wait for a worker, and not for the rate."""
+    """Return whether a class's effects wait for its rate limit.
+
+    "turn_s" is when the rate next allows an effect to start. If that time is long past, nobody has
+    taken the turn, so the effects wait for a worker and not for the rate.
+    """
     return effects["pending"] > 0 and (effects.get("turn_s") or 0) > now_s - UNUSED_TURN_S
 
 

@@ -1,4 +1,11 @@
-"""Says where the time of a window's slowest requests went, and what else could explain it."""
+"""Says where the time of a window's slowest requests went, and what else could explain it.
+
+A `Window` is the difference between two readings of a replica's metrics (sample.py). The first
+sentence names a cause. If the logic process, which runs the handlers, was saturated, that is the
+cause. Otherwise the longest delays of the *hops* between the processes are compared with the
+longest request. A cause counts if it can explain at least half of a delay, which is why many
+conditions here double a figure.
+"""
 
 import time
 from collections.abc import Iterator
@@ -50,7 +57,7 @@ def _slowest_requests(window: Window) -> str:
     took = f"Requests took up to {format_ns(longest_ns)}" if longest_ns else "No request ended"
     if not longest_ns and longest_seen_ns(window):
         took += " in the replica"
-    # A call that is still running is in no histogram yet.
+    # Check for saturation first, since a call that is still running is in no histogram yet.
     if window.seconds and busy_share(window) >= SATURATED_SHARE:
         return f"{took}: {_cause_in(window, LOGIC, window.seconds * 1e9)}."
     if longest_ns < NOTICEABLE_NS:
@@ -71,6 +78,8 @@ def _slowest_requests(window: Window) -> str:
         return f"{took}: {cause}."
     # Paced work, such as timers, delays many requests, although no single batch is long.
     in_logic = _cause_in(window, LOGIC, delay_ns)
+    # Name both causes. The hop comes first if logic's largest share is no method of the app, or if
+    # the journal explains half of the longest request.
     if measure_logic(window)[0].is_activity or (process == JOURNAL and 2 * delay_ns >= longest_ns):
         return f"{took}: {cause}; {in_logic}."
     return f"{took}: {in_logic}; {cause}."
@@ -96,7 +105,9 @@ def _servers(window: Window) -> Iterator[str]:
 
 
 def _demands_percent(window: Window, names: list[str]) -> dict[str, float]:
-    """How much of the time each process ran, or wanted to. One that is starting or gone is left out."""
+    """Return how much of the time each process ran, or waited for a core. A process that is
+    starting or gone is left out.
+    """
     demands: dict[str, float] = {}
     for name in names:
         ran = window.cpu_percent(name)
@@ -162,6 +173,7 @@ def busy_share(window: Window) -> float:
 
 
 def _cause_in(window: Window, process: str, delay_ns: float) -> str:
+    """Explain a delay in one process: by a lack of cores, by the app's methods, or by the disk."""
     waited = window.core_wait_percent(process) or 0.0
     could_explain = waited / 100 * window.seconds * 1e9 >= delay_ns / 2
     ran = window.cpu_percent(process) or 0.0
@@ -186,13 +198,15 @@ def _disk_delays_ns(window: Window) -> list[int]:
 
 
 def _logic(window: Window) -> str:
+    """Say how busy the logic process was, and with what."""
     times = measure_logic(window)
     if not times or busy_share(window) < 0.01:
         return "the logic process was nearly idle"
     first, *others = times
     if not window.seconds:
         return f"{100 * first.share:.0f} % of logic's work was in {_name(first)}"
-    # The second may be the real cause, as when a method's garbage is collected.
+    # Name the second largest share too, since it may be the real cause, as when a method's garbage
+    # is collected.
     share_min = min(NOTABLE_PERCENT / 100, first.share / 2)
     named = [first, *(row for row in others[:1] if row.share >= share_min)]
     shares = " and ".join(f"{100 * row.share:.0f} % in {_name(row)}" for row in named)

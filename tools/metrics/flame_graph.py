@@ -18,7 +18,8 @@ from typing import Any, NamedTuple
 from attrs import frozen
 
 INTERVAL_US = 1_000_000 // 99
-"""An odd rate, which does not keep step with timers."""
+"""The interval between samples. 99 a second is an odd rate, which does not keep step with timers.
+"""
 IDLE = "The process was idle the whole time."
 FORBIDDEN = (
     "The profiler may not read the processes: profile as root, or allow ptrace (in a container "
@@ -109,8 +110,9 @@ def tree_of(counts: Mapping[Stack, int]) -> dict[str, Any]:
 
 
 def _shown_frames(stack: Stack) -> Sequence[Frame]:
-    """A stack without the frames that only start the process. Where leftfold calls the app, the
-    last of its frames stands for all."""
+    """Return a stack without the frames that only start the process. If the stack reaches the app's
+    code, only the last of leftfold's frames before that is kept.
+    """
     starts = (at for at, frame in enumerate(stack) if frame.file.endswith("child_main.py"))
     frames = stack[max(starts, default=0) :]
     first = next((at for at, frame in enumerate(frames) if _owner_of(frame) == APP), 0)

@@ -1,9 +1,10 @@
-"""Histograms in the formats of HdrHistogram, so that its tools can read them: the V2 encoding, and
-the log format 1.3.
+"""Writes histograms in the formats of HdrHistogram, so that its tools can read them: the V2
+encoding, and the log format 1.3.
 
 HdrHistogram with two digits divides each power of two into 128 buckets, leftfold into 64
-(shm/histogram.h). Each of our buckets ends where one of HdrHistogram's ends, so a count goes to
-that one, and the percentiles are the same. The greatest value goes to the bucket of the maximum.
+(shm/histogram.h). Each of our buckets ends where one of HdrHistogram's ends, so its count goes to
+that bucket, and the percentiles are the same. The exception is our last bucket in use, whose count
+goes to the bucket of the recorded maximum.
 """
 
 import base64
@@ -22,7 +23,9 @@ DIGITS = 2
 HALF_BITS = 7
 """128 buckets for each power of two, from 256 on."""
 HIGHEST = 2**43
-"""Ours end at 2^42; a larger maximum is clamped to this."""
+"""The highest value that the encoding declares. Our buckets end at 2^42, and a larger maximum is
+clamped to this.
+"""
 
 HEADER = struct.Struct(">iiiiqqd")
 WRAPPER = struct.Struct(">ii")
@@ -62,7 +65,7 @@ def write(file: TextIO, intervals: Iterable[Interval], began_s: float) -> None:
 
 
 def _counts(histogram: HistogramSnapshot) -> dict[int, int]:
-    """Counts by index of an HdrHistogram."""
+    """Return the counts, by the index of their bucket in an HdrHistogram."""
     counts: dict[int, int] = {}
     for last, count in histogram.counted():
         index = _index(min(last, histogram.max, HIGHEST))
@@ -76,7 +79,7 @@ def _index(value: int) -> int:
 
 
 def _payload(counts: dict[int, int]) -> bytes:
-    """Counts as zigzag varints; a run of zeros is its length, negative."""
+    """Encode the counts as ZigZag varints. A run of zeros is written as its negated length."""
     payload = bytearray()
     next_index = 0
     for index in sorted(counts):

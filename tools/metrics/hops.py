@@ -1,8 +1,13 @@
-"""The path of one entry through the processes of a cluster, from their rings' trails.
+"""Reconstructs the path of one log entry through the processes of a cluster, for `leftfold trace`.
 
-It begins when the leader's gateway has read the entry's first command, and ends when it has the
-reply. Replicas on other machines have different clocks, so there only the leader's directory shows
-when the entry left and when it was acknowledged.
+A replica's processes pass work to each other through *rings* in shared memory. The consumer of each
+ring keeps a *trail*: the times at which it took and released its latest batches
+(runtime/metrics/hop_times.py). A *hop* is one process's handling of the batch that carried the
+entry. The leader *sequences* an entry when it gives it an index in the log.
+
+The path begins when the leader's gateway has read the entry's first command, and ends when that
+gateway has the reply. Replicas on other machines have different clocks, so their hops cannot be
+placed. The leader's trails still show when the entry left and when it was acknowledged.
 """
 
 from bisect import bisect_left
@@ -18,6 +23,7 @@ from ...runtime.metrics.hop_times import Row
 from ...shm import Counters, ShmError
 from .durations import format_ns
 
+# For each ring, the process that reads it, and what that process does with the entry.
 LEADER_STEPS = {
     "ingress": ("consensus", "sequences it"),
     "send": ("gateway", "sends it to followers"),
@@ -60,6 +66,8 @@ class Trails:
     def row_of(self, ring: str, index: int) -> Row | None:
         """The batch that carried the entry through a ring, if it is known."""
         rows = self.rows[ring]
+        # Commands in this ring have no index yet, so their batch is the one that was taken nearest
+        # to the time of sequencing. In other rings, it is the first batch that reaches the index.
         if ring == "ingress":
             at_ns = self.sequenced_ns[index]
             at = bisect_left(rows, at_ns, key=lambda row: row.taken_ns)
@@ -68,6 +76,7 @@ class Trails:
         else:
             at = bisect_left(rows, index, key=lambda row: row.number)
             match = rows[at] if at < len(rows) else None
+        # In a full trail, the oldest row proves nothing: the right row may have been overwritten.
         return match if at or len(rows) < hop_times.ROWS - 1 else None
 
     def span_ns(self, index: int) -> tuple[int, int] | None:
@@ -118,7 +127,7 @@ def hops_of(replicas: Sequence[Trails], index: int) -> list[Hop]:
 
 
 def by_duration(replicas: Sequence[Trails]) -> list[tuple[int, int]]:
-    """(nanoseconds, index) of the entries whose path is known, fastest first."""
+    """Return (duration in nanoseconds, index) for each entry whose path is known, fastest first."""
     spans = ((trails.span_ns(index), index) for trails in replicas for index in trails.sequenced_ns)
     return sorted((span[1] - span[0], index) for span, index in spans if span)
 

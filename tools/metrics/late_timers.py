@@ -34,7 +34,9 @@ class LateTimers:
 
     @classmethod
     def of(cls, window: Window) -> LateTimers:
-        """The last counters of a replica that is not running say nothing either."""
+        """Read the state from a window. A replica that is not running gets the defaults, since its
+        last counters say nothing about the present.
+        """
         now = window.after
         if not now.alive:
             return cls()
@@ -51,7 +53,7 @@ class LateTimers:
         )
 
     def lines(self) -> Iterator[str]:
-        """What an operator should know; nothing while timers are on time."""
+        """Yield what an operator should know, which is nothing while timers are on time."""
         if self.late_ms >= NOTICED_MS or self.requests_wait or self.wait_has_run_out:
             yield f"timers are {self.late_ms / 1000:,.1f} s late{self._cause()}"
         if self.requests_wait:

@@ -1,5 +1,5 @@
-"""A replica's metrics by Prometheus's conventions: base units, counters that never decrease while
-the replica runs, and histograms whose `le` is inclusive.
+"""Exports a replica's metrics, by Prometheus's conventions: base units, counters that never
+decrease while the replica runs, and histograms whose `le` is inclusive.
 
 Histogram bounds lie just below powers of two, where our own buckets end (shm/histogram.h), so no
 count is estimated. A metric keeps its name forever. Where another name fits the conventions better,
@@ -228,7 +228,8 @@ class Collector:
     def collect(self) -> Iterator[Metric]:
         """The current values of all metrics."""
         try:
-            # A sum over the replicas must count each request once.
+            # The replicas of `leftfold up` share their servers. Only one replica reports those, so
+            # that a sum over the replicas counts each request once.
             reading = take_reading(self.directory, shares_servers=False)
         except OperatorError:
             reading = None
@@ -270,7 +271,7 @@ class Collector:
 
 
 def _state(reading: Reading) -> Iterator[Metric]:
-    """The metrics that alerts check first. A dead replica is neither ready nor the leader."""
+    """Yield the metrics that alerts check first. A dead replica is neither ready nor the leader."""
     ready = reading.alive and reading.state == "ready"
     is_leader = ready and reading.counter(CONSENSUS, "role") == LEADER
     knows_leader = ready and reading.counter(CONSENSUS, "leader") > 0
@@ -290,7 +291,9 @@ def _state(reading: Reading) -> Iterator[Metric]:
 
 
 def _members(reading: Reading) -> Iterator[Metric]:
-    """A member that has been removed has no samples, and neither has a time that is unknown."""
+    """Yield the metrics of each member. There is no sample for a removed member, or for a time that
+    is unknown.
+    """
     labels = ["member"]
     linked = GaugeMetricFamily(
         "leftfold_member_linked", "Whether this replica can reach a member.", labels=labels
@@ -312,7 +315,7 @@ def _members(reading: Reading) -> Iterator[Metric]:
 
 
 def _backups(directory: Path) -> Iterator[Metric]:
-    """Nothing unless backups are scheduled."""
+    """Yield the metrics of backups, if any are scheduled."""
     if (record := BackupRecord.load(directory)) is not None:
         yield GaugeMetricFamily(
             "leftfold_backup_age_seconds",
@@ -374,7 +377,7 @@ def _server_processes(reading: Reading) -> Iterator[Metric]:
 
 
 def _fix(directory: Path) -> Iterator[Metric]:
-    """Nothing unless the replica has a FIX acceptor."""
+    """Yield the metrics of the replica's FIX acceptor, if it has one."""
     if (status := fix_status(directory, time.time())) is None:
         return
     yield GaugeMetricFamily("leftfold_fix_up", "Whether the FIX acceptor runs.", int(status["up"]))
@@ -524,7 +527,9 @@ def _logic_time(reading: Reading) -> Iterator[Metric]:
 
 
 def _failures(reading: Reading, names: HandlerNames) -> Iterator[Metric]:
-    """Every handler starts at zero, or `increase` would miss its first failure."""
+    """Yield the metrics of failed and dropped work. Every handler has a sample from the start, or
+    Prometheus's `increase` would miss its first failure.
+    """
     report: dict[str, Any] = reading.status.get("failures") or {"counts": {}, "parked": 0}
     failures = CounterMetricFamily(
         "leftfold_handler_failures",
@@ -577,7 +582,9 @@ def _histograms(reading: Reading) -> Iterator[Metric]:
 
 
 def buckets_of(histogram: HistogramSnapshot, bits: range, unit: int) -> list[tuple[str, float]]:
-    """(upper bound in units, cumulative count) below each power of two, ending with +Inf."""
+    """Return (upper bound in units, cumulative count) for a bound just below each power of two,
+    ending with +Inf.
+    """
     bounds = [(1 << bit) - 1 for bit in bits]
     cumulative = [0] * len(bounds)
     for last, count in histogram.counted():

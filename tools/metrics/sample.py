@@ -1,8 +1,8 @@
 """Readings of a replica's metrics, and windows between two, for `stat`, `top` and others.
 
-They come from the memory-mapped counters in the replica's directory, from replica.json and from
-/proc. So a reading costs the replica nothing, and works for a dead one too, except for its CPU
-time. The metrics of a window are the differences between two readings.
+A reading comes from the memory-mapped counters in the replica's directory, from replica.json and
+from /proc. So a reading costs the replica nothing, and works for a dead replica too, except for its
+CPU time. The metrics of a window are the differences between two readings.
 """
 
 import time
@@ -129,8 +129,9 @@ def take_reading(directory: Path, *, shares_servers: bool = True) -> Reading:
 
 
 def _shared_servers(directory: Path) -> dict[str, ServerReading]:
-    """Read the servers that the replicas of `leftfold up` share. A project may have a cluster.json
-    of its own beside its data directory."""
+    """Read the servers that the replicas of `leftfold up` share. The directory's name is checked
+    too, since a project may have an unrelated cluster.json beside its data directory.
+    """
     replica = directory.absolute()
     if not (replica.match("replica-*") and replica.with_name(CLUSTER_NAME).exists()):
         return {}

@@ -1,4 +1,7 @@
-"""Writes a log as the data directory of a replica that has stopped, so that every tool opens it."""
+"""Writes a log as the data directory of a replica that has stopped, so that every tool opens it.
+
+`simulate` saves a failing history in this way.
+"""
 
 from collections.abc import Iterable
 from pathlib import Path
@@ -19,7 +22,9 @@ TERM = 1
 def write_directory(
     directory: Path, app: str, limits: Limits, seed: int, entries: Iterable[tuple[int, int, bytes]]
 ) -> None:
-    """`entries` are log time, kind and body, from index 1 on. The directory must be empty."""
+    """Write a log into an empty directory. Each of the `entries` is (log time, kind, body), and the
+    first gets index 1.
+    """
     fresh = attrs.evolve(new_identity(app, limits=attrs.asdict(limits)), hash_seed=seed)
     identity = open_identity(directory, app, fresh)
     journal = Journal.open(directory / "journal", identity, segment_bytes=SEGMENT_BYTES)

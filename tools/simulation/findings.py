@@ -1,4 +1,8 @@
-"""Announces a failing history of a simulation at once, and then shrinks it for a limited time."""
+"""Announces a failing history of a simulation at once, and then shrinks it for a limited time.
+
+A *history* is a random sequence of steps, such as commands, that `simulate` runs against an app.
+*Shrinking* looks for a shorter and simpler history that fails in the same way.
+"""
 
 import sys
 import time
@@ -16,7 +20,9 @@ lazy from ...actors.simulation.generation import Generator
 lazy from ...actors.simulation.shrinking import shrink
 
 SHRINKING_S = 15.0
-"""After a longer search, shrinking may take as long as the search did."""
+"""The time limit for shrinking. If the search took longer than this, shrinking may take as long as
+the search.
+"""
 
 
 class _OutOfTime(Exception):

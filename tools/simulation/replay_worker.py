@@ -1,4 +1,10 @@
-"""Replays logs for `simulate`, in a process with another hash seed. Messages are pickled."""
+"""The program that replays logs for `simulate`, in a process with another hash seed.
+
+replayers.py starts it, and compares the checksums that it returns, to find nondeterminism. Requests
+and answers are pickles on stdin and stdout. The first message is the parent's `sys.path`. Each
+later one is (logs, directory): with a directory, the first log is saved there, and without one, all
+logs are replayed.
+"""
 
 import importlib
 import importlib.util
@@ -37,8 +43,9 @@ class AppName:
         return f"{self.module}:{self.attribute}"
 
     def load(self) -> App:
-        """Import the App. pytest can import a file under a name that `sys.path` does not lead
-        to."""
+        """Import the App. If its module is not found, load it from its file: pytest can import a
+        file under a name that `sys.path` does not lead to.
+        """
         try:
             module = importlib.import_module(self.module)
         except ModuleNotFoundError:
@@ -52,7 +59,9 @@ class AppName:
 
 @frozen
 class Log:
-    """The log of a scenario. Its build records name its `apps` by number, even the refused ones."""
+    """The log of a scenario. Each entry is (log time, kind, body). In place of a build's name, its
+    build records hold an index into `apps`, which includes the Apps that were refused.
+    """
 
     apps: tuple[AppName, ...]
     limits: Limits
@@ -64,7 +73,9 @@ class Log:
 
 @muted_outlets()
 def digests(log: Log) -> list[int]:
-    """A checksum of each entry's outputs, followed by one of the final state."""
+    """Replay a log, and return a checksum of each entry's outputs, followed by one of the final
+    state.
+    """
     apps = [name.load() for name in log.apps]
     machine = Machine(apps[0], log.limits, log.seed, load=lambda build: apps[int(build.names or 0)])
     checksums = [
@@ -75,7 +86,8 @@ def digests(log: Log) -> list[int]:
 
 def save(log: Log, directory: Path) -> None:
     """Write the log as a data directory, with the sources of its builds as a replica keeps them."""
-    # Further entries would move the commands, whose results may depend on their positions.
+    # Keep each build's sources in one entry. Further entries would move the commands, whose results
+    # may depend on their positions.
     records = [
         BuildLoader.of(name.load(), str(name), Path.cwd(), parts_max=1).offered for name in log.apps
     ]

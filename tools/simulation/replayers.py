@@ -1,7 +1,8 @@
-"""Finds nondeterminism: two processes with different hash seeds replay a scenario's log, and all
-three runs must agree on every output and on the final state.
+"""Finds nondeterminism in an app, by replaying a test scenario's log in other processes.
 
-The replays never restart from a snapshot, so state that a snapshot loses shows too.
+Two processes with different hash seeds replay the log (replay_worker.py). They and the original run
+must agree on every output and on the final state. The original run may have restarted from a
+snapshot, but the replays never do, so state that a snapshot loses also shows as a difference.
 """
 
 import os
@@ -20,7 +21,7 @@ from . import replay_worker
 from .replay_worker import MARKER, AppName, Log
 
 HASH_SEEDS = (1, 2)
-"""Sets of the default keys iterate in opposite orders under these two."""
+"""Under these two seeds, a set of the simulation's default keys iterates in opposite orders."""
 
 
 class Nondeterminism(ActorsError, AssertionError):
@@ -55,7 +56,9 @@ class Replayers:
                 pass
 
     def first_difference(self, scenarios: Sequence[Scenario]) -> tuple[int, Nondeterminism] | None:
-        """The first of these scenarios whose replays differ, and how."""
+        """Return the index of the first scenario whose replays differ, with the error, or None if
+        all agree.
+        """
         self.submit(scenarios)
         return self.collect()
 
@@ -89,7 +92,9 @@ class Replayers:
         return None
 
     def save(self, scenario: Scenario, directory: Path) -> None:
-        """Write a scenario's log as a data directory: in a worker, since it reimports the App."""
+        """Write a scenario's log as a data directory. A worker does that, because it involves
+        importing the App again.
+        """
         _send(self._workers[0], ([log_of(scenario)], directory))
         _receive(self._workers[0])
 

@@ -1,4 +1,10 @@
-"""`simulate`: run random histories against an App, and report the smallest one that fails."""
+"""`simulate`: run random histories against an App, and report the smallest one that fails.
+
+A *history* is a sequence of steps, such as commands and the passing of time. actors/simulation/
+generates and runs the histories. This module has the loop around that: it has other processes
+replay each history to find nondeterminism (replayers.py), shrinks a history that fails
+(findings.py), and writes it out as a test and as a data directory.
+"""
 
 import gc
 import linecache
@@ -39,7 +45,9 @@ HISTORIES_MAX = 500
 BATCH = 50
 """This many histories are replayed in the other processes while the next ones are generated."""
 COLLECT_OBJECTS = 50_000
-"""What the search learns lives long, so frequent garbage collections would find little."""
+"""The garbage collector's threshold during a search. What the search learns lives long, so frequent
+collections would find little.
+"""
 
 USE_A_FIXTURE = (
     "Give it a fixture in which they succeed:\n"
@@ -220,7 +228,7 @@ def simulate(
 
 
 def _warnings(generator: Generator, *, has_budget: bool, has_start: bool) -> list[str]:
-    """What a search that has found nothing has left out."""
+    """Return warnings about what a search that has found no bug has left untested."""
     found = generator.shortfalls.warnings(has_budget=has_budget)
     if never_succeeded := generator.guide.never_succeeded():
         found.append(_describe_untested(never_succeeded, has_start=has_start))

@@ -1,8 +1,16 @@
 """Converts Python values to Arrow arrays, by their declared type.
 
+`leftfold sql` loads the state into Arrow tables, on which DuckDB runs the user's *statement*.
+`Needs` (statement.py) says which columns that statement reads, and whether it computes with them or
+only lists them. Types are described by `msgspec.inspect`, imported as `info`.
+
 A number stays a number wherever the statement may compute with it. A type that SQL lacks, such as a
-union, becomes JSON. A value that is not of its declared type, as a quarantined actor may hold, becomes
-NULL. Whatever may make the result wrong is reported as a flaw.
+union, becomes JSON. A value that is not of its declared type, as a quarantined actor may hold,
+becomes NULL. Whatever may make the result wrong is reported as a *flaw*, which fails the statement
+unless the user passes --accept-inexact.
+
+A DECIMAL column has one number of decimal places, so 9.5 beside 0.125 is *padded* to 9.500.
+stored_places.py explains when that matters, and how it is avoided.
 """
 
 import math
@@ -94,8 +102,9 @@ CONVERTERS: dict[str, Callable[[Sequence[Any]], Array]] = {
     "UUID": _uuids,
     "ZoneInfo": lambda zones: strings([zone and zone.key for zone in zones]),
 }
-"""The converter for each scalar type, by name. A Decimal's column depends on the statement, and
-None is JSON."""
+"""The converter for each scalar type, by name. Two are missing: a Decimal's column depends on the
+statement, and a field of type None becomes JSON.
+"""
 
 
 @define
@@ -115,7 +124,9 @@ class Converter:
     needs_numbers: bool = True
     """Whether the statement may compute with these values without casting them."""
     place_of: PlaceOf = lambda position: ""
-    """Returns where the value at a position is in its actor."""
+    """Takes a value's position in the array, and returns the path to that value within its actor,
+    such as `orders[3].price`.
+    """
 
     def column(
         self,
@@ -125,7 +136,7 @@ class Converter:
         label: str,
         outer: tuple[type, ...] = (),
     ) -> Array:
-        """A column of a table."""
+        """Convert the values of the table column `name`, as the statement's use of it requires."""
         is_computed, needs_numbers = (
             self.needs.computes_with(name),
             self.needs.needs_as_number(name),
@@ -156,7 +167,11 @@ class Converter:
     def array(
         self, kind: info.Type, values: Sequence[Any], label: str, outer: tuple[type, ...] = ()
     ) -> Array:
-        """`label` names the column in notes. `outer` are the classes that enclose these values."""
+        """Convert values of the declared type `kind` to one Arrow array.
+
+        `label` names the column in notes. `outer` has the classes that enclose these values. A
+        class that encloses itself becomes JSON, since a STRUCT cannot be recursive.
+        """
         kind = simplified(kind)
         cls = scalar_class(kind)
         if cls is Decimal:
@@ -184,8 +199,9 @@ class Converter:
             case info.DictType():
                 dicts = self.checked(values, (dict, Table), label)
                 flat_keys, flat_values = items_of(dicts)
-                # The keys of a MAP must be distinct, so none is rounded.
-                # JSON has no names for keys that are structs.
+                # The keys of a MAP must stay distinct, so they are converted as if only listed,
+                # which never rounds them. A key with a named tuple in it would become a struct,
+                # which cannot be a key in JSON output, so it is stored as JSON.
                 inside = (member.info for member in all_members(kind.key_type))
                 is_named = any(isinstance(part, NamedTupleType) for part in inside)
                 key_type = JSON if is_named else kind.key_type
@@ -194,6 +210,7 @@ class Converter:
                 keys = of_keys.array(key_type, flat_keys, label, outer)
                 of_values = self.of_items(dicts, flat_keys)
                 items = of_values.array(kind.value_type, flat_values, label, outer)
+                # A MAP cannot have these keys, so such dicts fall through to JSON.
                 if not keys.null_count and not _has_nan(keys):
                     return pa.MapArray.from_arrays(_offsets(dicts), keys, items, mask=_nulls(dicts))
             case info.DataclassType() if kind.fields and kind.cls not in outer:
@@ -213,7 +230,9 @@ class Converter:
             case _:
                 pass
         self.check_unsorted(label.rpartition(".")[2], label)
-        declared = None if kind is JSON else kind  # JSON stands for declared types too.
+        # `JSON` may stand for a declared type that was simplified, so it says nothing about the
+        # values.
+        declared = None if kind is JSON else kind
         cells = unfolded_cells(values, declared, self.place_of)
         return json_strings([None if cell is None else encode_json(cell, STATE) for cell in cells])
 
@@ -237,6 +256,9 @@ class Converter:
             )
 
     def _decimals(self, values: Sequence[Decimal | None], label: str) -> Array:
+        """Convert Decimals exactly if one DECIMAL holds them all. Otherwise use text if the
+        statement does not need them as numbers, or else round them and report a flaw.
+        """
         if (exact := exact_decimals(values)) is not None:
             if self.keeps_places and places_differ(values):
                 if not self.is_computed:
@@ -256,7 +278,9 @@ class Converter:
         return rounded
 
     def _mixed_numbers(self, values: Sequence[float | Decimal | None], label: str) -> Array:
-        """A union such as `int | float`."""
+        """Convert the values of a union such as `int | float` to the simplest numeric type that
+        holds them all.
+        """
         types = set(map(type, values))
         if types <= {int, bool, NoneType}:
             return integers(cast(Sequence[int | None], values))
@@ -295,6 +319,9 @@ def items_of(dicts: Sequence[Any]) -> tuple[list[Any], list[Any]]:
 
 
 def _starts(containers: Sequence[Any]) -> list[int]:
+    """Return the position of each container's first item among the items of all, and then their
+    total.
+    """
     return list(accumulate((len(container or ()) for container in containers), initial=0))
 
 

@@ -1,4 +1,8 @@
-"""Reduces the declared type of a field to what decides its column, and reads a field of many rows."""
+"""Reduces the declared type of a field to what decides its column, and reads a field of many rows.
+
+Types are described by `msgspec.inspect`, imported as `info`. A `Table` is leftfold's dict with
+indexes.
+"""
 
 from collections.abc import Iterable, Sequence
 from operator import attrgetter
@@ -36,12 +40,13 @@ def simplified(kind: info.Type) -> info.Type:
 
 
 def common_type(values: Iterable[object]) -> info.Type:
+    """Return int, str or bool if all values but None have that one type, and otherwise `JSON`."""
     types = set(map(type, values)) - {NoneType}
     return info.type_info(types.pop()) if types in ({int}, {str}, {bool}) else JSON
 
 
 def attribute(objects: Sequence[Any], name: str) -> list[Any]:
-    """One attribute of each object; None where the object is None or lacks it."""
+    """Return one attribute of each object, or None where the object is None or lacks it."""
     try:
         return list(map(attrgetter(name), objects))
     except AttributeError:

@@ -2,6 +2,9 @@
 
 DuckDB turns each value into a string, so no number passes through a float. In CSV, a string that a
 spreadsheet would run as a formula is refused, unless the caller says whether to escape it.
+
+A *marked* Decimal is one that travels as text inside a struct, to keep its decimal places
+(stored_places.py). It is shown as an ordinary DECIMAL.
 """
 
 import json
@@ -47,14 +50,17 @@ def columns_of(relation: DuckDBPyRelation) -> list[Column]:
 
 
 def as_strings(relation: DuckDBPyRelation, columns: list[Column]) -> DuckDBPyRelation:
-    """The result with each value as a string: nested ones as JSON, bytes in hexadecimal."""
+    """Return the result with each value as a string: nested values as JSON, and bytes in
+    hexadecimal.
+    """
     if all(column.type == "VARCHAR" for column in columns):
         return relation
 
     expressions: list[str] = []
     for number, (column, kind) in enumerate(zip(columns, relation.types, strict=True), 1):
         value = mapped(f"#{number}", kind, _in_hexadecimal, json_keys=True)
-        # A cast omits the zero before the point if the type has no digits there.
+        # DECIMALs go through JSON too: a cast writes 0.5 as .5 if the type has no digits before the
+        # point.
         as_json = NESTED.fullmatch(column.type) or column.type.startswith("DECIMAL")
         text = f"to_json({value})::varchar" if as_json else f"{value}::varchar"
         expressions.append(unmarked(text) if MARK in str(kind) else text)
@@ -72,12 +78,12 @@ def rows_of(table: Any) -> Iterator[tuple[str | None, ...]]:
 
 
 def write_rows(table: Any, columns: list[Column], output: IO[bytes]) -> None:
-    """An array of arrays of strings, for `Result.rows`."""
+    """Write a JSON array of arrays of strings, for `Result.rows`."""
     output.write(msgspec.json.encode(list(rows_of(table))))
 
 
 def write_json(table: Any, columns: list[Column], output: IO[bytes]) -> None:
-    """An array with an object for each row, one per line."""
+    """Write a JSON array with an object for each row, one per line."""
     is_json = [c.is_number or c.type == "BOOLEAN" or NESTED.fullmatch(c.type) for c in columns]
     separator = b"\n"
     output.write(b"[")
@@ -92,7 +98,7 @@ def write_json(table: Any, columns: list[Column], output: IO[bytes]) -> None:
 
 
 def _json_value(text: str) -> object:
-    """Numbers that JSON lacks, such as nan and inf, stay strings."""
+    """Parse DuckDB's text of a value. Numbers that JSON lacks, such as nan and inf, stay strings."""
     try:
         return json.loads(text, parse_float=Decimal, parse_int=_integer, parse_constant=str)
     except ValueError, RecursionError:
@@ -106,10 +112,11 @@ def _integer(text: str) -> int | str:
 def write_csv(
     table: Any, columns: list[Column], output: IO[bytes], *, escapes_formulas: bool | None = None
 ) -> None:
-    """RFC 4180 in UTF-8, with a header. NULL is an empty field, and the empty string is quoted.
-    Raises OperatorError at a formula if `escapes_formulas` is None.
+    """Write RFC 4180 CSV in UTF-8, with a header. Raises OperatorError at a formula if
+    `escapes_formulas` is None.
 
-    The csv module can tell these two apart only by quoting every string.
+    NULL is an empty field, and the empty string is quoted. The csv module is not used, because it
+    can tell those two apart only by quoting every string.
     """
 
     def escape(name: str, cell: str) -> str:
@@ -136,7 +143,7 @@ def _cell_writer(column: Column, escape: Callable[[str], str]) -> Callable[[str]
 
 
 def _strict_json(text: str) -> str:
-    """DuckDB writes NaN and the infinities without quotes, which JSON parsers refuse."""
+    """Put quotes around NaN and the infinities. DuckDB writes them bare, which JSON parsers refuse."""
     if "NaN" not in text and "Infinity" not in text:
         return text
     return STRING_OR_NON_FINITE.sub(lambda match: f'"{match[1]}"' if match[1] else match[0], text)

@@ -1,8 +1,13 @@
 """The tables `commands` and `events`, collected while the log is replayed.
 
-Each message is decoded by the build that was active at its entry. They list each of the
-application's steps and events once. `all_commands` also has the repeats and leftfold's own requests,
-and `all_events` the events that carry posts.
+A *step* is anything that the state machine runs within an entry: a command, a timer, or an effect's
+result. `commands` lists each of the app's steps once, and `events` each of its events.
+`all_commands` also has repeated requests and leftfold's own requests. `all_events` also has the
+events that carry *posts*, which are commands for other clusters.
+
+Each message is decoded by the build that was active at its entry. For speed, a `StepBatch`
+(history/batches.py) keeps the clients' successful commands in columns (`commands`), and only the
+remaining steps as objects (`others`). So most columns are computed in two ways here.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -129,7 +134,9 @@ class Recorder:
         self._has_events = bool(self.tables.keys() & {"events", "all_events"})
 
     def before(self, entry: EntryHeader) -> None:
-        """The machine is about to apply this entry."""
+        """Prepare for the entry that the machine is about to apply. The rows so far are flushed if
+        the batch is full, or if the entry is of a kind that may change the build that decodes them.
+        """
         is_full = self._bytes >= BATCH_BYTES or len(self._batch.others) >= BATCH_OTHERS
         if is_full or entry.kind not in RUN_KINDS:
             self.flush()
@@ -142,7 +149,8 @@ class Recorder:
         if self._steps is not None:
             self._steps.collect(self._batch, entry, body, egress)
         others = self._batch.others
-        if last is not None:  # An entry of commands has been cut there already.
+        # An entry of commands was cut at `last` before it was applied, but other entries were not.
+        if last is not None:
             while others and others[-1].entry is entry and others[-1].step.ordinal > last:
                 others.pop()
 
@@ -160,6 +168,7 @@ class Recorder:
 
 
 def _of_the_app(batch: StepBatch) -> StepBatch:
+    """Return the batch without leftfold's own requests and without repeated requests."""
     internal = Via.INTERNAL
     others = [
         other
@@ -186,7 +195,7 @@ def _step_column(app: App, batch: StepBatch, name: str) -> list[Any]:
 
 
 def _command_values(app: App, batch: StepBatch, name: str) -> Iterable[Any]:
-    """What `_step_value` would give for each of the batch's `commands`."""
+    """Return what `_step_value` would give for each of the batch's `commands`."""
     commands = batch.commands
     match name:
         case "actor":
@@ -232,7 +241,9 @@ def _step_value(app: App, step: Step, name: str) -> object:
 
 
 def _event_column(app: App, events: Events, name: str) -> Sequence[Any]:
-    """A post has POST as its actor type and as its message id."""
+    """Return the values of one column of `events`. A post has POST as its actor type and as its
+    message id.
+    """
     types = app.actor_types
     match name:
         case "actor":

@@ -1,7 +1,12 @@
-"""A column of encoded messages as JSON, with a few calls of msgspec for each class.
+"""Converts a column of msgpack-encoded messages to JSON, with only a few calls of msgspec for each
+class.
 
-`json_of` on the plain values of each message defines the result. A message that msgspec might write
-differently takes that path, and a test compares the two.
+The slow path defines the result: it decodes each message, converts it to plain values, and calls
+`json_of`. The fast path decodes all messages of a class at once, and lets msgspec write them. It
+then searches the output for signs that msgspec may have written a message differently, and gives
+those messages to the slow path. A test compares the two.
+
+A message's *kind* is one number that holds its class's id and its version.
 """
 
 import re
@@ -32,7 +37,9 @@ from ..history.decoding import fields_of, plain_output
 NUMBER_AS_KEY = re.compile(rb'"(?:-?[0-9][-0-9.e]*|nan|-?inf)":')
 DIGITS_AS_ZEROS = bytes.maketrans(b"123456789", b"000000000")
 NUMBER_ENDINGS = b'0":', b'"nan":', b'inf":'
-"""A search for these, after that translation, is several times faster than the pattern."""
+"""How a numeric key ends, once all digits are translated to zeros. A search for these is several
+times faster than one for NUMBER_AS_KEY, so it is tried first.
+"""
 _encode = msgspec.json.Encoder().encode
 
 
@@ -44,7 +51,9 @@ def json_of(value: object) -> bytes | None:
 def json_column(
     app: App, kinds: Sequence[int], bodies: list[bytes], *, are_commands: bool = False
 ) -> list[bytes | None]:
-    """The JSON of messages that the machine has read or written, so each is valid msgpack."""
+    """Return the JSON of each message. The machine has read or written them, so each is valid
+    msgpack.
+    """
     return by_group(kinds, bodies, partial(_of_one_kind, app, are_commands))
 
 
@@ -71,6 +80,7 @@ def _of_one_kind(
 def _all_at_once(
     cls: Any, are_commands: bool, bodies: list[bytes], one_by_one: Callable[[bytes], bytes | None]
 ) -> Sequence[bytes | None]:
+    """Convert messages of one class on the fast path. `one_by_one` is the slow path."""
     array = array_head(len(bodies)) + b"".join(bodies)
     # Only the decoder of a single message reads the offsets that a request has marked.
     values: list[Any] = decoder(list[cls])(with_offsets(array, with_offset))
@@ -87,6 +97,8 @@ def _all_at_once(
     has_number_keys = any(ending in whole for ending in NUMBER_ENDINGS)
     has_hidden_floats = may_hide_floats(whole, values)
     is_long = max(map(len, texts)) > INTEGER_CHARACTERS_MAX
+    # msgspec's text differs for a dict with numbers as keys, for NaN and the infinities (which it
+    # writes as null), for very long integers, and for a message that is None.
     if not (has_number_keys or has_hidden_floats or is_long or b"null" in texts):
         return texts
     return [

@@ -1,8 +1,11 @@
 """Gives tables, columns and fields names that DuckDB can tell apart: it ignores case even in quotes.
 
-No statement reads the wrong one in silence. A statement is refused if it spells a name of the
-application's that had to change. It gets a warning if it may mean a name that leftfold had to give
-up.
+If a class has the fields `t` and `T`, the second becomes `T_1`. If an actor has a field `key`,
+leftfold's own column of that name becomes `_key`.
+
+No statement may silently read the wrong one of two such names. A statement that writes `T`, a name
+of the app's that had to change, is refused. A statement that writes `key`, and so may mean
+leftfold's column, gets a note.
 """
 
 from collections.abc import Sequence
@@ -48,8 +51,10 @@ class Names:
         return given
 
     def prefixed(self, name: str, label: str, *, is_ours: bool) -> str:
-        """The name of a table, or of one of leftfold's columns, with as many underscores in front as
-        it needs. `label` says what it stands for."""
+        """Take a name for a table or for one of leftfold's columns, with as many underscores in
+        front as it needs. `label` says what it stands for, and `is_ours` whether leftfold has
+        chosen the name, rather than the app.
+        """
         new = name
         while not self._take(new, label):
             new = f"_{new}"
@@ -64,10 +69,13 @@ class Names:
         return name
 
     def _take(self, name: str, label: str) -> bool:
+        """Give a name to `label` if it is free, and return whether `label` holds it now."""
         return self._holders.setdefault(_folded(name), (name, label)) == (name, label)
 
     def _report(self, name: str, label: str, new: str, *, is_refused: bool, is_shown: bool) -> None:
-        """`is_shown`: the result has the new name although the statement does not mention it."""
+        """Refuse the statement or add a note, if it may be misled because `name` has become `new`.
+        `is_shown` says that the result has the new name even if the statement does not mention it.
+        """
         holder, meaning = self._holders[_folded(name)]
         explanation = f"In SQL, {name} means {meaning}. For {label}, write {new}."
         spellings = {each for each in self.needs.spellings if _folded(each) == _folded(name)}

@@ -1,4 +1,8 @@
-"""Writes the SQL that converts each scalar of a value, however deep in lists, maps and structs."""
+"""Writes the SQL that converts each scalar of a value, however deep in lists, maps and structs.
+
+For example, to write a list of BLOBs in hexadecimal, `x` becomes `list_transform(x, lambda item_0:
+lower(hex(item_0)))`. The writers of results use this for the types that their formats lack.
+"""
 
 from collections.abc import Callable
 from typing import cast

@@ -20,7 +20,7 @@ INVERTED = bytes(range(255, -1, -1))
 
 
 def integers(values: Sequence[int | None]) -> Array:
-    """The first of BIGINT, DECIMAL(38,0) and BIGNUM that holds all of them."""
+    """Convert integers to the first of BIGINT, DECIMAL(38,0) and BIGNUM that holds all of them."""
     try:
         return pa.array(values, pa.int64())
     except OverflowError, pa.ArrowTypeError:  # The latter for a bool, which is an int in Python.
@@ -48,7 +48,9 @@ def floats(values: Sequence[float | Decimal | None]) -> Array:
 
 
 def exact_decimals(values: Sequence[Decimal | None]) -> Array | None:
-    """A DECIMAL column with as many places as the values have; None if there is no such type."""
+    """Return a DECIMAL column with as many places as the values have, or None if no DECIMAL holds
+    them all.
+    """
     present = [value for value in values if value is not None]
     if not all(value.is_finite() for value in present):
         return None
@@ -60,7 +62,7 @@ def exact_decimals(values: Sequence[Decimal | None]) -> Array | None:
 
 
 def rounded_decimals(values: Sequence[Decimal | None]) -> tuple[Array, str]:
-    """The nearest numbers that one column can hold, and its type."""
+    """Return a column of the nearest numbers that one SQL type can hold, and the name of that type."""
     present = [value for value in values if value is not None]
     if all(value.is_finite() and value.copy_abs() < ROUNDED_MAX for value in present):
         step, context = Decimal(1).scaleb(-ROUNDED_PLACES), Context(prec=DIGITS_MAX)

@@ -1,7 +1,11 @@
 """The tables of the objects in all actors: one for each class, and one for each container attribute.
 
-objects/cells.py shows their shape. Only the values say which of them exist and what types they have,
-so a statement that names an unknown table has all actors walked.
+An actor may hold ordinary Python objects, whose attributes no annotation declares. Each class of
+such objects gets a table with a row for each object, and each attribute that holds a list, a dict
+or a set gets a table of its items. objects/cells.py shows an example.
+
+Only the values say which of these tables exist and what types their columns have. So when a
+statement names a table that is not one of the declared ones, the actors' objects have to be walked.
 """
 
 from collections.abc import Iterator, Sequence
@@ -35,7 +39,9 @@ class ObjectTables:
     _instances: dict[type, list[Instance]] = field(factory=dict[type, list[Instance]], init=False)
 
     def load(self, names: Names, *, is_listing: bool) -> dict[str, Any]:
-        """Return the Arrow tables that the statement reads. For a listing, return those with rows."""
+        """Return the Arrow tables that the statement reads. With `is_listing`, there is no
+        statement and the user wants a list of the tables, so return all that have rows.
+        """
         values, tables = Values(self.machine.app), dict[str, Any]()
         if not is_listing:
             self._instances = {cls: [] for cls in values.stored_classes()}
@@ -55,7 +61,12 @@ class ObjectTables:
         return tables
 
     def _may_hold_needed(self, actor: ActorType, is_listing: bool) -> bool:
-        """A million small actors of declared types are walked only for a class that they declare."""
+        """Return whether the actors of this type must be walked.
+
+        A type that is always stored as a graph of objects may hold anything. A type whose fields
+        are all declared may have a million small actors, so it is walked only if the statement
+        names a table that begins like one of the classes that it declares.
+        """
         if actor.graph_codec.is_always or is_listing:
             return actor.graph_codec.is_always
         wanted = self.converter.needs.tables

@@ -30,8 +30,9 @@ compares intervals."""
 
 
 def storable(relation: DuckDBPyRelation) -> DuckDBPyRelation:
-    """The result with each INTERVAL as a number of microseconds, each UUID as bytes, and AS_TEXT as
-    strings."""
+    """Return the result with each INTERVAL as a number of microseconds, each UUID as bytes, and the
+    types in AS_TEXT as strings. `write_parquet` then gives the first two their Arrow types.
+    """
     values = (mapped(f"#{at}", kind, _storable) for at, kind in enumerate(relation.types, 1))
     return relation.project(", ".join(values))
 
@@ -78,6 +79,7 @@ def write_parquet(
 
 
 def _scalars(kind: DuckDBPyType) -> set[str]:
+    """Return the ids of all scalar types in a type, at any depth."""
     return {id for _, part in parts_of(kind) for id in _scalars(part)} or {kind.id}
 
 

@@ -1,8 +1,9 @@
 """Finds where DuckDB would round a DECIMAL although the statement does not ask for that.
 
 DuckDB divides and averages in floating point, and drops places when it needs one type for two
-DECIMALs. Neither shows in the statement's text, and the result's types may hide it, so this reads the
-bound plan. A cast that the statement writes is the author's consent.
+DECIMALs. Neither shows in the statement's text, and the result's types may hide it, so this module
+reads the bound plan, in which every expression has a type and every implicit cast is visible. A
+cast that the statement itself spells out is not reported, since its author has asked for it.
 """
 
 import json
@@ -41,8 +42,10 @@ def find_rounding(
     tables: Mapping[str, Any],
     result_types: list[str],
 ) -> list[str]:
-    """What would be rounded, each with its remedy. `planner` is an empty database: a plan that reads
-    Arrow tables cannot be serialized, so it gets empty tables with the same columns."""
+    """Describe each rounding that the statement would cause, with its remedy. `planner` is an empty
+    database: a plan that reads Arrow tables cannot be serialized, so it gets empty tables with the
+    same columns.
+    """
     for name, table in tables.items():
         planner.from_arrow(table.slice(0, 0)).create('"{}"'.format(name.replace('"', '""')))
     ((serialized,),) = planner.execute(
@@ -62,6 +65,7 @@ def find_rounding(
 
 
 def _rounding_in(node: Node, statement: bytes) -> str:
+    """Describe the rounding that one node of the plan causes, or return ""."""
     if "return_type" not in node or _is_written_cast(node, statement):
         return ""
     operands = [child for child in _children(node) if _id_of(child) == "DECIMAL"]
@@ -94,7 +98,12 @@ def _rounding_by_cast(cast: Node) -> str:
 
 
 def _is_written_cast(node: Node, statement: bytes) -> bool:
-    """A cast that DuckDB adds has the location of its operand, which may be a written cast."""
+    """Return whether a node is a cast that the statement spells out.
+
+    The plan does not mark these, so this looks at the statement's text at the node's location. A
+    cast that DuckDB adds has the location of its operand, which may itself be a written cast, so a
+    cast with its operand's location does not count.
+    """
     start = node.get("query_location")
     if not _is_cast(node) or start is None or start == node["children"][0].get("query_location"):
         return False

@@ -1,8 +1,9 @@
 """Runs one SQL statement against a replica's directory, in a worker process.
 
-The replica is not locked, and may be running. A result that may be wrong or incomplete is an error,
-unless the caller accepts it. Once the tables are loaded, the worker
-is killed if the statement exceeds its time or memory limit, whatever DuckDB is doing then.
+The worker (worker.py) replays the log, loads the state into tables, and runs the statement in
+DuckDB. The replica is not locked, and may be running. A result that may be wrong or incomplete is
+an error, unless the caller accepts it. Once the tables are loaded, the worker is killed if the
+statement exceeds its time or memory limit, whatever DuckDB is doing then.
 """
 
 import os

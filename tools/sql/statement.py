@@ -1,6 +1,12 @@
 """Checks a statement before anything is loaded, and finds out which tables and columns it reads.
 
-Converting state is the expensive part, so only those are loaded. When in doubt, more is loaded.
+Converting the state to Arrow is the expensive part of `leftfold sql`, so only the tables and
+columns that the statement reads are loaded. The analysis also tells a column that is only *listed*
+in the result from one that is *computed* with: compared, sorted or used in arithmetic. A listed
+number that no SQL type holds exactly can be passed as text (columns.py).
+
+The analysis works on DuckDB's syntax tree, as JSON, in which a `Node` is one object. It errs on the
+safe side: when in doubt, a column counts as read and as computed with.
 """
 
 import json
@@ -113,6 +119,7 @@ def analyze(database: duckdb.DuckDBPyConnection, statement: str) -> Needs:
 
 
 def _mark_order_by_all(nodes: list[Node]) -> None:
+    """Give the star that stands for ORDER BY ALL the class ALL, so that it is not taken for a `*`."""
     for node in nodes:
         if node.get("type") == "ORDER_MODIFIER" and len(node["orders"]) == 1:
             key = node["orders"][0]["expression"]
@@ -121,7 +128,9 @@ def _mark_order_by_all(nodes: list[Node]) -> None:
 
 
 def _without_order_by_key(query: Node) -> Node | None:
-    """A copy of the query without its ORDER BY ALL; None unless that begins with the key."""
+    """Return a copy of the query without its ORDER BY ALL, or None unless the first column of that
+    order is the key.
+    """
     others = [each for each in query["modifiers"] if not _is_order_by_all(each)]
     if query["type"] != "SELECT_NODE" or others == query["modifiers"]:
         return None
@@ -152,7 +161,9 @@ def _needs_of(nodes: list[Node], words: frozenset[str]) -> Needs:
 
 
 def _uncast(nodes: list[Node], *, has_all_names: bool) -> frozenset[str] | None:
-    """Removes the columns that are cast from the tree, and looks at what is left."""
+    """Return the columns that the query may compute with uncast, or None for all. This removes the
+    columns that are cast from the tree, and looks at what is left.
+    """
     for node in nodes:
         if node.get("class") == "CAST" and node["child"]["class"] == "COLUMN_REF":
             node["child"] = {}
@@ -164,8 +175,10 @@ def _uncast(nodes: list[Node], *, has_all_names: bool) -> frozenset[str] | None:
 
 
 def _computed(query: Node) -> frozenset[str] | None:
-    """Return the columns that a query computes with, or None unless it just lists rows of one
-    table, perhaps filtered and sorted."""
+    """Return the columns that a query computes with. That is only worked out for a query that lists
+    the rows of one table, perhaps filtered and sorted. For any other, return None, which stands for
+    all.
+    """
     if query["type"] != "SELECT_NODE" or query["from_table"]["type"] != "BASE_TABLE":
         return None
     listed = [
@@ -251,6 +264,9 @@ def reads_unnamed_columns(query: Node) -> bool:
 
 
 def _names_all_columns(nodes: list[Node], tables: frozenset[str]) -> bool:
+    """Return whether the query reads only columns that it names. It does not if it has a star or
+    the like, refers to a whole row, or renames a table's columns by position.
+    """
     sources = [node for node in nodes if node.get("type") == "BASE_TABLE"]
     whole_rows = tables | _values(sources, "alias")
     for node in nodes:

@@ -1,12 +1,15 @@
 """Keeps the decimal places of the Decimals that a statement lists, although it also computes with
 them.
 
-Such a column has to be a DECIMAL, which pads its values. So its table gets a second, hidden column with
-the values as they are stored (stored_places.py). The statement is extended to select that one too, and
-the result shows it in place of the first. Nothing else in the statement changes, so it returns the
-same rows in the same order.
+In `select price from Item where price > 1`, the column has to be a DECIMAL for the comparison. A
+DECIMAL pads all values to the same number of places, so 9.5 may be listed as 9.500. So its table
+gets a second, hidden column with the values as they are stored (*marked*, see stored_places.py).
+The statement is extended to select the hidden column too, and the result shows that column in place
+of the DECIMAL. Nothing else in the statement changes, so it returns the same rows in the same
+order.
 
-This works for a SELECT from tables, which may join, filter and sort. Any other runs as it is.
+This works for a SELECT from tables, which may join, filter and sort. Any other statement runs as it
+is.
 """
 
 import json
@@ -38,8 +41,11 @@ class _Unsupported(Exception):
 def with_stored_places(
     database: duckdb.DuckDBPyConnection, statement: str, tables: Tables, stored: Tables
 ) -> Extended | None:
-    """The statement's result; None if it has to run as it is. The `tables` are registered, and
-    `stored` has the same ones with marked Decimals."""
+    """Run the statement with the hidden columns, or return None if it has to run as it is.
+
+    `tables` are the tables that are registered in the database. `stored` has the same tables with
+    marked Decimals.
+    """
     names = database.sql(statement).columns
     ((serialized,),) = database.execute("select json_serialize_sql(?)", [statement]).fetchall()
     try:
@@ -120,7 +126,9 @@ def _expanded(item: Node, sources: Tables) -> list[Node]:
 
 
 def _redirect(item: Node, sources: Tables) -> bool:
-    """Let a column, or a struct of columns, read the hidden ones. Returns whether there are any."""
+    """Change a selected column, or a struct of columns, to read the hidden copies instead. Return
+    whether any column has such a copy.
+    """
     if _is_struct(item):
         redirected = False
         for argument in item["arguments"]:

@@ -24,7 +24,7 @@ def places_differ(values: Sequence[Decimal | None]) -> bool:
 
 
 def marked(values: Sequence[Decimal | None]) -> Array:
-    """A column that holds these finite values as they are."""
+    """Return a column that holds these finite values as text, each in a marking struct."""
     structs = [None if value is None else {MARK: f"{value:f}"} for value in values]
     return pa.array(structs, pa.struct([(MARK, pa.large_string())]))
 

@@ -1,7 +1,8 @@
 """Lays out a result as a table for people to read.
 
-rich's `Table` takes a millisecond for each row, and a result may have a million. Control characters
-are escaped. In a narrow terminal the widest columns are wrapped, so no value is cut off.
+This does not use rich's `Table`, which takes a millisecond for each row, since a result may have a
+million. Control characters are escaped. In a narrow terminal the widest columns are wrapped, so no
+value is cut off.
 """
 
 from collections.abc import Iterator, Sequence

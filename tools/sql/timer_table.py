@@ -1,6 +1,8 @@
 """The table `timers`: the pending timers of a state, including schedules and parked ones.
 
-Effects share the machine's table of timers, and are left out.
+A *parked* timer is one whose handler has failed, and which waits for an operator. It is listed with
+the deadline that it was due at. The machine stores pending effects in its table of timers too, but
+they are left out here.
 """
 
 from functools import partial
@@ -46,5 +48,6 @@ def _column(machine: Machine, timers: list[Timer], name: str) -> list[Any]:
             return [app.messages[timer.message_id].__name__ for timer in timers]
         case _:
             ids = (timer.message_id for timer in timers)
+            # `json_column` takes each class's id and current version, packed into one number.
             kinds = [id | app.versions.get(id, 0) << VERSION_SHIFT for id in ids]
             return json_column(app, kinds, [timer.body for timer in timers], are_commands=True)

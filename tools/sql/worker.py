@@ -2,6 +2,10 @@
 
 DuckDB works in memory only. Before it sees the statement, its access to files, the network,
 extensions and Python's variables is turned off, and its settings are locked.
+
+A *flaw* is a reason why the result may be wrong, and fails the statement unless the user accepts
+inexact results. A *note* is only a hint. A job without a statement asks for the *listing* of all
+tables and columns.
 """
 
 import gc
@@ -49,7 +53,8 @@ from .statement import EVERYTHING, Needs, analyze
 from .stored_copies import with_stored_places
 from .timer_table import TIMERS, add_timers
 
-# The listing reads no values, and those decide how many places a DECIMAL has.
+# The values decide how many places a DECIMAL has. The listing reads no values, so it shows no
+# places.
 LIST_TABLES = """
     select table_name as "table", column_name as "column",
         replace(data_type, 'DECIMAL(38,0)', 'DECIMAL') as "type"
@@ -188,7 +193,9 @@ class Loader:
     _padded: dict[str, Callable[[Converter], Any]] = field(
         factory=dict[str, Callable[[Converter], Any]], init=False
     )
-    """How to load each table again that has padded Decimals."""
+    """A function that loads the table again, for each table whose Decimals were padded with zeros
+    (stored_copies.py).
+    """
 
     def find_position(self) -> None:
         """Find the position to read at. On a running replica, only committed entries count."""
@@ -201,8 +208,12 @@ class Loader:
             committed = await_committed(history, awaited)
         self.index, self.ordinal = position_at(history, at)
         if history.end is not None and (self.index, self.ordinal) == (history.end + 1, None):
-            history.end += 1  # A kept state has the entry of its release too.
+            # A state that was kept from before a release also has the release's entry, just after
+            # its end.
+            history.end += 1
         check_index(history, self.index)
+        # There is nothing to check on a stopped replica, or if --at is known to be in the committed
+        # part. For a time, that takes a committed entry after it.
         if committed is None or (at is not None and self.index < committed + is_named):
             return
         if is_named:
@@ -267,7 +278,9 @@ class Loader:
         names: Names,
         others: dict[str, Any],
     ) -> dict[str, Any]:
-        """These come last, so that a stored class takes no name from any other table."""
+        """Return the tables of stored objects, if the statement may need them. They are named last,
+        so that a stored class takes no name from any other table.
+        """
         is_listing, read = self.job.statement is None, self.needs.tables
         if is_listing and any(actor.graph_codec.is_always for actor in app.actor_types.values()):
             machine = self._replay(builds, {})
@@ -282,8 +295,9 @@ class Loader:
         return tables | {name: load(listing) for name, load in self._padded.items()}
 
     def _replay(self, builds: Builds, tables: dict[str, LogTable]) -> Replay:
-        """The machine at the position. Fills the tables on the way, and notes any difference from
-        what clients received."""
+        """Replay the log up to the position, and return the machine. Fill the log's `tables` on the
+        way, and report any difference from what clients received.
+        """
         history, index, ordinal = self.history, self.index, self.ordinal
         # Snapshots hold whole entries, so a position within an entry needs the state before it.
         first = self._first() if tables else index + (ordinal is None)
@@ -302,7 +316,7 @@ class Loader:
                 advance(entry.index - first)
         recorder.flush()
         if warning := machine.warning() if warning is None else warning:
-            # Other code than the log's is expected to differ.
+            # With --app, other code than the log's is replayed, so a difference is expected.
             (self.notes if self.job.app else self.flaws).insert(0, warning)
         return machine
 
@@ -330,7 +344,9 @@ class Loader:
 
 
 def _apply_timers(machine: Replay, entry: EntryHeader, body: memoryview, last: int) -> bytes:
-    """Apply a TIME entry up to an ordinal. Its body does not list what runs, so it cannot be cut."""
+    """Apply a TIME entry up to the ordinal `last`. The entry's body does not list the timers that
+    it fires, so it cannot be cut short. Instead, every possible later ordinal is skipped.
+    """
     count_max = machine.limits.timers_per_entry + OWNERS_PER_ENTRY_MAX * WILLS_PER_OWNER_MAX
     for ordinal in range(last + 1, max(count_max, BATCH_STEPS_MAX)):
         machine.skip(entry.index, ordinal)

@@ -1,8 +1,9 @@
 """Writes a statement's result as an Excel workbook, in which no value is changed or run.
 
-Text stays text, whatever it looks like. A cell holds a double, and neither the zone nor the microseconds
-of a time. So all times are text too, and so is a column of integers or decimals in which any has more
-than 15 digits. It is the whole column, since a spreadsheet's sum would skip a single cell unnoticed.
+Text stays text, whatever it looks like. A cell holds a double, and neither the zone nor the
+microseconds of a time. So all times are text too, and so is a column of integers or decimals in
+which any has more than 15 digits. The whole column becomes text, since a spreadsheet's sum would
+silently skip a single cell of text.
 """
 
 import importlib
@@ -20,7 +21,7 @@ from .formats import rows_of
 from .runner import Column
 
 ROWS_MAX = 1_048_575
-"""Below the header."""
+"""The most rows that a sheet holds below the header."""
 COLUMNS_MAX = 16_384
 CELL_CHARACTERS_MAX = 32_767
 DIGITS_MAX = 15
@@ -33,7 +34,9 @@ REMEDY = "narrow the result down, or write CSV"
 
 
 class _Double(float):
-    """XlsxWriter formats a number with 16 digits, and a double may need 17."""
+    """A float that is written with all its digits. XlsxWriter formats a number with 16 digits, and
+    a double may need 17.
+    """
 
     def __format__(self, _: str) -> str:
         return repr(self).upper()
