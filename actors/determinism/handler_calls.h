@@ -1,34 +1,39 @@
-/* Calls a handler with its nondeterministic calls intercepted; see handler_calls.c. */
+/* Calls a handler with its nondeterministic calls intercepted; handler_calls.c explains how.
+ *
+ * A handler must give the same result on every replica, so functions such as `time.time` and `math.exp` behave
+ * differently while one runs. The thread's *mode* is a set of bits that says which functions do. A call that cannot
+ * be made deterministic, such as opening a file, raises an exception: a *refusal*.
+ */
 #pragma once
 #include "stack_allowance.h"
 
 /* The handler that runs in a thread. */
 struct running_handler {
     int mode;          /* 0: no handler is running, or nothing is intercepted */
-    PyObject *refusal; /* the first one, which applies even if the handler catches it */
+    PyObject *refusal; /* the first refusal, or NULL; it fails the handler even if the handler catches it */
 };
 
 /* A thread between begin_handlers and end_handlers. */
 struct handler_thread {
-    struct running_handler *running; /* NULL: there is none */
-    int was_collecting;
+    struct running_handler *running; /* NULL outside of those two calls */
+    int was_collecting;              /* whether garbage collection was on before begin_handlers */
 };
 
 /* The bits of a mode: which calls of a handler are intercepted. */
 enum {
-    PORTABLE_FLOATS = 1,
-    CHECKED_CALLS = 2,
-    TRACKED_WRITES = 4,
-    REVERSED_SETS = 8, /* in tests: see address_hashes.py */
-    SORTED_SETS = 16,
+    PORTABLE_FLOATS = 1, /* `math` and `**` give the same bits with every C library */
+    CHECKED_CALLS = 2,   /* calls of the clock, of randomness and of I/O are checked */
+    TRACKED_WRITES = 4,  /* functions such as those of heapq write through the undo log */
+    REVERSED_SETS = 8,   /* in tests: see address_hashes.py */
+    SORTED_SETS = 16,    /* sets are read in sorted order */
     TABLE_ORDER = 32, /* an exception to SORTED_SETS, for old entries: see in_reading_order */
     /* At most one of these: `sum` gives the results of that version of Python. */
     SUM_3_11 = 64,
     SUM_3_12 = 128,
     SUM_3_14 = 256,
     ANY_SUM = SUM_3_11 | SUM_3_12 | SUM_3_14,
-    BREAKPOINTS = 512,
-    LOGGED_SOURCES = 1024, /* see logged_sources.py */
+    BREAKPOINTS = 512,     /* `breakpoint()` goes to breakpoints.py */
+    LOGGED_SOURCES = 1024, /* the log answers the clock and randomness; see logged_sources.py */
     ENCODING = 2048,       /* a value is being encoded, which sorts even the sets that have inherited an order */
 };
 
@@ -42,10 +47,12 @@ PyObject *call_unintercepted(PyObject *function, PyObject *new_arguments, PyObje
  * one of the handler's calls was refused, that refusal is the exception, even if the handler has caught it. */
 PyObject *call_in_mode(int mode, PyObject *call, PyObject *const *arguments, size_t count, PyObject *names);
 int add_handler_calls(PyObject *module);
-/* The parts of call_in_mode, for many calls in a row. Garbage collection is off from begin to
- * end. */
+/* The parts of call_in_mode, for many calls in a row: begin_handlers once, call_in_thread for each handler, and then
+ * end_handlers. Garbage collection is off from begin to end. */
 struct handler_thread begin_handlers(void);
 void end_handlers(struct handler_thread *thread);
+/* End a handler that has met a refusal: release its result, which may be NULL, raise the refusal, and return NULL. A
+ * pending MemoryError or KeyboardInterrupt is kept instead. */
 PyObject *end_refused(PyObject *new_result);
 
 /* PyObject_Vectorcall, or what that would call. */

@@ -1,4 +1,5 @@
-/* What handler_calls.c asks before the log answers a call; see logged_sources.c. */
+/* Decides how to answer a handler's call of the clock or of randomness. Every replica must get the same answer, so
+ * both come from the log. handler_calls.c intercepts the call and asks these questions; see logged_sources.c. */
 #pragma once
 #include "handler_calls.h"
 
@@ -6,7 +7,7 @@
 enum drawing {
     DRAWS_FREELY,  /* one replica runs it, and it leaves no state */
     DRAWS_NOTHING, /* a query within a command, or a trial outside of any */
-    DRAWS_FROM_LOG,
+    DRAWS_FROM_LOG, /* every replica runs it, as a command */
 };
 
 enum drawing drawing_now(void);

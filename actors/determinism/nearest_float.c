@@ -12,19 +12,20 @@
 #include <float.h>
 #include <math.h>
 
-/* The number high + low, where low is below the last bit of high. */
+/* A double-double: the number high + low, where low is below the last bit of high. */
 struct wide {
     double high, low;
 };
 
-/* A constant as the sum of three floats. The first has 26 bits, so that its multiples are exact. */
+/* The distance between two entries of a table below, as the sum of three floats. The first has 26 bits, so that its
+ * multiples are exact. */
 struct step {
     double parts[3];
 };
 
 enum { EXP_STEPS = 256, QUARTER_STEPS = 128 };
 
-/* In the order of portable_math.tables(). */
+/* portable_math.tables() computes these, in this order, and set_float_tables copies them here. */
 static struct {
     struct step exp_step, angle_step; /* log(2) / EXP_STEPS, and pi / 2 / QUARTER_STEPS */
     struct wide log_of_2, log_of_10;
@@ -41,12 +42,14 @@ static int has_tables;
 
 /* Arithmetic with an error of at most 2 ** -102 of the operands */
 
+/* Add two floats without any error (Knuth's TwoSum). */
 static inline struct wide exact_sum(double a, double b)
 {
     double sum = a + b, b_part = sum - a;
     return (struct wide){sum, (a - (sum - b_part)) + (b - b_part)};
 }
 
+/* Keep the first 26 significant bits, so that the product of two such halves is exact. */
 static inline double upper_half(double x)
 {
     uint64_t bits;
@@ -56,6 +59,7 @@ static inline double upper_half(double x)
     return x;
 }
 
+/* Multiply two floats, and recover the rounding error from the products of their halves (Dekker's method). */
 static inline struct wide product(double a, double b)
 {
     double a1 = upper_half(a), a2 = a - a1, b1 = upper_half(b), b2 = b - b1, rounded = a * b;
@@ -90,6 +94,7 @@ static inline double power_of_2(int64_t exponent)
 /* Return x minus the nearest multiple of the step, and set `steps` to the number of steps in that multiple. */
 static inline struct wide reduced(struct wide x, const struct step *step, int64_t *steps)
 {
+    /* Adding and subtracting `rounder` rounds to an integer, since a float of that size has no fraction. */
     const double rounder = 0x1.8p52, *parts = step->parts;
     double count = (x.high / parts[0] + rounder) - rounder;
     struct wide second = product(count, parts[1]), rest = exact_sum(x.high - count * parts[0], -second.high);
@@ -154,8 +159,8 @@ static inline struct angle angle_of(double x)
     return angle;
 }
 
-/* The sine after so many more quarter turns. The error is below 2 ** -66 of it, plus 2 ** -108 if x was reduced. That
- * bound is tight at ANGLE_MAX. */
+/* Return the sine of the angle plus `quarters` quarter turns, so 1 gives the cosine. The error is below 2 ** -66 of the
+ * result, plus 2 ** -108 if the angle was reduced. That bound is tight at ANGLE_MAX. */
 static inline struct wide sine_of(const struct angle *angle, int quarters)
 {
     int64_t steps = angle->steps + quarters * QUARTER_STEPS;
@@ -163,7 +168,8 @@ static inline struct wide sine_of(const struct angle *angle, int quarters)
     return plus(sine, plus(times(cosine, angle->sine), times(sine, angle->cosine_excess)));
 }
 
-/* Proofs */
+/* Proofs. Each `proves_` function takes the library's result and the arguments, and returns 1 if the result is
+ * certainly the nearest float. `error` is always a bound on the relative error of the estimate. */
 
 static inline int is_moderate(double x) { return fabs(x) >= MAGNITUDE_MIN && fabs(x) <= MAGNITUDE_MAX; }
 
@@ -249,7 +255,8 @@ static int proves_tan(double result, const double *x)
     return is_quotient(result, sine, cosine, sine_error(*x, sine.high) + sine_error(*x, cosine.high));
 }
 
-/* Turning the point back by the result leaves an angle so small that it equals its tangent. */
+/* Rotate the point back by the result. The angle that remains is the result's error, and is so small that it equals
+ * its tangent, across / along. */
 static int proves_atan2(double result, const double *point)
 {
     double y = point[0], x = point[1];

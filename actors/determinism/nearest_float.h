@@ -1,9 +1,11 @@
-/* Tells when a result of the C library is already the portable one; see nearest_float.c. */
+/* C libraries differ in the last bit of functions such as `exp`, so handlers get the float nearest to the exact value,
+ * which is slow to compute. These functions tell when the library's result is that float; see nearest_float.c. */
 #pragma once
 #include "conversions.h"
 
 struct float_function;
 
+/* The function `pow`, for the operator `**`. */
 extern const struct float_function *const FLOAT_POWER;
 /* Find a function by its name in `math`. Returns NULL if there is no proof for it. */
 const struct float_function *float_function_named(const char *name);

@@ -1,4 +1,5 @@
-/* Admits the callers that `allow=` names, as `check_access` in execution.py does.
+/* The fast path for *guards*. A guard is a method's `allow=`, which names the callers who may use the method: the
+ * actor's owner, for example, or those that a function returns. `check_access` in execution.py is the same in Python.
  *
  * This is access control, so C only ever says yes. Python defines who is admitted, gets every case that is not a plain
  * yes, and makes every refusal. tests/actors/machine/test_guards_in_c.py compares the two.
@@ -6,11 +7,11 @@
 #pragma once
 #include "command_loop.h"
 
-/* A UUID has the longest name that is not the key itself. */
+/* Room for the `str` of a key that is not a string. The longest is a UUID's. */
 enum { OWNER_NAME_BYTES = 37 };
 
-/* The caller who owns the actor with this key, which is the key's `str`. It points into the key or the buffer. Its
- * length is 0 if the key names nobody. */
+/* Return the name of the caller who owns the actor with this key. The name is the key's `str`, and points into the key
+ * or into the buffer. Its length is 0 if the key names nobody. */
 struct caller_name owner_of(const struct actors *actors, const uint8_t *key, size_t key_bytes, char buffer[OWNER_NAME_BYTES]);
 
 /* Whether the target's guard admits the caller, or has a function that may. 0 leaves the request to Python. */

@@ -1,4 +1,5 @@
-/* Writes the text of a UUID, which each effect needs for its key, without making a `UUID` object. */
+/* Formats 16 bytes as `str(UUID(bytes=given, version=4))` would. Each effect needs such a text for its key, and
+ * making a `UUID` object for it would be slow. */
 #include "transaction.h"
 
 PyObject *uuid4_text(PyObject *Py_UNUSED(module), PyObject *given)

@@ -1,5 +1,5 @@
-/* A queue of slots in one buffer. Each slot has its length in its first word and is padded to 8 bytes, so
- * nothing else is stored.
+/* A queue of slots in one buffer. A *slot* is one message, such as a reply or an event (protocol/slot_layout.h). Each
+ * begins with its length in 32 bits and is padded to a multiple of 8 bytes, so the queue needs no index.
  *
  *   bytes:  ........ [slot][slot][slot] ........
  *                    start            end         capacity

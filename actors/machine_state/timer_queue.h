@@ -1,7 +1,7 @@
 /* A queue of timers: either a heap by (deadline, id), or a list in no order.
  *
- * It grows and shrinks by a page at a time, so it never copies its content. Each timer knows its place, so any of them can be
- * removed at once. The queue does not own its timers; timer_table.h does.
+ * It grows and shrinks by a page at a time, so it never copies its content. Each timer knows its *place*, its index in
+ * the queue, so it can be removed without a search. The queue does not own its timers; timer_table.h does.
  */
 #pragma once
 #include <stdint.h>
@@ -30,6 +30,7 @@ static inline struct queued_timer *queued_at(const struct timer_queue *queue, ui
 /* The top of a heap, or NULL. */
 static inline struct timer *first_queued(const struct timer_queue *queue) { return queue->count ? queued_at(queue, 0)->timer : NULL; }
 
+/* Whether `left` comes first in the order of (deadline, id). */
 int fires_before(const struct queued_timer *left, const struct queued_timer *right);
 /* Make room for one more timer. Returns 0, with an exception set, if there is no memory. */
 int reserve_timer_place(struct timer_queue *queue);

@@ -1,4 +1,5 @@
-/* Converts slots and session ids between Python objects and C memory, and checks those that come from Python. */
+/* Helpers around CPython's API, which conversions.h describes. They convert messages (*slots*) and session ids between
+ * Python objects and C memory, check those that come from Python, and read the fields of objects. */
 #include "conversions.h"
 
 #include <structmember.h>
@@ -117,6 +118,7 @@ PyObject *next_dict_field(PyObject *object, PyObject *name, Py_ssize_t rank, PyO
         *new_fields = PyObject_GenericGetDict(object, NULL);
     PyObject *key, *value = NULL;
     Py_ssize_t position = rank - 1;
+    /* Try the entry at the guessed position first, and look the name up only if another key is there. */
     if (*new_fields && !(rank && PyDict_Next(*new_fields, &position, &key, &value) && key == name))
         value = PyDict_GetItemWithError(*new_fields, name);
     if (!value && PyErr_Occurred())

@@ -8,19 +8,22 @@
 #include "handler_calls.h"
 #include "stopwatch.h"
 
+/* `Slots`: the replies and events of an entry, in order, each as the bytes of one message (outputs.c). */
 struct slots {
     PyObject_HEAD
     struct fifo run;
 };
 
+/* `Sessions`: the clients' sessions, with the replies that are kept for repeated requests (session_table.c). */
 struct sessions_object {
     PyObject_HEAD
     struct sessions table;
     uint64_t sessions_max;
     int64_t timeout_ns;
-    uint64_t large_replies_bytes; /* an upper bound: it may include some that are gone */
+    uint64_t large_replies_bytes; /* the size of the kept large replies, or more: it may include some that are gone */
 };
 
+/* `HandlerTimes`: calls handlers, and counts each call in the method's row of the stopwatch (handler_times.c). */
 struct handler_times {
     PyObject_HEAD
     struct stopwatch *stopwatch; /* a reference */
@@ -31,6 +34,8 @@ struct handler_times {
     struct handler_thread thread; /* while the commands of an entry run */
 };
 
+/* `RetainedEvents`: the most recent events, for subscribers that reconnect. retained_events.c defines the floor and
+ * the hold. */
 struct retained_events {
     PyObject_HEAD
     struct fifo blocks;
@@ -43,14 +48,16 @@ struct retained_events {
     uint64_t hold_offset; /* of the first event after the hold; NO_HOLD without one */
 };
 
-/* Each is defined next to its spec. module.c sets them, once in a process, and no file depends on module.c. */
+/* Each type is defined in the file of its spec, so that no file depends on module.c. That file creates the types,
+ * once in a process. */
 extern PyTypeObject *slots_type, *sessions_type, *retained_events_type, *command_loop_type, *handler_times_type,
     *message_type;
 extern PyType_Spec slots_spec, sessions_spec, retained_events_spec, command_loop_spec, handler_times_spec, message_spec;
 
 /* session_table.c */
 
-/* A session has kept a large reply. If all of those exceed `bytes_max`, erase the older ones. 0: an exception is set. */
+/* Count a large reply that a session has kept. If the large replies together exceed `bytes_max`, erase the older
+ * ones. 0: an exception is set. */
 int count_large_reply(struct sessions_object *sessions, size_t length, uint64_t bytes_max);
 
 /* outputs.c */
@@ -78,6 +85,9 @@ PyObject *call_unpacked(PyObject *self, PyObject *const *passed, size_t flagged_
 
 /* (class, the names of its fields in order): a call of the class with all fields by position sets them in C. */
 PyObject *set_by_position(PyObject *module, PyObject *arguments);
+
+/* cache/plain_sets.c and cache/dict_keys.c */
+
 PyObject *plain_sets(PyObject *module, PyObject *const *arguments, Py_ssize_t count);
 PyObject *keys_before(PyObject *module, PyObject *arguments);
 
@@ -88,7 +98,8 @@ int put_event(struct slots *slots, struct retained_events *events, struct event 
               const uint8_t *body, size_t body_length);
 PyObject *put_event_from_python(PyObject *module, PyObject *arguments);
 
-/* Steals the item, which may be NULL. Clears the list after a failure. */
+/* Append an item, and steal the reference to it. If the item is NULL or the append fails, release the list and set
+ * `*new_list` to NULL. */
 static inline void append_or_clear(PyObject **new_list, PyObject *new_item)
 {
     if (!new_item || PyList_Append(*new_list, new_item) < 0)

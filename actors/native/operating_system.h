@@ -13,7 +13,7 @@
 #ifdef _WIN32
 #include <malloc.h>
 
-/* Fill at most 256 bytes. 0 with errno: the system has no randomness. */
+/* Fill up to 256 bytes with the system's randomness. Returns 0, with errno set, if the system has none. */
 int fill_randomly(void *destination, size_t bytes);
 static inline void *allocate_aligned(size_t alignment, size_t bytes) { return _aligned_malloc(bytes, alignment); }
 static inline void free_aligned(void *block) { _aligned_free(block); }
@@ -44,7 +44,7 @@ static inline void unmap_pages(void *block, size_t bytes) { munmap(block, bytes)
 enum { CAN_REMAP_PAGES = 1 };
 static inline void prefer_huge_pages(void *block, size_t bytes) { (void)madvise(block, bytes, MADV_HUGEPAGE); }
 
-/* Grow a mapping without copying it. NULL: it is unchanged. */
+/* Grow a mapping without copying it, and return its new address. NULL: it has failed, and nothing has changed. */
 static inline void *remap_pages(void *block, size_t bytes, size_t new_bytes)
 {
     void *moved = mremap(block, bytes, new_bytes, MREMAP_MAYMOVE);

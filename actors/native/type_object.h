@@ -1,7 +1,9 @@
 /* The private layouts of CPython on which this module relies; ARCHITECTURE.md lists what it does with them.
  *
- * The public API can read most of these fields, and can write none. Code that uses one calls `require_known_layouts`
- * first, unless an earlier step has.
+ * Each struct mirrors the beginning of one of CPython's. A member called `before...` only skips fields that are not
+ * needed here. The public API can read most of the other fields, but can write none, and leftfold has to write them to
+ * intercept calls. A wrong layout would corrupt memory, so code that uses one calls `require_known_layouts` first,
+ * unless an earlier step has.
  */
 #pragma once
 #include "conversions.h"
@@ -11,11 +13,13 @@
 /* The minor version of Python 3 on which the test suite has passed. */
 enum { PYTHON_MINOR = 15 };
 
+/* PyCFunctionObject: a built-in function. */
 struct function_object {
     PyObject_HEAD
     PyMethodDef *definition;
 };
 
+/* PyMemberDescrObject: the descriptor of a member of `__slots__`. */
 struct member_descriptor {
     PyObject_HEAD
     PyTypeObject *owner;
@@ -23,7 +27,7 @@ struct member_descriptor {
     PyMemberDef *member;
 };
 
-/* For keys, values and items, in either direction. */
+/* dictiterobject: an iterator over a dict's keys, values or items, in either direction. */
 struct dict_iterator {
     PyObject_HEAD
     PyObject *dict;
@@ -32,7 +36,8 @@ struct dict_iterator {
     Py_ssize_t remaining;
 };
 
-/* The table of a dict. Its entries follow the slots, which hold their positions. */
+/* PyDictKeysObject: the table of a dict. `slots` is the hash table, which holds indexes into the array of entries
+ * that follows it. */
 struct dict_keys {
     Py_ssize_t references;
     uint8_t log2_slots, log2_slots_bytes, kind;
@@ -56,6 +61,7 @@ struct mapping_methods {
     objobjargproc assign;
 };
 
+/* PyTypeObject. */
 struct type_object {
     PyObject_VAR_HEAD
     const char *name;

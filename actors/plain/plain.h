@@ -1,4 +1,5 @@
-/* The C side of plain actors; see __init__.py. */
+/* Declares the C for *plain* actors, which are subclasses of `Actor` whose methods are their messages (see
+ * __init__.py), and for their indexes. */
 #pragma once
 #include "transaction.h"
 
@@ -18,14 +19,15 @@ int add_index_functions(PyObject *module);
 int add_condition_functions(PyObject *module);
 int add_reader(PyObject *module);
 int add_reducers(PyObject *module);
-/* Add an actor that was just created to its indexes, or remove one that is about to be deleted. */
+/* With `adds`, add an actor that was just created to its indexes. Without, remove one that is about to be deleted. */
 int index_actor(struct transaction *transaction, PyObject *instance, int adds);
 
 /* Return the transaction's record of this instance's class, if the instance is or was an actor of the state.
  * Otherwise return NULL without an exception. */
 struct actors *actors_of(struct transaction *transaction, PyObject *instance);
 
-/* An actor's key. For the first and the last actor that were reached it is the transaction's equal copy, which is already in the CPU cache. */
+/* Return an actor's key, borrowed. For the first and the last actor that the transaction has touched, this returns the
+ * transaction's equal copy of the key, which is already in the CPU cache. */
 static inline PyObject *key_of_actor(const struct transaction *transaction, PyObject *instance)
 {
     const struct visits *touched = &transaction->touched;

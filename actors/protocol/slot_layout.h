@@ -1,4 +1,5 @@
-/* The slots that the machine reads and writes, as laid out in memory; slot_layout.py explains them.
+/* The heads of the commands, replies and events that the machine reads and writes, as laid out in memory. The bytes of
+ * one such message are a *slot*. slot_layout.py explains the fields.
  *
  * All numbers are little-endian, as are the CPUs on which leftfold runs. Slots are copied into these structs and
  * never accessed in place, so their alignment does not matter. The key and the body follow each head.
@@ -35,6 +36,7 @@ enum status {
     STATUSES = 16,
 };
 
+/* The head of a COMMAND or a QUERY. */
 struct command {
     uint32_t length;
     uint16_t type, tag; /* tag: message id */
@@ -55,7 +57,9 @@ struct command {
  *
  *            flag             number
  *   COMMAND  WITHOUT_CALLER   how many of the session's commands are unanswered, including this one
- *   QUERY    CALLER_FOLLOWS   the length of the caller, who follows the body
+ *   QUERY    CALLER_FOLLOWS   the length of the caller's name, which follows the body
+ *
+ * A web server adds the *stamp*, which says by which build it has judged the method to be exposed.
  */
 #define FLAG_BIT 0x80000000u
 #define CALLER_FOLLOWS FLAG_BIT
@@ -67,7 +71,8 @@ struct unanswered {
     uint32_t stamp, number;
 };
 
-/* A cluster version that does not know the flag or the stamp takes their bits for a part of the number. */
+/* Split a request's field `unanswered`. A cluster version that does not know the flag or the stamp takes their bits
+ * for a part of the number. */
 static inline struct unanswered unanswered_in(const struct command *request, int knows_flag, int knows_stamp)
 {
     uint32_t bits = request->unanswered;

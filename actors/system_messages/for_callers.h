@@ -15,6 +15,7 @@ struct byte_run {
     uint64_t length;
 };
 
+/* The decoded body. Its runs of bytes point into memory that it does not own. */
 struct for_caller {
     struct byte_run caller, key, key_type, body;
     struct byte_run name; /* of the message, if its id is 0; see `by_name` in post.py */
@@ -29,13 +30,14 @@ struct for_caller {
 #define BEFORE_MESSAGE_ID "\xaa" "message_id"
 #define BEFORE_VERSION "\xa7" "version"
 
-/* Writing */
+/* Writing. Each function advances `*at`, and returns 0 if the bytes do not fit before `end`. */
 
 static inline int write_literal(uint8_t **at, const uint8_t *end, const char *literal)
 {
     return write_run(at, end, (const uint8_t *)literal, strlen(literal));
 }
 
+/* Write the inner message's body as a msgpack bin (0xc4). Without an id, its name and a zero byte come first. */
 static inline int write_named_body(uint8_t **at, const uint8_t *end, const struct for_caller *call)
 {
     if (!call->name.length)
@@ -69,6 +71,7 @@ static inline int head_after(struct reader *reader, const char *literal, uint8_t
     return 1;
 }
 
+/* Split the body of a message without an id into its name and the body proper, at the first zero byte. */
 static inline int split_name(struct for_caller *call)
 {
     const uint8_t *zero = memchr(call->body.bytes, 0, call->body.length);

@@ -63,6 +63,9 @@ paths/     the groups of breadth.py
 rivals/    the systems that leftfold is compared with
 measure/   measurements that several programs share, and report.py: options and output
 
+A *floor* is the cost of the same work without leftfold, or of the least work that could do the job.
+A *baseline* is another release of leftfold.
+
 To write one: `run(...)` measures and returns plain values, `show(results)` prints them as a table,
 and `main = program(run, show)` derives the flags from run's parameters (measure/report.py).
 Alternate the systems under comparison within one run, and report any that are not installed. No

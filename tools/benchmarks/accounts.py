@@ -53,6 +53,7 @@ def run(
         openings = list(map(load.opening, range(accounts)))
         draw = random.Random(accounts).randrange
         sources = (draw(accounts) for _ in range(commands))
+        # Adding 1 to accounts - 1 gives a random target that differs from the source.
         transfers = [
             load.transfer(source, (source + draw(1, accounts)) % accounts) for source in sources
         ]
@@ -67,6 +68,7 @@ def run(
 def _measure(
     openings: list[Call], transfers: list[Call], release: Path | None, directory: Path | None
 ) -> dict[str, float]:
+    """Make one run on a new replica. `release` is the baseline's directory, or None for ours."""
     with tempfile.TemporaryDirectory(prefix="leftfold-bench-", dir=directory) as scratch:
         shutil.copy(plain_ledger_app.__file__, scratch)  # Another release may not have it.
         environment = {"PYTHONPATH": f"{release.absolute()}:{scratch}" if release else scratch}

@@ -39,7 +39,7 @@ from .rivals.bank_interface import server
 
 SYSTEMS = ("leftfold", *stock_client.RIVALS)
 WARM_UP_S = 0.3
-"""Before each load, the clients fill their caches with the product that they are to use."""
+"""How long the clients run before each load, to fill their caches with its products."""
 
 type Process = subprocess.Popen[str]
 type Results = dict[str, float]
@@ -100,7 +100,8 @@ def _start_client(stack: ExitStack, scratch: Path, *arguments: object) -> Proces
 
 
 def _order(orders: dict[Process, tuple[object, ...]]) -> list[Any]:
-    """Give each client its order, let them work at the same time, and return their answers."""
+    """Send each client an instruction, let them work at the same time, and return their answers.
+    An instruction is the name of an action of load/stock_client.py, followed by its arguments."""
     for client, order in orders.items():
         print(json.dumps(order), file=client.stdin, flush=True)
     answers: list[Any] = []
@@ -114,7 +115,7 @@ def _order(orders: dict[Process, tuple[object, ...]]) -> list[Any]:
 
 
 def _measure_load(products: dict[Process, int], seconds: float) -> Results:
-    """Let each of these clients trade its product."""
+    """Let each client add and remove lines of its product, and return the figures of all."""
 
     def trade(length_s: float) -> list[Any]:
         return _order({client: ("trade", each, length_s) for client, each in products.items()})

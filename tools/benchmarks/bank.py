@@ -69,7 +69,11 @@ def bank_replica(
     source: str = PLAIN,
     options: tuple[str, ...] = (),
 ) -> Generator[Child]:
-    """A replica of the bank, which is the module `bank` in the parent of its directory."""
+    """Run a replica of the bank for the duration of the block.
+
+    The app is a copy of the file `source` in load/, placed as `bank.py` next to the replica's data
+    directory. `release` is the directory of another leftfold to run it with.
+    """
     with tempfile.TemporaryDirectory(prefix="leftfold-bench-", dir=directory) as name:
         root = Path(name).absolute()
         shutil.copy(SOURCES / source, root / "bank.py")
@@ -106,13 +110,14 @@ def _client(replica: Child, accounts: int, seconds: float) -> Generator[Callable
             before_ns = cpu_of(logic) or 0
             print(load, file=process.stdin, flush=True)
             results = receive()
-            # A load of events also spends logic's time on producing them, so it gets no figure.
+            # For a load of events, the logic process's time includes the commands that produce
+            # them, so it is not reported.
             if results and not load.startswith("events"):
                 results["logic_us"] = ((cpu_of(logic) or 0) - before_ns) / results["calls"] / 1e3
             return results
 
         try:
-            receive()
+            receive()  # The client's first line says that it is ready.
             yield measure
         finally:
             process.kill()

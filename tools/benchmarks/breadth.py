@@ -3,8 +3,10 @@
     python -m leftfold.tools.benchmarks.breadth [--group NAME ...] [--app NAME ...] [--json]
     python -m leftfold.tools.benchmarks.breadth --logs DIRECTORY [--prepare]
 
-A ratio that stands out shows where to look next. The groups are in paths/. Times are CPU time, unless
-a row names a wait. The rows next to COPY need PostgreSQL's server.
+A *path* is something that users do, such as running a tool or subscribing to events. Its *floor* is
+the simplest comparable work, and a ratio between the two that stands out shows what to optimize
+next. Each group of paths is measured by a file in paths/. Times are CPU time, unless a row names a
+wait. The rows whose floor is PostgreSQL's COPY need its server.
 """
 
 import tempfile
@@ -45,7 +47,7 @@ def run(
     logs: Annotated[Path | None, Flag("keep the logs of releases here, for later runs")] = None,
     prepare: Annotated[bool, Flag("only write those logs, which takes minutes")] = False,
 ) -> dict[str, Any]:
-    """The rows of these groups."""
+    """Measure these groups, and return a row for each path."""
     if prepare:
         if logs is None:
             raise OperatorError("--prepare needs a directory: add --logs.")

@@ -2,10 +2,13 @@
 
     python -m leftfold.tools.benchmarks.browsers [--browsers N] [--clicks N] [--events N] [--json]
 
-One replica of the exchange, and one web server. All browsers watch one book. Events in it go to all
-of them, and the web server's CPU time is counted. Then one browser trades in another book,
-again and again, and a second one waits for the event: the time between the two is that from a click
-to somebody else's screen. One Python program plays all browsers. No threshold decides.
+It runs one replica of the example exchange and one web server, and one Python program plays all
+browsers. There are two measurements:
+
+- All browsers watch one order book, so each trade in it goes to all of them. The web server's
+  memory and CPU time are counted.
+- One browser trades in another book, again and again, and a second browser waits for each trade's
+  event. The time between the two is the time from a click to somebody else's screen.
 """
 
 import asyncio
@@ -42,8 +45,9 @@ from .measure.report import machine, program
 
 EXCHANGE = "leftfold.actors.exchange:app"
 ALL, TWO = "ALL", "TWO"
-"""The book that all browsers watch, and that of the two who trade."""
+"""The keys of the order book that all browsers watch, and of the book that only two use."""
 AT_ONCE = 100
+"""How many browsers connect at the same time."""
 START_S = 60.0
 
 
@@ -75,7 +79,8 @@ class Page(WSListener):
         self._say(type="subscribe", number=1, actor=1, message=event, key=key)
 
     def on_ws_frame(self, transport: WSTransport, frame: WSFrame) -> None:
-        """Take an event, or the Welcome."""
+        """Note the arrival of events, or of the server's welcome. Bytes 4 and 5 of a binary frame
+        are its type."""
         del transport
         data = frame.get_payload_as_bytes()
         if frame.msg_type == WSMsgType.BINARY and int.from_bytes(data[4:6], "little") == EVENTS:
@@ -84,7 +89,7 @@ class Page(WSListener):
             self.welcome.set_result(None)
 
     def trade(self, id: int) -> None:
-        """Two orders that trade with each other."""
+        """Send two orders, with the ids `id` and `id + 1`, that trade with each other."""
         assert self.transport is not None
         opening = b"" if self.requests else frames.open_session(self.session)
         orders = (Limit(id, "buy", 100, 1), ImmediateOrCancel(id + 1, "sell", 100, 1))
@@ -128,7 +133,8 @@ async def _measure(url: str, pid: int, sizes: Sizes) -> dict[str, Any]:
     second = await _opened(url, TWO)
     times_ms: list[float] = []
     for number in range(sizes.clicks):
-        # A trade is two requests; beyond its rate a browser waits, and that would be measured.
+        # Stay within a browser's rate limit, or the server's throttling would be measured. A trade
+        # is two requests.
         await asyncio.sleep(2 / WebLimits().requests_per_s_max)
         began_s = time.perf_counter()
         first.trade(2 * number + 1)

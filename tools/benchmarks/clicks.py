@@ -6,8 +6,9 @@
 
 In each system a room counts a click and sends it to all who are in it. The players are that system's
 own JavaScript client in Node.js, so the time ends at the page's callback: painting is left out.
-Measured are a room of two while all other players are connected and idle, and a room of all. The
-systems take turns within a run. leftfold syncs each click to disk first; the others keep nothing.
+Two rooms are measured: one with two players, while all other players are connected and idle, and
+one with all players. The systems take turns within a run. leftfold syncs each click to disk first;
+the others keep nothing.
 """
 
 import contextlib
@@ -44,7 +45,7 @@ PACKAGES = {
     "Socket.IO": ("socket.io", "socket.io-client", "bufferutil"),
 }
 CROWD_SHARE = 25
-"""The room of all gets one click for so many in the room of two."""
+"""The room with all players gets this many times fewer clicks than the room with two."""
 WAIT_S = 600.0
 
 
@@ -57,7 +58,7 @@ class Node:
 
     @contextlib.contextmanager
     def running(self, *words: object) -> Generator[str]:
-        """The first line that a program prints; it is ended with the block."""
+        """Run a program for the duration of the block, and yield the first line that it prints."""
         command = [self.program, *map(str, words)]
         environment = os.environ | {"NODE_PATH": str(self.modules), "NODE_ENV": "production"}
         with subprocess.Popen(
@@ -79,7 +80,7 @@ class Node:
 
 @contextlib.contextmanager
 def _server(node: Node, system: str) -> Generator[int]:
-    """The port of a new server of this system."""
+    """Run a new server of this system for the duration of the block, and yield its port."""
     if system != "leftfold":
         with node.running(SERVERS, system) as line:
             yield int(line)
@@ -95,7 +96,7 @@ def _server(node: Node, system: str) -> Generator[int]:
 
 def _measure(node: Node, system: str, players: int, clicks: int) -> dict[str, float]:
     with _server(node, system) as port:
-        with node.running(PLAYERS, system, port, players, 0):
+        with node.running(PLAYERS, system, port, players, 0):  # These players make no clicks.
             two = node.times_ms(system, port, 2, clicks)
         crowd = node.times_ms(system, port, players, max(1, clicks // CROWD_SHARE))
     return {
@@ -111,7 +112,7 @@ def run(
     clicks: int = 1_000,
     runs: int = 3,
 ) -> dict[str, Any]:
-    """The results of each run by system, and why a system was not measured."""
+    """Return the results of each run by system, and what to install for each absent system."""
     if players < 2 or min(clicks, runs) < 1:
         raise OperatorError("Give at least two players, one click and one run.")
     require_modules(*WEB_SERVER)

@@ -87,6 +87,8 @@ def run(
 def _measure(
     ports: dict[str, int], clients: int, pipeline: int, seconds: float, runs: int
 ) -> dict[str, list[float]]:
+    """Return each server's rate in each run. An extra first run is not reported: it only finds
+    how many requests will fill `seconds`."""
     rates: dict[str, list[float]] = {name: [] for name in ports}
     for _ in range(1 + runs):
         for name, samples in rates.items():

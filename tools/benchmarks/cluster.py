@@ -57,7 +57,7 @@ MANY_CLIENTS = 64
 SYNCOBJ_WINDOW = SESSIONS * load.WINDOW
 WARM_UP = 200
 TURN = 100
-"""Commands and queries alternate after this many."""
+"""How many commands, or queries, the blocking client sends before it changes to the other kind."""
 LEADER_S = 60.0
 CAUGHT_UP_S = 600.0
 POLL_S = 0.02
@@ -98,7 +98,7 @@ class Cluster:
         return self.members.layout
 
     def leader(self) -> int:
-        """The leader's id; waits until there is one."""
+        """Wait until there is a leader, and return its id."""
         deadline = time.monotonic() + LEADER_S
         while not (leader := leader_of(self.layout)):
             if time.monotonic() > deadline:
@@ -107,18 +107,18 @@ class Cluster:
         return leader
 
     def address(self) -> tuple[str, int]:
-        """Where the leader serves clients."""
+        """Return the host and the port at which the leader serves clients."""
         replica = self.layout.replicas[self.leader()]
         return replica.host, replica.port
 
     def term(self) -> int:
-        """The highest term that any replica knows."""
+        """Return the highest term that any replica knows."""
         return max(
             consensus_counters(replica).get("term", 0) for replica in self.layout.replicas.values()
         )
 
     def counter(self, id: int, name: str) -> int:
-        """One counter of a replica."""
+        """Read a counter of a replica's consensus process. A missing counter is 0."""
         return consensus_counters(self.layout.replicas[id]).get(name, 0)
 
     def kill(self, id: int) -> None:
@@ -135,7 +135,7 @@ class Cluster:
         while True:
             goal = self.counter(self.leader(), "commit_index")
             time.sleep(LAG_MAX_S)
-            list(self.members.wait(0))
+            list(self.members.wait(0))  # This updates `ready` and `alive`.
             if self.members.members[id].ready and self.counter(id, "applied_index") >= goal:
                 return time.monotonic() - began_s
             if not self.members.members[id].alive:
@@ -166,13 +166,14 @@ def running(directory: Path, app: str = load.APP) -> Generator[Cluster]:
 
 
 def latency(directory: Path, sizes: Sizes) -> dict[str, Any]:
-    """The latency with one command in flight."""
+    """Measure each system's latency with one command in flight."""
     results: dict[str, Any] = {}
     with running(directory) as cluster:
         alone = load.latency(*cluster.address(), commands=sizes.singles, warm_up=WARM_UP)
         trails = read_trails(replica.directory for replica in cluster.layout.replicas.values())
         in_turns = _commands_and_queries(cluster, sizes.singles)
     results["leftfold"] = {"p50_us": alone["p50_us"], "p99_us": alone["p99_us"]} | in_turns
+    # The journal takes a batch from the ring `persist`, and releases it once it is synced.
     if syncs := [
         row.released_ns - row.taken_ns for trail in trails for row in trail.rows["persist"]
     ]:
@@ -194,7 +195,8 @@ def latency(directory: Path, sizes: Sizes) -> dict[str, Any]:
 
 
 def _commands_and_queries(cluster: Cluster, count: int) -> dict[str, float]:
-    """The blocking client's medians. The two kinds take turns, so that drift affects both."""
+    """Measure the median latency of the blocking client's commands and of its queries. The two take
+    turns, so that a drift in the machine's speed affects both."""
     commands_ns, queries_ns, account = list[int](), list[int](), load.account(0)
     with BlockingClient.connect(cluster.layout.addresses) as client:
         kinds = (
@@ -215,7 +217,7 @@ def _commands_and_queries(cluster: Cluster, count: int) -> dict[str, float]:
 
 
 def restart(directory: Path, sizes: Sizes) -> dict[str, Any]:
-    """How long a client waits after all three start at once, including its retry backoff."""
+    """Measure a client's wait after all three replicas start at once, including its backoff."""
     with running(directory) as cluster:
         load.prepare(*cluster.address())
         for id in cluster.layout.replicas:
@@ -230,7 +232,7 @@ def restart(directory: Path, sizes: Sizes) -> dict[str, Any]:
 
 
 def throughput(directory: Path, sizes: Sizes) -> dict[str, Any]:
-    """The highest rate of commands."""
+    """Measure each system's highest rate of commands. The slower systems get fewer of them."""
     results: dict[str, Any] = {}
     with running(directory) as cluster:
         rate = load.throughput(*cluster.address(), commands=sizes.commands, sessions=SESSIONS)
@@ -266,7 +268,7 @@ def etcd_nodes(directory: Path) -> Generator[etcd.Etcd]:
 
 
 def kills(directory: Path, sizes: Sizes) -> dict[str, Any]:
-    """Kill the leader repeatedly."""
+    """Kill the leader repeatedly, and measure a client's wait each time."""
     gaps = failover.waits_ms(None, sizes.kills, 0, directory).get("killed", [0.0])
     return {"gaps_ms": gaps, "median_ms": statistics.median(gaps), "worst_ms": max(gaps)}
 
@@ -299,7 +301,7 @@ def keep_busy(until_s: float) -> None:
 
 
 def calm(directory: Path, sizes: Sizes) -> dict[str, Any]:
-    """Full load without a failure: there should be no election."""
+    """Count the elections under full load and without a failure. There should be none."""
     with running(directory) as cluster:
         load.prepare(*cluster.address())
         before, leader = cluster.term(), cluster.leader()
@@ -334,7 +336,8 @@ def calm(directory: Path, sizes: Sizes) -> dict[str, Any]:
 
 
 def away(directory: Path, sizes: Sizes) -> dict[str, Any]:
-    """A follower misses commands, then rejoins under load."""
+    """Let a follower miss commands and then rejoin under load. Compare the clients' rate while it
+    catches up with their rate before."""
     with running(directory) as cluster:
         host, port = cluster.address()
         full = load.throughput(host, port, commands=min(RATE_COMMANDS, sizes.away))
@@ -469,6 +472,8 @@ def show(results: dict[str, Any]) -> None:
 
 
 def _columns(name: str, values: list[Any]) -> list[tuple[str, list[Any]]]:
+    """Turn one metric's value from each run into (label, numbers) pairs for the table. A dict
+    gives a pair for each of its keys, and lists are joined."""
     if isinstance(values[0], dict):
         rows: list[dict[str, float]] = values
         return [(f"{name} {key}", [result[key] for result in rows]) for key in rows[0]]

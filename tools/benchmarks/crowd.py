@@ -3,8 +3,9 @@
     python -m leftfold.tools.benchmarks.crowd --svg crowd.svg
     python -m leftfold.tools.benchmarks.crowd --via queries http --replicas 1 3 --retries 0 2 --loads 3
 
-Every combination of the listed values is measured. Each system's capacity is found with callers that
-wait. It is then offered a multiple of that for a peak, and half of it until it has recovered.
+Every combination of the listed values is measured. First, a system's *capacity* is found: the rate
+that it reaches with callers who each wait for their reply. Then it is offered a multiple of its
+capacity for a while, the *peak*, and afterwards half of its capacity until it has recovered.
 
     --via commands, queries, both   a ticket sale, through asyncio clients
           http, pages               its commands, through the web server
@@ -16,7 +17,7 @@ wait. It is then offered a multiple of that for a peak, and half of it until it 
     p50, p99   the latency of the calls that were served in time
     refused    the share of the attempts that are known to have changed nothing, including those that
                could not connect, and clicks on a page that has disabled its button
-    after      how long those had waited (p99)
+    after      how long the refused attempts had waited (p99)
     unknown    the share that got no answer in time, and may have run
     recovery   from the end of the peak until 90 % of the calls are served in time again
     payment    the longest time from a hold's entry until a worker began its payment, up to about 30 s
@@ -87,13 +88,14 @@ class Setup:
 
     @classmethod
     def of(cls, via: str, replicas: int, clients: int) -> Setup:
-        """Leave out the numbers that do not apply."""
+        """Make a setup, with 0 for each number that does not apply, so that duplicates are equal."""
         has_clients = via in venues.CLIENT_CALLS
         return cls(via, 0 if via == POSTGRESQL else replicas, clients if has_clients else 0)
 
 
 async def _rows(setup: Setup, peaks: Peaks, directory: Path | None) -> AsyncIterator[Row]:
-    """Measure one system through peak after peak. It is replaced only if it does not recover."""
+    """Yield a row for each peak of one setup. The system keeps running between peaks, and a new one
+    is started only if it does not recover."""
     factors = MIXED_COSTS if peaks.mixed and setup.via not in venues.BOOK_CALLS else (1,)
     costs_us = [max(1, round(1e3 * peaks.cost_ms * factor)) for factor in factors]
     cases = list(itertools.product(peaks.retries, peaks.loads))
@@ -166,7 +168,8 @@ def run(
 
 
 def _series(rows: list[Row]) -> dict[str, list[Row]]:
-    """Group the rows that differ only in their load. A name has the numbers that tell groups apart."""
+    """Group the rows that differ only in their load. Each group's name includes the numbers that
+    tell it from the other groups."""
     varied = [key for key in ("replicas", "clients") if len({row[key] for row in rows} - {0}) > 1]
     series: dict[str, list[Row]] = {}
     for row in rows:

@@ -2,9 +2,10 @@
 
     python -m leftfold.tools.benchmarks.deployed [--machines N] [--users N] [--runs N]
 
-The generated files run the replicas, their web servers and nginx, with TLS on every connection. Each
-request has a JWT, and passes a guard. Starlette has the same nginx file, replicas and login, and also
-remembers tokens. The two take turns. It needs nginx and wrk.
+The files that `leftfold deploy` generates run the replicas, their web servers and nginx, with TLS
+on every connection. Each request has a JWT, and passes a guard. A *front* is nginx with the web
+servers behind it. The rival front has Starlette in their place, with the same nginx file, replicas
+and login, and it also caches verified tokens. The two fronts take turns. This needs nginx and wrk.
 """
 
 import shutil
@@ -69,7 +70,7 @@ class Front:
 
 
 def _absent() -> dict[str, str]:
-    """What to install, for each front that cannot be measured."""
+    """Say what to install, for each front that cannot be measured."""
     if not (NGINX and shutil.which("wrk")):
         return dict.fromkeys([LEFTFOLD, STARLETTE], "apt install nginx wrk")
     if not all(map(find_spec, ("jwt", "cryptography"))):
@@ -125,7 +126,7 @@ def start_fronts(stack: ExitStack, project: Path, machines: int) -> dict[str, Fr
 
 
 def measure(front: Front, tokens: list[str], connections: int, seconds: int) -> dict[str, float]:
-    """A value for each of COLUMNS. Raises OperatorError if requests fail."""
+    """Load a front, and return a value for each of COLUMNS. Raises OperatorError on failures."""
     load_s = CONNECT_S + seconds + 1
     # When all connect at once, a connection's first request may outlast nginx's connect timeout.
     failures_max = connections
@@ -155,7 +156,7 @@ def run(
     runs: int = 5,
     directory: Directory = None,
 ) -> dict[str, Any]:
-    """The results of each run by front, and why a front was not measured."""
+    """Return the results of each run by front, and what to install for each absent front."""
     if min(load.users, load.connections, load.seconds, machines, runs) < 1:
         raise OperatorError("Users, connections, seconds, machines and runs must be above 0.")
     results: dict[str, list[dict[str, float]]] = {}

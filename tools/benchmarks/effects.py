@@ -3,6 +3,8 @@
     python -m leftfold.tools.benchmarks.effects [--singles N] [--backlog N] [--idle-s S] [--runs N]
     [--only NAME ...] [--dir DIR] [--json]
 
+An *effect* is leftfold's background task: a command starts it, and a worker runs its function.
+
 Each system has one server, which syncs before it replies, and one worker command. The function only
 notes the time in a shared file. There are three measurements:
 
@@ -46,7 +48,7 @@ from .rivals.task_queues import TaskQueue
 SYSTEMS = ("leftfold", "leftfold-threads", "celery", "dramatiq")
 WARM_UP = 100
 SETTLE_S = 0.3
-"""Time for the last results to be stored."""
+"""How long to wait after the last task has started, so that the results are stored."""
 PAUSE_S = 0.1
 """The mean pause between single effects."""
 WAIT_S_MAX = 120
@@ -84,7 +86,8 @@ COLUMNS = {
 
 @asynccontextmanager
 async def _leftfold(name: str, directory: Path, note_start: str) -> AsyncGenerator[TaskQueue]:
-    """Run a copy of the app, so that it counts as a user's code."""
+    """Start a replica, and yield its queue. It runs a copy of the app outside of leftfold's
+    package, so that the app is treated as a user's code."""
     shutil.copy(APP.__file__, directory)
     keyword = "def" if name.endswith("-threads") else "async def"
     (directory / "tasks.py").write_text(note_start + FUNCTION.format(keyword=keyword))
@@ -132,7 +135,7 @@ class _System:
         await asyncio.sleep(SETTLE_S)
 
     async def idle(self, seconds: float) -> dict[str, float]:
-        """The worker's share of one core."""
+        """Measure the idle worker's CPU time, as a percentage of one core."""
         before_ns = tree_cpu_ns(self.worker.process.pid)
         await asyncio.sleep(seconds)
         return {"idle_percent": (tree_cpu_ns(self.worker.process.pid) - before_ns) / seconds / 1e7}
@@ -149,7 +152,8 @@ class _System:
         return {"delay_p50_ms": delays[count // 2], "delay_p90_ms": delays[count * 9 // 10]}
 
     async def backlog(self, count: int) -> dict[str, float]:
-        """The rate, and the CPU time for each task."""
+        """Queue tasks while the worker is suspended. Then resume it, and measure its rate and the
+        CPU time for each task."""
         worker, server = self.worker.process.pid, self.queue.server_pid
         os.killpg(worker, signal.SIGSTOP)
         numbers = await self.send(count)

@@ -2,8 +2,9 @@
 
     python -m leftfold.tools.benchmarks.everyday [--commands N] [--baseline DIR] [--json]
 
-Each load has a machine of its own, with 1,000 actors. The loads apply their entries alternately, so
-that noise hits all of them. A result is the median CPU time per command over the entries. Garbage
+The *machine* is the state machine, without sockets or disk. A *load* is one kind of command. Each
+load has its own machine with 1,000 actors, and the loads take turns to apply a log entry, so that
+noise hits all of them. A result is the median CPU time per command over the entries. Garbage
 collection is off, as it is in a replica. Two apps and the math functions also run on bare Python
 objects (load/app_loads.py). `--baseline` names a directory with another release, such as an unpacked
 wheel, which runs the same loads, alternating with ours.
@@ -51,7 +52,7 @@ LOADS: dict[str, tuple[str, Callable[[int], object]]] = {
     "creation": ("create an actor with a new UUID", lambda _: Customer.buy_voucher()),
     "lifetime": ("create and delete an actor", lambda at: Customer.use_voucher(UUID(int=at))),
 }
-"""The title of each load, and its command by number."""
+"""The title of each load, and a function that makes its nth command."""
 AVERAGED = [name for name in LOADS if name not in ("deposit", "rejection")]
 """The loads in the geometric mean. A deposit is the yardstick, and a rejection does no work."""
 WORKER = Path(__file__).parent / "load" / "everyday_worker.py"
@@ -71,20 +72,21 @@ class TimerDriver(Driver):
 
 
 def variant(command: Callable[[int], object]) -> tuple[Driver, Callable[[], Request]]:
-    """A machine with the customers, and a source of requests that visit them in turn."""
+    """Return a machine with the customers, and a function whose requests visit them in turn."""
     driver = TimerDriver(app)
     driver.apply_all((str(key), Customer.deposit(1)) for key in range(CUSTOMERS))
     return driver, ((str(number % CUSTOMERS), command(number)) for number in count()).__next__
 
 
 def step_of(name: str) -> Callable[[], float]:
-    """A function that applies the next entry of a load, and returns its nanoseconds per command."""
+    """Make a function that applies a load's next entry, and returns the nanoseconds per command."""
     driver, request = variant(LOADS[name][1])
     return lambda: driver.apply(request() for _ in range(ENTRY_COMMANDS))
 
 
 def run(commands: int = 20_000) -> dict[str, Any]:
-    """The small loads alone, in this process, where a profiler can see them."""
+    """Measure only LOADS, and in this process, where a profiler can see them. The program itself
+    uses `run_all`."""
     variants = {name: variant(command) for name, (_, command) in LOADS.items()}
     gc.disable()
     try:
@@ -104,7 +106,7 @@ def _worker(release: Path | None, *arguments: str) -> Generator[Callable[[str], 
         stdout=subprocess.PIPE,
         text=True,
     ) as process:
-        # The cores of a machine may differ in speed.
+        # Pin all workers to the same core, since cores may differ in speed.
         os.sched_setaffinity(process.pid, {max(os.sched_getaffinity(0))})
 
         def measure(load: str) -> float:
@@ -121,7 +123,7 @@ def run_all(
     commands: int = 20_000,
     baseline: Annotated[Path | None, Flag("an unpacked release to compare with")] = None,
 ) -> dict[str, Any]:
-    """The median of each load: for this release, for bare objects, and for the baseline."""
+    """Return the median of each load on each side: this release, bare objects and the baseline."""
     check_baseline(baseline)
     loads = [*LOADS, *APPS]
     sides = {"cpu_ns": (_worker(None), loads), "bare_ns": (_worker(None, "bare"), [*APPS])}
@@ -135,7 +137,7 @@ def run_all(
             for name, side in product(loads, order):
                 if name in samples[side]:
                     samples[side][name].append(workers[side](name))
-            order.reverse()  # The first side warms the processor up for the others.
+            order.reverse()  # Alternate, since the first side warms the CPU up for the others.
     results: dict[str, Any] = {
         side: {name: median(values) for name, values in by_load.items()}
         for side, by_load in samples.items()

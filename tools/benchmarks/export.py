@@ -39,6 +39,7 @@ from .replica import LEDGER_APP
 from .rivals import nats_server
 
 Batch = list[tuple[str, bytes, dict[str, str]]]
+"""The subject, the payload and the headers of each message in an atomic batch."""
 
 
 class RecordingStream(JetStream):
@@ -54,7 +55,7 @@ class RecordingStream(JetStream):
 
 
 def run(events: int = 100_000, runs: int = 3, rows: int = 200_000) -> dict[str, Any]:
-    """Messages per second in each run."""
+    """Return the messages per second of each run, and the results for files."""
     with tempfile.TemporaryDirectory(prefix="leftfold-bench-") as scratch:
         (port,) = free_ports("127.0.0.1", 1)
         command = nats_server.command(Path(scratch), port)
@@ -88,7 +89,7 @@ async def _measure(
             Exporter(cluster, sink, EventRecords(app), sink.name, once=True) for sink in sinks
         ]
         for exporter in exporters:
-            await exporter.run()  # This creates its retention hold.
+            await exporter.run()  # From now on, the replica retains events for this exporter.
         with BlockingClient("127.0.0.1", port) as client:
             client.ask_many((f"account-{number % 1000}", PayIn(1)) for number in range(events))
         for number, exporter in enumerate(exporters):
@@ -108,6 +109,7 @@ async def _measure(
 
 
 def _messages(stream: str, batches: list[Sequence[Record]]) -> list[Batch]:
+    """Turn the exporter's records into the same NATS messages, for the bare publisher."""
     return [
         [
             (

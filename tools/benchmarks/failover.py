@@ -2,9 +2,10 @@
 
     python -m leftfold.tools.benchmarks.failover [--kills N] [--freezes N] [--baseline DIRECTORY]
 
-Each sends one command right after the fault. A kill is SIGKILL for all of the leader's processes, and
-is timed with a blocking client. A freeze is SIGSTOP, which looks like a partition or a power cut. It
-is also timed with a page, which is /leftfold.js in Node.js, and with a FIX member.
+Each client sends one command right after the fault, and waits for the reply. A kill is SIGKILL for
+all of the leader's processes, and is timed with a blocking Python client. A freeze is SIGSTOP,
+which looks like a partition or a power cut. A freeze is also timed with a page (the browser's
+client, leftfold.js, run in Node.js) and with a FIX counterparty, called a *member*.
 """
 
 import json
@@ -37,7 +38,8 @@ TITLES = {
 def waits_ms(
     release: Path | None, kills: int, freezes: int, parent: Path | None
 ) -> dict[str, list[float]]:
-    """The waits of each row in ascending order, on this release or on the one in a directory."""
+    """Measure the waits for each key of TITLES, in ascending order. `release` is the directory of
+    another leftfold, or None for this one."""
     paths = [release and release.absolute(), os.environ.get("PYTHONPATH")]
     environment = os.environ | {"PYTHONPATH": os.pathsep.join(str(path) for path in paths if path)}
     with tempfile.TemporaryDirectory(dir=parent, prefix="leftfold-bench-") as directory:
@@ -59,7 +61,7 @@ def run(
     baseline: Annotated[Path | None, Flag("a directory with another release's package")] = None,
     parent: Directory = None,
 ) -> dict[str, Any]:
-    """The waits in milliseconds, by release and row."""
+    """Return the waits in milliseconds, by release and by row of the table."""
     check_baseline(baseline)
     require_modules(*WEB_SERVER)
     waits = {"this": waits_ms(None, kills, freezes, parent)}

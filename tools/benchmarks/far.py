@@ -34,13 +34,15 @@ from .measure.slow_network import Route, SlowNetwork
 from .rivals import etcd
 
 FAR = 1
-"""The lowest id campaigns first, so this is the worst choice."""
+"""The id of the far replica in `placement`. The lowest id campaigns first, so this is the worst
+case."""
 NOTE_BYTES = 50_000
 BYTES_PER_MB = 1_000_000
 BYTES_PER_MBIT = BYTES_PER_MB / 8
 System = Callable[
     [Path, float, float], contextlib.AbstractContextManager[DistantCluster | etcd.Etcd]
 ]
+"""Runs a cluster, given its directory, the round trip in ms, and the ms to add to each sync."""
 
 
 @frozen
@@ -60,7 +62,7 @@ class Settings:
 @contextlib.contextmanager
 def distant_etcd(directory: Path, round_trip_ms: float, sync_ms: float) -> Generator[etcd.Etcd]:
     """Run etcd behind the proxies. Go does not use the C library, so strace delays its syncs."""
-    route = Route(round_trip_ms / 2000)
+    route = Route(round_trip_ms / 2000)  # The delay in each direction, in seconds.
     strace = [str(shutil.which("strace")), "-D", "-f", "--seccomp-bpf", "-o", os.devnull]
     strace += ["-etrace=fdatasync", f"-einject=fdatasync:delay_exit={round(sync_ms * 1000)}"]
     with contextlib.closing(SlowNetwork()) as network:
@@ -73,7 +75,7 @@ def distant_etcd(directory: Path, round_trip_ms: float, sync_ms: float) -> Gener
 
 
 def systems() -> dict[str, System]:
-    """The systems that can run here, by name."""
+    """Return the systems that can run here, by name."""
     if etcd.program() and shutil.which("strace"):
         return {"leftfold": distant_cluster, "etcd": distant_etcd}
     return {"leftfold": distant_cluster}
@@ -129,7 +131,9 @@ def snapshot(settings: Settings, directory: Path) -> list[dict[str, Any]]:
         cluster.stop(absent)
         count = settings.megabytes * BYTES_PER_MB // NOTE_BYTES
         client.ask_many((key, Note.put(os.urandom(NOTE_BYTES))) for key in range(count))
-        for id in 2 * sorted(set(IDS) - {absent}):  # The log is kept from the older snapshot on.
+        # A replica keeps its log from its second newest snapshot on. So both running replicas take
+        # two, and the absent one can then catch up only through a snapshot.
+        for id in 2 * sorted(set(IDS) - {absent}):
             client.ask(count, Note.put(b""))
             client.ask(count, Note.put(b""))  # This tells a follower that the first is committed.
             _take_snapshot(cluster, id)
@@ -165,7 +169,8 @@ def _take_snapshot(cluster: DistantCluster, id: int) -> None:
 
 
 def placement(settings: Settings, directory: Path) -> list[dict[str, Any]]:
-    """Time from the start of the former leader until it is ready and a near replica leads."""
+    """Stop and restart the leader. Measure the time from its start until it is ready, and the
+    leader is one of the near replicas."""
     rows: list[dict[str, Any]] = []
     with distant_cluster(
         directory / "cluster", settings.far_ms, settings.sync_ms, far=FAR
@@ -193,7 +198,7 @@ def run(
     parts: Annotated[Sequence[str], Flag(name="--part", choices=tuple(PARTS))] = tuple(PARTS),
     parent: Directory = None,
 ) -> dict[str, Any]:
-    """The rows of each part."""
+    """Measure each part, and return its rows."""
     results: dict[str, list[dict[str, Any]]] = {}
     for name in parts:
         with tempfile.TemporaryDirectory(dir=parent, prefix="leftfold-bench-") as directory:

@@ -2,9 +2,10 @@
 
     python -m leftfold.tools.benchmarks.fix [--orders N] [--in-flight N] [--runs N] [--dir DIR]
 
-One member sends prebuilt orders over one connection, first one at a time and then many. leftfold is
-one replica and one acceptor, and syncs before each report. QuickFIX runs with its file store as
-shipped, which never syncs, and with a sync before each report. Neither uses a data dictionary.
+One counterparty, the *member*, sends prebuilt orders over one connection, first one at a time and
+then many at once. leftfold is one replica and one acceptor, and syncs before each execution report.
+QuickFIX runs twice: with its file store as shipped, which never syncs, and with a sync before each
+report. Neither system uses a data dictionary.
 """
 
 import contextlib
@@ -32,7 +33,9 @@ APP = f"{__package__}.load.fix_app:app"
 VENUE, MEMBER = "VENUE", "BANK"
 OURS, UNSYNCED, SYNCED = "leftfold", "QuickFIX, no sync", "QuickFIX, synced"
 ORDER = "11={}\x0155=EUR/USD\x0154=1\x0160={}\x0138=1000000\x0140=2\x0144=1.08505\x01"
+"""A limit order to buy 1,000,000 EUR/USD, with blanks for its ClOrdID and its TransactTime."""
 REPORT = b"\x01150=F\x01"
+"""ExecType=Trade, which occurs once in each report."""
 PATIENCE_S = 60.0
 
 
@@ -42,9 +45,12 @@ class Load:
 
     connection: socket.socket
     _number: int = field(default=1, init=False)
+    """The sequence number of the last message that was built."""
     _tail: bytes = field(default=b"", init=False)
+    """The last bytes that were read, since REPORT may be split between two reads."""
 
     def log_on(self) -> None:
+        """Send a Logon (A) without encryption and with heartbeats of 600 s, and await its reply."""
         self.connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.connection.sendall(frame("A", 1, MEMBER, VENUE, time.time_ns(), "98=0\x01108=600\x01"))
         self._read()
@@ -88,7 +94,7 @@ class Load:
 
 @contextlib.contextmanager
 def _leftfold(directory: Path) -> Generator[tuple[int, dict[str, int]]]:
-    """The acceptor's port, and the ids of the processes."""
+    """Run a replica and an acceptor. Yields the acceptor's port, and the pid of each process."""
     child = Child(APP, directory)
     try:
         child.start()

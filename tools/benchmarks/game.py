@@ -27,6 +27,7 @@ SEED = 1
 
 
 def _play(players: int, ticks: int) -> Folded:
+    """Play a game to get its log. Each player's number also serves as their secret."""
     fold, rng = Folded(app, seed=SEED, strict=False), random.Random(SEED)
     snakes: dict[int, int] = {}
     for _ in range(ticks):

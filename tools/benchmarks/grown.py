@@ -7,8 +7,9 @@ dataclasses and enums. One client sends a command every 2 ms, and its longest ti
 is reported for each step. A release is a rolling restart, and builds on the releases before it.
 Clients and replicas share this machine's cores.
 
-A cluster cannot be made an hour older, so the expiry of sessions and a sweep are timed in this
-process, with as many sessions as there may be, or else as accounts.
+Two steps need time to pass: the expiry of sessions, and the *sweep* that erases their old replies.
+A cluster cannot be made an hour older, so these are timed on a state machine in this process. It
+has one session for each account, up to the limit on sessions.
 """
 
 import json
@@ -59,7 +60,8 @@ WORKER = Path(__file__).parent / "load" / "grown_worker.py"
 def cluster_waits(
     release: Path | None, accounts: int, steps: Sequence[str], parent: Path | None
 ) -> dict[str, int]:
-    """The milliseconds of each step, on this release or on the one in a directory."""
+    """Measure the longest wait of each step, in milliseconds. `release` is the directory of another
+    leftfold, or None for this one."""
     paths = [release and release.absolute(), os.environ.get("PYTHONPATH")]
     environment = os.environ | {
         "PYTHONPATH": os.pathsep.join(str(path) for path in paths if path),
@@ -78,7 +80,7 @@ def cluster_waits(
 
 
 def session_waits(count: int) -> dict[str, int]:
-    """The CPU milliseconds of a sweep, and of the longest entry that removes expired sessions."""
+    """Return the CPU milliseconds of a sweep, and of the longest entry that expires sessions."""
     fold = Folded(ledger, strict=False)
     # Ignore the warning that the sessions approach their limit.
     with warnings.catch_warnings(action="ignore"):
@@ -89,6 +91,7 @@ def session_waits(count: int) -> dict[str, int]:
     state = fold.machine.state
 
     def entry_ms(seconds: int, body: bytes = b"") -> int:
+        """Apply an entry that advances log time by `seconds`, and return its CPU time."""
         began_ns, time_ns = time.thread_time_ns(), state.time_ns + seconds * SECOND_NS
         fold.machine.apply_entry(state.index + 1, time_ns, EntryKind.TIME, body)
         return round((time.thread_time_ns() - began_ns) / 1e6)
@@ -106,7 +109,7 @@ def run(
     steps: Annotated[Sequence[str], Flag("default: all", "--step", [*STEPS, "sessions"])] = (),
     parent: Directory = None,
 ) -> dict[str, Any]:
-    """The longest wait of each step in milliseconds, by release."""
+    """Return the longest wait of each step in milliseconds, by release."""
     check_baseline(baseline)
     waits = {"this": cluster_waits(None, accounts, steps or [*STEPS], parent)}
     if not steps or "sessions" in steps:

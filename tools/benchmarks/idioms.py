@@ -2,9 +2,10 @@
 
     python -m leftfold.tools.benchmarks.idioms [--few N] [--many N] [--runs N] [--json]
 
-An idiom has a cliff if it is far slower than in plain Python, or if it gets slower beside many objects.
-Times are CPU time, medians of the runs. Those of an actor are of a whole command, with its commit, less
-that of a command which does nothing.
+An *idiom* is a method of `Model` in load/everyday_idioms.py. The benchmark looks for idioms that
+are far slower in an actor than in plain Python, or that get slower when the actor holds many other
+objects. Times are CPU time, and medians of the runs. In an actor, the time covers a whole command
+with its commit, minus the time of a command that does nothing.
 """
 
 import gc
@@ -25,7 +26,9 @@ from .measure.report import program
 
 GROWTH_STEP = 100_000
 UNDONE = "remove_a_key"
+"""The idiom whose command is rejected afterwards, so that its rollback is measured too."""
 MOVE = "move_to_another_actor"
+"""The name of an extra row, which has no counterpart in plain Python."""
 
 
 @cache
@@ -68,6 +71,7 @@ def _in_an_actor(others: int, runs: int) -> dict[str, float]:
         idiom: partial(keeper.perform, idiom, idiom == UNDONE) for idiom in _idioms()
     }
     works[MOVE] = lambda: keeper.hand_over(next(numbers), "receiver")
+    # `__sizeof__` serves as a method that does nothing.
     empty_us = _median_us(partial(keeper.perform, "__sizeof__", False), 10 * runs)
     return {idiom: max(0, _median_us(work, runs) - empty_us) for idiom, work in works.items()}
 
@@ -95,7 +99,8 @@ def show(results: dict[str, Any]) -> None:
 
 
 def _cell(plain_us: float | None, actor_us: float) -> str:
-    """A ratio means nothing for a line that takes less than the clock can tell."""
+    """Format both times and their ratio. If the plain time is missing, or too short for the clock
+    to measure, only the actor's time is shown."""
     if plain_us is None or plain_us < 2:
         return f"{'':10}{actor_us:10,.0f}{'':10}"
     return f"{plain_us:10,.0f}{actor_us:10,.0f}{actor_us / plain_us:8.1f}  "

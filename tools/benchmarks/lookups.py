@@ -2,9 +2,10 @@
 
     python -m leftfold.tools.benchmarks.lookups [--loans N] [--rounds N] [--json]
 
-Each lookup is a query on a state machine as a replica builds it, less the cost of a query without
-one. SQLite runs a cached statement through `sqlite3`, and fetches only the keys. The two take turns
-with the same random values, and must give the same results. Times are medians of CPU time.
+Each lookup runs inside a query, on a state machine that is set up as in a replica. The cost of a
+query without a lookup is subtracted. SQLite runs a cached statement through `sqlite3`, and fetches
+only the keys. The two take turns with the same random values, and must give the same results. Times
+are medians of CPU time.
 """
 
 import gc
@@ -91,6 +92,8 @@ class Contest:
         return Values(f"m{member}", f"b{book}", f"r{branch}", draw(10**7))
 
     def _ours_ns(self, kind: str, batch: list[Values], expected: list[str] | None = None) -> float:
+        """Return the CPU time of one query. The kind "" makes no lookup. With `expected`, the query
+        also checks its result."""
         self._side.cpu_ns.clear()
         calls = [(Desk, "desk", "ann", "look", kind, *values, expected) for values in batch]
         self._side.query(kind, calls)

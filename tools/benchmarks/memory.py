@@ -37,12 +37,13 @@ from .rivals.redis_server import LOOPBACK, Server, command, missing, synced_serv
 BATCH = 1_000
 CLIENT = "connected client"
 CLIENTS = 900
-"""Below the usual open-file limit."""
+"""How many clients connect, which stays below the usual limit of 1,024 open files."""
 
 
 @frozen
 class Item:
-    """The commands that store item number n."""
+    """One kind of stored item. Given n, `ours` returns the actor's key and the command that store
+    the nth item, and `redis` returns the Redis commands that do."""
 
     app: App
     ours: Callable[[int], tuple[Any, Any]]
@@ -78,7 +79,7 @@ ITEMS = {
 
 
 def run(count: int = 1_000_000) -> dict[str, Any]:
-    """Bytes per item; None for Redis if it is not installed."""
+    """Return the bytes per item of each kind. Redis's figures are None if it is not installed."""
     with ProcessPoolExecutor(
         1, multiprocessing.get_context("spawn"), max_tasks_per_child=1
     ) as pool:
@@ -147,7 +148,8 @@ def _client_bytes(port: int, pids: list[str]) -> float:
                 reply = link.recv(100)
                 assert reply == b"+OK\r\n", reply
 
-        connect(2 * CLIENTS)  # What the first commands allocate belongs to no client.
+        # Warm up on one connection, so that one-time allocations are not charged to the clients.
+        connect(2 * CLIENTS)
         before = sum(map(resident_bytes, pids))
         for _ in range(CLIENTS):
             connect(1)

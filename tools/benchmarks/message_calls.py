@@ -2,9 +2,10 @@
 
     python -m leftfold.tools.benchmarks.message_calls [--items N] [--runs N] [--dir DIR] [--json]
 
-One replica and one web server return each order as a reply, or emit it as an event. The figures are the
-CPU time of one process for one order, and the fastest turn counts. HTTP has one request at a time, and
-the other clients send a whole turn at once. The page needs Node.js.
+One replica and one web server return each order as a reply, or emit it as an event. A *turn* is a
+batch of equal calls. Each figure is the CPU time of one process for one order, in the fastest turn.
+HTTP has one request in flight, and the other clients send a whole turn at once. The *page* is the
+browser's client, which needs Node.js.
 """
 
 import asyncio
@@ -44,7 +45,7 @@ Costs = dict[str, float]
 
 @frozen
 class Turn:
-    """So many calls of one method, with one order."""
+    """A batch of `count` calls of one method, all with the same order."""
 
     method: str
     order: Any
@@ -76,7 +77,7 @@ class Site:
     """Each turn has its own actor, so that a subscriber gets only that turn's events."""
 
     def costs_of(self, turn: Turn) -> Costs:
-        """Take the turn through each client."""
+        """Send the turn's calls through each client, and return what they have cost."""
         costs = self._through_python(turn)
         costs["HTTP: the web server"] = _tree_us(self.web_pid, partial(self._post, turn))
         if self.page is not None:
@@ -136,6 +137,7 @@ def _own_us(work: Callable[[], object]) -> float:
 
 
 def _tree_us(pid: int, work: Callable[[], object]) -> float:
+    """Return the CPU time that another process and its descendants use while `work` runs."""
     before_ns = tree_cpu_ns(pid)
     work()
     return (tree_cpu_ns(pid) - before_ns) / 1e3

@@ -2,9 +2,11 @@
 
     python -m leftfold.tools.benchmarks.messages [--items N] [--runs N] [--json]
 
-Each step runs in this process, without sockets, and the figures are its CPU time. The steps take turns,
-and the fastest run of each counts. The library is pydantic's JSON for the models, and otherwise msgspec.
-An effect has at most 500 items, since it must fit into 48 KiB.
+A *step* is one thing that happens to an order, such as being encoded by a client. Each step runs in
+this process, without sockets, and the figures are its CPU time. The steps take turns, and the
+fastest run of each counts. For comparison, the rows for "the library" use pydantic's JSON for the
+models, and msgspec for the other kinds. An order in an effect has at most 500 items, since an
+effect must fit into 48 KiB.
 """
 
 from collections.abc import Callable
@@ -33,7 +35,7 @@ from .options import Case, Trial, cpu_us
 EFFECT_ITEMS_MAX = 500
 ITEMS_PER_RUN = 200
 Step = Callable[[int], float]
-"""Takes a step so many times, and returns its average CPU time."""
+"""A function that runs a step the given number of times, and returns the mean CPU time in µs."""
 
 
 def _repeated(work: Callable[[], object]) -> Step:
@@ -53,7 +55,7 @@ def _library_steps(order: Any, hint: Any) -> dict[str, Step]:
 
 
 def _web_steps(exposure: Exposure, order: object) -> dict[str, Step]:
-    """Return the web server's work on a request and on its reply."""
+    """Return the steps that repeat the web server's work on a request and on its reply."""
     route = exposure.routes["Desk", "echo"]
     ((box, id),) = route.replies.items()
     reply = encode(box(order))

@@ -2,10 +2,14 @@
 
     python -m leftfold.tools.benchmarks.millions [--accounts N ...] [--seconds S] [--dir DIR] [--json]
 
-The replica grows to each size in turn. There it is measured: logic's CPU time to open the last tenth
-of the accounts, its memory, transfers between random accounts by their owners, the same just after a
-second snapshot has begun, a snapshot while it is idle, and a restart from that snapshot after kill -9. Ten
-million need about 7 GiB of memory, and more while a snapshot is written.
+The replica grows to each size in turn. These are measured at each size:
+
+- the logic process's CPU time to open the last tenth of the accounts, and its memory;
+- transfers between random accounts by their owners, also just after a snapshot has begun;
+- a snapshot while the replica is idle;
+- a restart from that snapshot after kill -9.
+
+Ten million accounts need about 7 GiB of memory, and more while a snapshot is written.
 """
 
 import asyncio
@@ -42,7 +46,7 @@ HOST = "127.0.0.1"
 SIZES = (1_000_000, 10_000_000)
 ACCOUNTS_PER_COMMAND = 100
 ACCOUNTS_PER_BATCH = 20_000
-"""Few enough that no entry keeps logic busy for a second."""
+"""How many accounts are opened at once: so few that no log entry takes a second to apply."""
 TASKS = 1_000
 PATIENCE_S = 900
 ROWS = {
@@ -70,7 +74,8 @@ def _logic_us(replica: Child) -> float:
 
 
 def _kernel_work(replica: Child) -> tuple[int, float]:
-    """Logic's page faults so far, and its time in the kernel."""
+    """Return the logic process's minor page faults so far, and its seconds in the kernel. They are
+    `minflt` and `stime` in proc(5)."""
     fields = Path(f"/proc/{_logic_pid(replica)}/stat").read_text().rpartition(")")[2].split()
     return int(fields[7]), int(fields[12]) / os.sysconf("SC_CLK_TCK")
 
@@ -105,7 +110,7 @@ async def _transfers(replica: Child, accounts: int, seconds: float) -> dict[str,
 
 
 def wait_out_snapshot(client: AdminClient) -> None:
-    """The replica also begins snapshots by itself."""
+    """Wait until no snapshot is running. The replica may have begun one by itself."""
     while msgspec.json.decode(client.control(CONTROL_STATUS).body)["snapshot"]["running"]:
         time.sleep(0.1)
 
@@ -115,7 +120,8 @@ def _transfers_without_and_with_snapshot(
 ) -> dict[str, float]:
     with AdminClient((HOST, replica.port)) as client:
         wait_out_snapshot(client)
-        # A virtual machine gets its memory when it first touches it, which is no cost of a snapshot.
+        # The first snapshot is only a warm-up. A virtual machine gets its memory from the host when
+        # it first touches it, and that cost should not be charged to a snapshot.
         client.control(CONTROL_SNAPSHOT)
         asyncio.run(_transfers(replica, accounts, seconds))
         wait_out_snapshot(client)
@@ -169,7 +175,7 @@ def run(
     seconds: Annotated[float, Flag("how long transfers are sent")] = 2.0,
     directory: Directory = None,
 ) -> dict[str, Any]:
-    """The results at each size."""
+    """Grow one replica through the sizes, and return the results at each."""
     rows: list[dict[str, float]] = []
     with tempfile.TemporaryDirectory(prefix="leftfold-bench-", dir=directory) as scratch:
         shutil.copy(millions_app.__file__, scratch)

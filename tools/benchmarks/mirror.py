@@ -2,6 +2,8 @@
 
     python -m leftfold.tools.benchmarks.mirror [--accounts N] [--rate N...] [--seconds S] [--json]
 
+The *mirror* is a process that follows a replica's log, and copies the state into PostgreSQL.
+
 The replica, the mirror, PostgreSQL with default settings and the client share this machine. The
 client sends transfers between random accounts at each rate, first without a mirror and then with
 one. The lag is the age of the last entry in the tables, as a reader sees it twenty times a second.
@@ -56,8 +58,9 @@ class Bench:
 
     @contextmanager
     def mirror(self) -> Generator[subprocess.Popen[str]]:
-        """A mirror that has loaded the state, and stands by until the session is unlocked."""
-        while not self.session.try_lock():  # The server has yet to notice the last one's exit.
+        """Run a mirror that has loaded the state, but writes nothing until `take_over`. Only the
+        holder of a lock in the database may write, and the benchmark takes that lock first."""
+        while not self.session.try_lock():  # The previous mirror's lock is not yet released.
             time.sleep(SAMPLE_S)
         where = "--to", self.url, "--dir", str(self.replica.directory)
         command = [sys.executable, "-P", "-m", "leftfold.tools", "mirror", "Account", *where]
@@ -74,7 +77,8 @@ class Bench:
         wait_for_line(mirror, "Mirroring")
 
     def first_load(self) -> dict[str, float]:
-        """The CPU time of the mirror and of the server, and that of COPY."""
+        """Measure the CPU time of the mirror and of PostgreSQL for writing the whole state, and the
+        CPU time of a COPY of the same rows."""
         server = server_pid(self.url)
         with self.mirror() as mirror:
             own_ns, server_ns = tree_cpu_ns(mirror.pid), tree_cpu_ns(server)
@@ -90,11 +94,11 @@ class Bench:
         } | memory
 
     def memory(self, mirror: subprocess.Popen[str]) -> dict[str, float]:
-        """The highest resident memory so far of the mirror and of the logic process."""
+        """Return the peak resident memory of the mirror and of the logic process."""
         return {"mirror_mib": peak_mib(mirror.pid), "logic_mib": peak_mib(self._logic_pid)}
 
     def under_load(self, rate: int, seconds: float) -> dict[str, Any]:
-        """The replica's cost without a mirror and with one, and the mirror's lag."""
+        """Measure the replica's cost without a mirror and with one, and the mirror's lag."""
         count = min(PREPARED_TRANSFERS_MAX, int(rate * seconds))
         payers, payees = (random.choices(self.names, k=count) for _ in range(2))
         transfers = [(a, Account.transfer(b, 1)) for a, b in zip(payers, payees, strict=True)]
@@ -139,7 +143,7 @@ def wait_for_line(mirror: subprocess.Popen[str], words: str) -> None:
 
 
 def peak_mib(pid: int) -> float:
-    """The most memory that a process has had resident."""
+    """Return the most memory that a process has had resident."""
     return int(Path(f"/proc/{pid}/status").read_text().split("VmHWM:")[1].split()[0]) / 1024
 
 
@@ -149,7 +153,7 @@ def run(
     seconds: Annotated[float, Flag("of each load; 0 measures only the first load")] = 15.0,
     more_accounts: Annotated[int, Flag("for a second first load; 0 for none")] = 2_000_000,
 ) -> dict[str, Any]:
-    """The first load by the number of accounts, and the results by rate."""
+    """Return the cost of the first load by the number of accounts, and the results by rate."""
     if missing := postgresql_bank.missing():
         raise OperatorError(f"This benchmark needs PostgreSQL: {missing}")
     results: dict[str, Any] = {"first_load": {}, "rates": {}}

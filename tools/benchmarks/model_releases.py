@@ -8,7 +8,8 @@ from the end of a release's rolling restart. Clients and replicas share this mac
 
 - `attributes`: a release that changes only code, and releases that add, rename or drop an attribute.
   Each is rolled back. In between, a follower is killed before it has a snapshot of the new build, so
-  that it has to replay the release. That restart is given in CPU time, next to a restore alone.
+  that it has to replay the release. The CPU time that the replay adds to the restart is reported,
+  next to the CPU time of only restoring a snapshot.
 - `upcasters`: an upcaster replaces the venue of each order. Another cluster runs the same upcaster on
   declared records, each with a venue of its own.
 """

@@ -2,13 +2,15 @@
 
     python -m leftfold.tools.benchmarks.models [--orders N] [--crowd N] [--json]
 
-A command is timed next to the same call in plain Python, in a small book and in a large one. It
-includes decoding, the session and the reply, in entries of 100. A snapshot and a restore are timed
-next to pickle. These are CPU times, the best of five turns.
+*Undeclared* means that no annotation gives the objects' types, so leftfold stores them as a graph.
 
-Then one replica holds a crowd of orders, in many actors or in one, and as many declared records
-instead. A client sends a command every 2 ms, and its longest wait is reported for a snapshot (the
-median of five) and for a release that changes one line.
+A command is timed next to the same call in plain Python, in a small book and in a large one. Its
+time includes decoding, the session and the reply, in log entries of 100 commands. A snapshot and a
+restore are timed next to pickle. These are CPU times, the best of five turns.
+
+Then one replica holds `--crowd` orders, in many actors or in one. The same is repeated with
+declared records in place of the plain objects. A client sends a command every 2 ms, and its longest
+wait is reported for a snapshot (the median of five) and for a release that changes one line.
 """
 
 from typing import Annotated, Any
@@ -31,7 +33,8 @@ def run(
     crowd: Annotated[int, Flag("the orders in the replica; 0 leaves that part out")] = 1_000_000,
     parent: Directory = None,
 ) -> dict[str, Any]:
-    """Commands by the size of the book, its storage by step, and waits by the number of actors."""
+    """Return the cost of a command by the size of the book, the cost of each step of storing the
+    large book, and the waits by the number of actors."""
     spreads = (max(1, crowd // ACTOR_ORDERS), 1) if crowd else ()
     return {
         "machine": machine(),

@@ -12,8 +12,9 @@ Tasks call a provider on loopback (load/provider.py). Each worker runs up to 100
 - `webhooks`: how fast does a worker send a backlog that has built up while it was suspended?
 
 leftfold has one replica, which syncs before it replies. Celery's Redis syncs once a second. Celery has a
-pool of threads, acknowledges a task after it has run, and stores no result. Its rate limit holds for one
-worker, so each gets half. It then keeps closest to that limit with one thread that prefetches one task.
+pool of threads, acknowledges a task after it has run, and stores no result. Celery's rate limit
+applies to each worker separately, so each worker gets half of the provider's. In the part `rate`, a
+worker has one thread that prefetches one task, since Celery then keeps closest to its limit.
 """
 
 import asyncio
@@ -98,7 +99,7 @@ def notify(url):
     local.session.post(url, json=dict(paid=True)).raise_for_status()
 """
 CELERY_POOLS = {"turns": (100, 4), "rate": (1, 1), "webhooks": (100, 64)}
-"""The threads of a worker, and how many tasks it prefetches for each."""
+"""For each part, the threads of a Celery worker, and how many tasks it prefetches per thread."""
 ROWS = {
     "mails_ahead": ("mails before another tenant's single one", "{:,.0f}"),
     "refused_percent": ("calls that the provider refuses", "{:.1f} %"),
@@ -108,14 +109,15 @@ ROWS = {
 }
 
 Send = Callable[[str, str, int], Awaitable[None]]
-"""Queues tasks. It takes their name, their tenant or URL, and their number."""
+"""A function that queues tasks, given their name, their tenant or URL, and how many to queue."""
 Started = tuple[Send, list[str]]
-"""A server that runs, and what follows `python -m` to start a worker."""
+"""The `Send` of a running server, and the arguments after `python -m` that start a worker."""
 
 
 @asynccontextmanager
 async def _leftfold(root: Path, client_source: str, _: str) -> AsyncGenerator[Started]:
-    """Run a copy of the app, so that it counts as a user's code."""
+    """Start a replica. It runs a copy of the app outside of leftfold's package, so that the app is
+    treated as a user's code."""
     shutil.copy(APP.__file__, root)
     (root / "tasks.py").write_text(client_source + FUNCTIONS)
     replica = Child("tenants_app:app", root / "replica", environment={"PYTHONPATH": str(root)})
@@ -163,7 +165,7 @@ class _Site:
     url: str
 
     async def until(self, is_over: Callable[[], bool]) -> None:
-        """Raises OperatorError if a worker ends first, or if it takes too long."""
+        """Wait until `is_over()`. Raises OperatorError if a worker ends first, or on a timeout."""
         end_s = time.monotonic() + WAIT_S_MAX
         while not is_over():
             for worker in self.workers:
@@ -173,7 +175,8 @@ class _Site:
             await asyncio.sleep(0.02)
 
     async def turns(self, count: int) -> dict[str, float]:
-        """The provider answers no mail until all are queued."""
+        """Count the mails of a busy tenant that get ahead of another tenant's single mail. The
+        provider answers none until all are queued, so the worker is full by then."""
         calls = self.provider.calls
         await self.send("mail", "bulk", count)
         await asyncio.sleep(SETTLE_S)
@@ -185,7 +188,8 @@ class _Site:
         return {"mails_ahead": [call.path for call in calls].index("/mail/single") - earlier}
 
     async def rate(self, count: int) -> dict[str, float]:
-        """Ideally, the provider's whole burst is used at once."""
+        """Measure the refused calls, and the time against the ideal. Ideally, the first TEXTS_PER_S
+        texts go at once, since the provider allows that burst, and the rest at its rate."""
         provider = self.provider
         await self.send("text", "bulk", count)
         await self.until(lambda: len(provider.calls) >= count)
@@ -245,7 +249,7 @@ def run(
     only: Annotated[Sequence[str], Flag("these systems", choices=SYSTEMS)] = (),
     directory: Directory = None,
 ) -> dict[str, Any]:
-    """The figures of each system."""
+    """Measure the parts, and return the figures of each system."""
     if min(mails, texts - TEXTS_PER_S, webhooks) <= 0:
         raise OperatorError(
             f"--mails and --webhooks must be above 0, and --texts above {TEXTS_PER_S}."

@@ -2,9 +2,9 @@
 
     python -m leftfold.tools.benchmarks.objects [--objects N...] [--step NAME...] [--app FILE] [--json]
 
-One replica holds the tutorial's order book, in which each order came from a command of its own. The
-book ticks while `leftfold state`, `leftfold set` and the live queries are measured. The mirror needs
-PostgreSQL's server.
+One replica holds the tutorial's order book, in which each order came from a command of its own. A
+periodic timer runs in the book while `leftfold state`, `leftfold set` and the live queries are
+measured. load/objects_worker.py takes the measurements. The mirror needs PostgreSQL's server.
 """
 
 import json

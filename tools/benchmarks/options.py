@@ -57,7 +57,7 @@ class Case:
     key: Any = "ann"
     caller: str = "ann"
     names_caller: bool = False
-    """Whether the call has `caller=`, rather than the session."""
+    """Whether the call names its caller with `caller=`. Otherwise the session's caller applies."""
     is_enclosed: bool = False
     """Whether a web server sends the call with an idempotency key, or as a live query."""
     creates: bool = False
@@ -164,14 +164,14 @@ class Trial:
         self.cost(2, cpu_us)  # The first commands create actors, and fill caches.
 
     def cost(self, count: int, meter: Meter) -> float:
-        """Send the message so many times, and return the average cost."""
+        """Send the case's message `count` times, and return the average cost."""
         slots = [self._slot_of_case() for _ in range(count)]
         if self._fold.app.is_query(self.case.message.__class__):
             return self._query(slots, meter) / count
         return (self._apply(slots, meter) + self._finish_effects(meter)) / count
 
     def _finish_effects(self, meter: Meter) -> float:
-        """Make the requests of a worker."""
+        """Poll for, lease and finish the pending effects, as a worker would. Returns the cost."""
         app = self._fold.app
         keys = list(self._fold.machine.state.timers.effects.by_key)
         if not keys:
@@ -184,6 +184,7 @@ class Trial:
         return polling + self._apply([*map(self._system_slot, requests)], meter)
 
     def _slot_of_case(self) -> bytes:
+        """Encode the case's next request, as the bytes that a client or a web server would send."""
         case = self.case
         app = self._fold.app
         cls = case.message.__class__
@@ -234,14 +235,14 @@ class Trial:
 
 
 def cpu_us(function: Callable[[], object]) -> float:
-    """The CPU time that a function takes."""
+    """Call a function, and return the CPU time that it has taken."""
     began_ns = time.thread_time_ns()
     function()
     return (time.thread_time_ns() - began_ns) / 1e3
 
 
 def python_calls(function: Callable[[], object]) -> float:
-    """How often a function calls Python functions of leftfold's state machine or clients."""
+    """Call a function, and count the calls of Python code in leftfold's machine or clients."""
     count = 0
 
     def note(frame: FrameType, event: str, _: object) -> None:
@@ -261,7 +262,7 @@ def python_calls(function: Callable[[], object]) -> float:
 def run(
     commands: Annotated[int, Flag("in each run of a case")] = 200, runs: int = 30
 ) -> dict[str, Any]:
-    """The CPU time and the Python calls of each case."""
+    """Return the CPU time and the number of Python calls of each case."""
     trials = {name: Trial(case) for name, case in CASES.items()}
     times_us: dict[str, list[float]] = {name: [] for name in trials}
     for _ in range(runs):

@@ -55,7 +55,8 @@ APP: Any = warehouse  # Type checkers take its `leftfold` for another package.
 
 @contextmanager
 def _replica_and_worker(directory: Path | None) -> Generator[int]:
-    """Run a copy of the app, so that it counts as a user's code. Yields the replica's port."""
+    """Run a replica and an effect worker, and yield the replica's port. They use a copy of the app
+    outside of leftfold's package, so that the app is treated as a user's code."""
     with tempfile.TemporaryDirectory(prefix="leftfold-bench-", dir=directory) as name:
         root, app = Path(name).absolute(), "shop.warehouse:app"
         (root / "shop").mkdir()

@@ -9,8 +9,8 @@ The command is the transfer of alternatives.py, from one asyncio process. Postgr
 two sizes of its pool, and the faster one counts. `--baseline` names a directory with another
 release, which is then compared with this one without TLS.
 
-The systems take short turns. A figure is the median of the turns, and a ratio the median of the
-rounds' ratios.
+The systems take short turns, one each per round. A figure is the median over a system's turns. A
+ratio is computed within each round, and the median over the rounds is reported.
 """
 
 import sys
@@ -126,7 +126,7 @@ def run(
                 report["loads"] = _measure(clusters, rivals, seconds)
             report["waits_ms"] = _kill_leaders(clusters, kills)
         if baseline is not None:
-            # Both are new, so that they have the same history.
+            # Start our cluster anew as well, so that both have the same history.
             with ExitStack() as stack:
                 clusters = {name: start(stack, name) for name in (PLAIN, BASELINE)}
                 report["releases"] = _measure(clusters, {}, seconds)
@@ -143,6 +143,7 @@ def _ratio(turns: Turns, key: str, system: str, other: str) -> float:
 
 
 def _against_postgresql(turns: Turns) -> float | None:
+    """Return our rate as a multiple of the faster pool's, or None without PostgreSQL."""
     pools = [name for name in turns if name.startswith(POSTGRESQL)]
     return min((_ratio(turns, "per_s", TLS, pool) for pool in pools), default=None)
 

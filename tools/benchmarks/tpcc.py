@@ -71,7 +71,8 @@ class Contest:
     database: Any = None
 
     async def start_leftfold(self) -> None:
-        """Run a copy of the app, so that it counts as a user's code."""
+        """Start and load a replica. It runs a copy of the app outside of leftfold's package, so
+        that the app is treated as a user's code."""
         scratch = tempfile.TemporaryDirectory(prefix="leftfold-bench-", dir=self.directory)
         root = Path(self.stack.enter_context(scratch)).absolute()
         shutil.copy(APP.__file__, root)
@@ -88,6 +89,7 @@ class Contest:
             try:
                 return await send(key, method(*arguments))
             except Rejected as error:
+                # TPC-C requires that some new orders name an unknown item, and are rolled back.
                 if error.reason != "Item number is not valid":
                     raise
                 return None
@@ -125,7 +127,7 @@ class Contest:
     async def measure(
         self, name: str, stream: Iterator[Transaction], count: int, seconds: float
     ) -> dict[str, float]:
-        """Keep so many of one system's terminals busy."""
+        """Keep `count` of one system's terminals busy, and return the rate and the latencies."""
         idle = self.terminals[name][:count]
 
         async def call() -> None:
@@ -133,7 +135,8 @@ class Contest:
             await terminal(next(stream))
             idle.append(terminal)
 
-        if name in RIVALS:  # A load is too short for autovacuum, so this is done for free.
+        # A load is too short for autovacuum to run, so vacuum now, outside of the measured time.
+        if name in RIVALS:
             await self.database.execute("vacuum warehouse, district, new_order")
         return await closed_loop(call, count, seconds)
 
@@ -157,7 +160,8 @@ def run(
     percent: Annotated[int, Flag("of the standard's items and customers")] = 100,
     directory: Directory = None,
 ) -> dict[str, Any]:
-    """The size of the first rows, and for each system, the results of each run by terminals."""
+    """Return the size of the initial data in each system, and each system's results by run and by
+    the number of terminals."""
     if (
         min(runs, warehouses, percent, *terminals) < 1
         or percent > 100
@@ -174,7 +178,7 @@ def run(
 
     async def measure() -> None:
         async with contest.stack:
-            gc.freeze()  # No collection pays for the drawn transactions.
+            gc.freeze()  # Keep the collector from scanning the drawn transactions.
             contest.stack.callback(gc.unfreeze)
             print("Loading leftfold.", file=sys.stderr)
             await contest.start_leftfold()
@@ -182,7 +186,7 @@ def run(
                 print("Loading PostgreSQL.", file=sys.stderr)
                 await contest.start_postgresql()
                 await contest.compare_replies(stream)
-            for name in contest.terminals:  # Each connection prepares its statements.
+            for name in contest.terminals:  # Warm up, so that all statements are prepared.
                 await contest.measure(name, stream, max(terminals), 3 * seconds)
             for number in range(1, runs + 1):
                 for name in contest.terminals:

@@ -3,12 +3,14 @@
     python -m leftfold.tools.benchmarks.untuned [--only APP ...] [--weeks N] [--per-day N]
     [--baseline DIR] [--json]
 
-Each app in mixes/ runs whole life cycles on a state machine, and on bare Python objects as its floor.
-The sides are processes that take turns on one core, a simulated day at a time, and they must end in the
-same state. `--baseline` adds one with another release, such as an unpacked wheel.
-leftfold's fast paths were chosen by profiling these apps, so other apps may gain less from them.
+Each app in mixes/ runs whole life cycles on two *sides*: on a state machine, and on bare Python
+objects, whose cost is the *floor*. The sides are processes that take turns on one core, a simulated
+day at a time, and they must end in the same state. `--baseline` adds a side with another release,
+such as an unpacked wheel. leftfold's fast paths were chosen by profiling these apps, so other apps
+may gain less from them.
 
-A call is a command, a query, a timer, a job's visit, or a result together with its poll and its lease.
+Each of these counts as one *call*: a command, a query, a timer, a job's visit to one actor, and an
+effect's result together with the worker's poll and lease.
 """
 
 import json
@@ -30,9 +32,9 @@ from .measure.report import Flag, check_baseline, machine, program
 from .mixes.days import MIXES
 
 WARM_UP_DAYS = 15
-"""The warehouse's longest timer takes 14."""
+"""The simulated days before measuring begins. The warehouse's longest timer takes 14 days."""
 PER_DAY_MAX = 200
-"""A day's effects must fit into one poll."""
+"""The limit of `--per-day`, since a day's effects must fit into one poll of a worker."""
 WORKER = Path(__file__).parent / "mixes" / "worker.py"
 
 
@@ -75,12 +77,13 @@ def _measure(app: str, weeks: int, per_day: int, baseline: Path | None) -> dict[
         order = [*workers]
         for day in range(days):
             reports = {side: _next_day(workers[side]) for side in order}
-            order.reverse()  # The first side warms the processor up for the others.
+            order.reverse()  # Alternate, since the first side warms the CPU up for the others.
             assert all(each["calls"] == reports["ours"]["calls"] for each in reports.values())
             if day >= WARM_UP_DAYS:
                 calls.update(reports["ours"]["calls"])
                 for side, report in reports.items():
                     cpu_ns[side].update(report["cpu_ns"])
+        # When its input ends, each worker prints what identifies its final state.
         if len({worker.communicate()[0] for worker in workers.values()}) > 1:
             raise OperatorError(f"The sides of the {app} have ended in different states.")
     return {"calls": calls, "cpu_ns": cpu_ns}
@@ -116,7 +119,8 @@ def _row(title: str, calls: int, cpu_ns: dict[str, int]) -> list[str]:
 
 
 def show(results: dict[str, Any]) -> None:
-    """Print a table for each app, most expensive steps first. The total includes collections."""
+    """Print a table for each app, most expensive steps first. The total includes garbage
+    collections."""
     for app, result in results["apps"].items():
         calls, sides = result["calls"], result["cpu_ns"]
         baseline = ["baseline µs", "x floor"] if "baseline" in sides else []

@@ -2,10 +2,14 @@
 
     python -m leftfold.tools.benchmarks.waiting [--groups N] [--effects N] [--dir DIR] [--json]
 
-One client sends one small batch at a time. For each step, the benchmark reports its longest wait, with and
-without the stalls of the machine (measure/machine_stalls.py), and the most CPU time that the logic
-process has used during one wait. The release changes the field that divides the queue. It restarts the
-only replica, so it is measured from when that serves again.
+An *effect* is a task for a worker. Here each is a mail, and each tenant's mails form a *group*,
+which can be paused as a whole.
+
+One client sends one small batch at a time. For each step, the benchmark reports that client's
+longest wait, with and without the stalls of the computer (measure/machine_stalls.py), and the most
+CPU time that the logic process has used during one wait. The step `release` changes the field by
+which mails are grouped. It restarts the only replica, so it is measured from when the replica
+serves again.
 """
 
 import gc
@@ -42,9 +46,10 @@ from .measure.report import Directory, Flag, machine, program
 APP: Any = tenants_app  # Type checkers take its `leftfold` for another package.
 HOST = "127.0.0.1"
 BATCH = 200
-"""The effects that one batch starts, leases or finishes."""
+"""How many effects one batch starts, leases or finishes."""
 PAUSE_NS_PER_GROUP = 700_000
-"""Enough time to pause all groups and take a snapshot, so that their pauses end together."""
+"""Multiplied by the number of groups, this is the time until all pauses end together. It must be
+long enough to pause every group and then take a snapshot."""
 PROBE_S = 0.002
 PATIENCE_S = 900
 TITLES = {
@@ -71,14 +76,15 @@ class _Wait:
         return self.ended_ns - self.began_ns
 
     def without_ns(self, stalls: list[Stall]) -> int:
-        """A stall may have hit a core that the replica did not need, so CPU time always counts."""
+        """Return the wait without the stalls during it. A stall may have hit a core that the
+        replica did not need, so the result is never below the logic process's CPU time."""
         rest_ns = self.took_ns - stalled_ns(stalls, self.began_ns, self.ended_ns)
         return max(rest_ns, min(self.cpu_ns, self.took_ns))
 
 
 @define(eq=False)
 class _Run:
-    """One replica, and the client that measures it."""
+    """One replica, and the client that measures it. Each key of TITLES names a method here."""
 
     root: Path
     replica: Child
@@ -130,7 +136,7 @@ class _Run:
             self._first_keys += (keys[0] for keys in replies)
 
     def pause(self) -> None:
-        """The provider refuses each tenant's first mail."""
+        """Pause each group, by failing its first mail as if the provider had answered 429."""
         end_ns = time.monotonic_ns() + PAUSE_NS_PER_GROUP * self.groups
         for keys in _batches(self._first_keys, BATCH):
             pause_ns = max(SECOND_NS, end_ns - time.monotonic_ns())
@@ -143,14 +149,14 @@ class _Run:
             )
 
     def snapshot(self) -> None:
-        """The replica may also begin snapshots by itself, in any step."""
+        """Probe while a snapshot is taken. The replica may also begin one by itself in any step."""
         with AdminClient((HOST, self.replica.port)) as admin, ThreadPoolExecutor() as threads:
             taken = threads.submit(take_snapshot, admin, None)
             self._probe_until(lambda _: taken.done())
             taken.result()
 
     def resume(self) -> None:
-        """The refused mails' backoffs end at the same time."""
+        """Probe until the pauses have ended. The backoffs of the failed mails end with them."""
         self._probe_until(lambda mails: not mails.pauses and mails.groups == self.groups)
 
     def work(self) -> None:
@@ -171,7 +177,7 @@ class _Run:
         self._probe_until(lambda mails: mails.groups == 1)
 
     def rollback(self) -> None:
-        """Back to a group for each tenant."""
+        """Roll the release back, which restores a group for each tenant."""
         command = [sys.executable, "-P", "-m", "leftfold.tools", "upgrade", "--back"]
         command += ["--dir", str(self.replica.directory)]
         with subprocess.Popen(command, stdout=subprocess.DEVNULL) as process:
@@ -198,7 +204,7 @@ def run(
     effects: Annotated[int, Flag("in all groups together")] = 1_000_000,
     directory: Directory = None,
 ) -> dict[str, Any]:
-    """The longest wait and the most CPU time in each step."""
+    """Return the longest wait and the most CPU time in each step."""
     if not 2 <= groups <= effects // 2:
         raise OperatorError("It takes at least two groups, and two effects for each.")
     waits: dict[str, list[_Wait]] = {}

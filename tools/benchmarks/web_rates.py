@@ -2,8 +2,9 @@
 
     python -m leftfold.tools.benchmarks.web_rates [--users N] [--connections N] [--runs N]
 
-Each request has a login and passes a guard. Each front is one process, before one replica or a Redis
-that also syncs before it replies. The fronts take turns. It needs wrk.
+Each request has a login and passes a guard. A *front* is one HTTP server process. Behind it is its
+*store*: one replica, or a Redis that also syncs before it replies. The fronts take turns. This
+needs wrk.
 """
 
 import shutil
@@ -60,7 +61,7 @@ class Front:
 
 
 def _absent() -> dict[str, str]:
-    """What to install, for each front that cannot be measured."""
+    """Say what to install, for each front that cannot be measured."""
     if not shutil.which("wrk"):
         return dict.fromkeys([*LOGINS, *RIVALS], "apt install wrk")
     if not all(map(find_spec, ("fastapi", "uvicorn"))):
@@ -83,7 +84,8 @@ def _start_rival(stack: ExitStack, factory: str, store_port: int) -> int:
 
 
 def _start_fronts(stack: ExitStack, absent: dict[str, str]) -> dict[str, Front]:
-    """The replica runs a copy of the app, so that it counts as a user's code."""
+    """Start the stores and each front that is not absent. The replica runs a copy of the app
+    outside of leftfold's package, so that the app is treated as a user's code."""
     shutil.copy(Path(__file__).parent / "load/tally_app.py", "tally.py")
     replica = Child(APP, Path.cwd() / "replica")
     replica.start()
@@ -122,7 +124,7 @@ def _measure(name: str, front: Front, load: Load) -> dict[str, float]:
 
 
 def run(load: Load, runs: int = 3, directory: Directory = None) -> dict[str, Any]:
-    """The results of each run by front, and why a front was not measured."""
+    """Return the results of each run by front, and what to install for each absent front."""
     if min(load.users, load.connections, load.seconds, runs) < 1:
         raise OperatorError("Users, connections, seconds and runs must be above 0.")
     absent = _absent()

@@ -1,4 +1,5 @@
-/* What the tools need for each message of a long log. */
+/* Declares the C that records what commands do, for tools such as the console and the mirror. They replay long logs,
+ * so their work for each message has to be fast. */
 #pragma once
 #include "objects.h"
 
@@ -8,6 +9,6 @@ int add_slot_columns(PyObject *module);
 int add_field_changes(PyObject *module);
 /* written_objects.c */
 struct undo_log;
-/* Call it before a commit. 0: an exception is set. */
+/* Note the objects to which this transaction has written. Call it before the commit. 0: an exception is set. */
 int note_written_objects(const struct undo_log *log);
 int add_written_objects(PyObject *module);

@@ -1,4 +1,10 @@
-/* stopwatch: see stopwatch.h. */
+/* Measures where the machine's thread spends its time. stopwatch.h defines rows, laps and bursts.
+ *
+ * `next_lap` is the heart of it: it reads the precise clock, adds the lap that has ended to its row, and starts the
+ * next lap. If slow calls are wanted, `judge_lap` then sorts the lap into one of three cases. An idle lap may end the
+ * running burst. A slow lap is kept by itself. Any other lap is added to the burst, so that a thousand calls of a
+ * millisecond are reported as one call of a second would be. Python collects the kept laps with `take_slow`.
+ */
 #include "stopwatch.h"
 
 #include <time.h>
@@ -30,6 +36,7 @@ static uint64_t least(uint64_t one, uint64_t other) { return one < other ? one :
 
 /* Slow laps and bursts */
 
+/* Keep a lap for take_slow, or drop it if too many are waiting. */
 static void keep_slow(struct stopwatch *self, struct slow_lap lap)
 {
     lap.cpu_ns = least(lap.cpu_ns, lap.took_ns);
@@ -37,6 +44,7 @@ static void keep_slow(struct stopwatch *self, struct slow_lap lap)
         self->slow[self->slow_count++] = lap;
 }
 
+/* Keep the running burst if it took as long as a slow call, and begin the next. */
 static void end_burst(struct stopwatch *self, uint64_t now_ns)
 {
     struct burst *burst = &self->burst;
@@ -68,6 +76,7 @@ static void add_to_burst(struct stopwatch *self, uint64_t took_ns)
     burst->so_far.took_ns += took_ns;
     burst->pause_left_ns = least(burst->pause_left_ns + took_ns / BURST_WORK_PER_IDLE, self->slow_ns);
     burst->so_far.cpu_ns = self->cpu_ns - burst->cpu_before_ns;
+    /* The report describes the row that has taken the most time, with its longest lap as the example. */
     if (share->spent_ns < burst->so_far.burst_calls_ns)
         return;
     burst->so_far.burst_calls = share->calls;
@@ -78,6 +87,7 @@ static void add_to_burst(struct stopwatch *self, uint64_t took_ns)
     }
 }
 
+/* Count the lap that has just ended as idle time, as a slow call, or as a part of the burst. */
 static void judge_lap(struct stopwatch *self, uint64_t now_ns)
 {
     uint64_t took_ns = now_ns - self->lap_began_ns, cpu_before_ns = self->cpu_ns;
@@ -102,7 +112,7 @@ static void judge_lap(struct stopwatch *self, uint64_t now_ns)
     }
 }
 
-/* Hidden costs */
+/* Hidden costs: work that leftfold does for a call, and that the app's code does not show */
 
 uint64_t running_costs[COSTS];
 
@@ -142,7 +152,8 @@ static PyObject *tuple_of_costs(const struct timed_call *call)
 
 /* Laps */
 
-/* Not inlined, so that the calls which share a lap need not save its registers. */
+/* Add the running lap to its row, and begin a lap for `next_row`. This is not inlined, so that the calls which share
+ * a lap need not save its registers. */
 __attribute__((noinline)) static void next_lap(struct stopwatch *self, size_t next_row, int is_live)
 {
     struct time_row *row = &self->rows[self->running.row];
@@ -174,6 +185,7 @@ void stopwatch_begin(struct stopwatch *self, size_t row, const void *key, size_t
     if (!self->rows)
         return;
     struct timed_call *call = &self->running;
+    /* The call joins the running lap if both are of one quick method, and the coarse clock has not ticked since. */
     int may_share = row == call->row && is_live == call->is_live && is_quick(&self->rows[row]) && self->nested_ns < LAP_CALLS_MAX * QUICK_NS;
     uint64_t tick_ns = may_share ? read_ns(CLOCK_MONOTONIC_COARSE) : 0;
     if (may_share && tick_ns == self->lap_tick_ns && self->lap_calls < LAP_CALLS_MAX)
@@ -302,6 +314,7 @@ static PyObject *detach(PyObject *object, PyObject *unused)
     Py_RETURN_NONE;
 }
 
+/* Begin to measure into `words`, the memory of the rows. Returns 0 with an exception set on failure. */
 static int attach(struct stopwatch *self, PyObject *words, PyObject *position)
 {
     if (PyObject_GetBuffer(words, &self->words, PyBUF_WRITABLE | PyBUF_C_CONTIGUOUS) < 0 ||

@@ -1,7 +1,13 @@
-"""Copies a stored constant that has no heir (undeclared/naming/succession.py) into the classes of a new build.
+"""Copies a stored constant that has no heir into the classes of a new build.
 
-A rollback to a build that names no such constants keeps the copy. In any other release, the copy only
-gives an upcaster the old content, and the release is refused if the actor still holds it afterwards.
+A *constant* is an object that a module holds, such as `PRICES["tea"]`. An actor stores only its
+name. In a release, the name normally leads to the new build's object, the constant's *heir*. There
+is no heir if the name is gone or has other content (../naming/succession.py). The old constant is
+then written by its content, and read back with the new build's classes.
+
+A rollback to a build that cannot name this kind of constant keeps the copy. In any other release,
+the copy only gives an upcaster the old content. The release is refused if the actor still holds the
+copy of a changed constant afterwards, and this file also words that refusal.
 """
 
 import re
@@ -16,13 +22,18 @@ from .adaptation import Unreadable
 NAMES_SHOWN_MAX = 5
 TABLES_SHOWN_MAX = 20
 TABLE = re.compile(r"[\w.]+")
+"""Matches a constant's name up to its first subscript: `shop.PRICES` in `shop.PRICES['tea']`."""
 
 
 def read_copy(
     name: str, succession: Succession, former: Shapes, reading_of: Callable[[Layout], object]
 ) -> object:
-    """Write the former build's constant by its content, and read that with `reading_of`."""
+    """Return a copy of the former build's constant, made by writing and reading its content.
+
+    `reading_of` tells the reader how to build the objects of each layout in the new build.
+    """
     constants = succession.to_copy_with(succession.constant_named(name))
+    # The writer stores a marked object by its name, so remove the marks while it runs.
     _native.mark_named(constants, False)
     try:
         found, count, entries = _native.write_graph([constants[0]], Forms(former))

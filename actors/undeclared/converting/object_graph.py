@@ -1,4 +1,12 @@
-"""Takes the objects of an actor apart, for the steps of a release that follow single references.
+"""Takes the objects of an actor apart, so that a release can follow each reference between them.
+
+Upcasting (upcasting.py) and comparing (differences.py) both need to know which object refers to
+which. The *parts* of a value are the values to which it refers directly, and that value is their
+*holder*. A *label* says where the holder keeps a part:
+
+    player.items = [sword]
+    anatomy.parts_of(player)  # {(Role.ATTRIBUTE, "items"): [sword]}
+    anatomy.parts_of(player.items)  # {(Role.ITEM, 0): sword}
 
 No code of the app runs, apart from the hashing of keys that are plain values.
 """
@@ -39,6 +47,7 @@ class Role(IntEnum):
 
 
 Label = tuple[Role, Any]
+"""Where a holder keeps a part: the part's role, and a name, key, position or `id`."""
 Parts = dict[Label, Any]
 
 
@@ -56,8 +65,9 @@ class Anatomy:
         self._slots: dict[type, dict[str, type]] = {}
 
     def has_parts(self, value: object) -> bool:
-        """Return whether a value has parts. A leaf, a buffer and anything stored by name have
-        none."""
+        """Return whether a value has parts. These have none: a leaf (an immutable value such as a
+        date), a bytearray or an array, and a class, function or constant, which is stored by
+        name."""
         cls = type(value)
         if cls not in self._have_parts:
             is_whole = issubclass(cls, (*CODE, ModuleType)) or is_buffer_class(cls)
@@ -112,8 +122,12 @@ class Anatomy:
 
 
 class ObjectGraph:
-    """A picture of the values with parts that a root leads to, at one moment. All keys are `id`s,
-    and `places` counts the references to each value."""
+    """The objects that a root leads to at one moment, and the references between them.
+
+    Only the root and the values that have parts are included. `values`, `parts` and `locations` are
+    all keyed by a value's `id`. `locations` counts the references to each value, so a count above 1
+    means that the value is shared.
+    """
 
     def __init__(
         self, root: object, anatomy: Anatomy, is_opaque: Callable[[object], bool] | None = None

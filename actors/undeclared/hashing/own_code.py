@@ -1,9 +1,14 @@
-"""Prepares the app's own modules and classes for actors that are graphs (graph.h).
+"""Prepares the app's own modules and classes, so that actors can hold their plain objects.
 
-An object's address differs between replicas, so a handler must not learn it from `repr`, `id` or
-`hash`. And keys that could become equal must be found. Both need changes to the app's classes,
-which are the same in each process. Python's own classes are left alone. Each step may be repeated,
-for another App or for classes that a module has defined since.
+Two problems need changes to the app's code, which each process makes in the same way:
+
+- An object's address differs between replicas, so a handler must not learn it from `repr`, `id` or
+  `hash`. `hide_addresses` replaces the default `repr`, and lets addresses.c check the other two.
+- Two keys of a dict that have the same hash may later become equal, and a restart would then merge
+  them. `admit_probes` lets colliding_keys.c find such keys.
+
+Python's own classes are left alone. Each step is safe to repeat, for another App or for classes
+that a module has defined since.
 """
 
 # pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
@@ -32,6 +37,7 @@ def admit_probes(names: Names) -> None:
 
 
 def _own_classes(names: Names) -> list[type]:
+    """List the app's classes that are written in Python, apart from its actor classes."""
     members = (value for module in names.modules.values() for value in vars(module).values())
     classes = (*names.classes.values(), *(each for each in members if issubclass(type(each), type)))
     return [
@@ -50,7 +56,9 @@ def hide_addresses(names: Names) -> None:
     for cls in classes:
         _hide_in_repr(cls)
         _check_generated_hash(cls)
-    for cls in classes:  # An assignment to a base's `__hash__` would end the watch.
+    # This needs a second loop: the first assigns to `__hash__`, and doing that to a base class
+    # would undo `watch_hash` for its subclasses.
+    for cls in classes:
         method: object = getattr(cls, "__hash__", None)
         if type(method) is FunctionType and MARK in method.__globals__:
             _native.watch_hash(cls)
@@ -67,6 +75,7 @@ def mark_libraries(names: Names, libraries: Collection[str]) -> None:
 
 
 def _hide_in_repr(cls: Any) -> None:
+    """Wrap a class's `__repr__` if it is the default one, or if it may call the default one."""
     own = vars(cls).get("__repr__")
     if hasattr(own, "__hides_address__"):
         return

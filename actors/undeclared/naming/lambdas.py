@@ -14,6 +14,7 @@ from typing import Any
 lazy import warnings
 
 Span = tuple[int | None, ...]
+"""A range of source text: its first line, last line, first column and end column."""
 
 
 def inner_functions(module: ModuleType, source: str | bytes) -> dict[CodeType, str]:
@@ -37,8 +38,11 @@ def inner_functions(module: ModuleType, source: str | bytes) -> dict[CodeType, s
 
 
 def is_same_lambda(name: str, other: str) -> bool:
-    """Tell whether two names, each with its module, mean the same lambda. A release may move a
-    lambda within its module, or move its scope to another module."""
+    """Tell whether two names of the form `module:qualified_name text` mean the same lambda.
+
+    The texts must be equal. A release may move a lambda within its module, or move its scope to
+    another module, but not both.
+    """
     (module, _, path), (other_module, _, other_path) = name.partition(":"), other.partition(":")
     text, other_text = path.partition(" ")[2], other_path.partition(" ")[2]
     return bool(text) and text == other_text and (module == other_module or path == other_path)

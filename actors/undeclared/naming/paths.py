@@ -2,9 +2,18 @@
 
     shop:FLOW.paid    game:KINDS['herb']    game:MONSTERS[3].loot
 
-An instance gets its shortest path, and one with a position in it only if it has no other. The search
-runs once, before any handler, and enters no cache. So all replicas give the same names. A table may have
-a million rows, so each step handles all its items at once, and a name is written out only when it is used.
+Such an instance is a *constant*. If an actor refers to one, a snapshot stores the path, so that the
+actor refers to the module's very object again after a restart.
+
+A breadth-first search from the modules and classes finds the paths, so each constant gets its
+shortest one. A path is *positional* if it has an index in it, as `MONSTERS[3]` does. A release
+could change its meaning by inserting an item, so a constant gets a positional path only if it has
+no other. The search runs once, before any handler, and does not look into caches. All replicas
+therefore give the same names.
+
+A module may hold a table of a million rows. So the search handles all parts of a container at once,
+and keeps only the container's path, in a `Holder`. A constant's own path is written out when it is
+needed.
 """
 
 # pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
@@ -34,17 +43,19 @@ POSITION = re.compile(r"\[(\d+)\]")
 LOOKAHEAD_MAX = 6
 """How many levels `_may_lead_on` inspects at once. Deeper data is entered object by object."""
 FEW_ROWS_MAX = 1000
-"""So many objects are entered even if all that they add is further paths to known constants."""
+"""Up to this many parts of one holder are searched even if they lead only to constants that already
+have a name. That finds the alternative paths that `paths_of` lists."""
 
 
 class Holder:
-    """An object on the way to constants, with its parts as the import left them."""
+    """A module, class, container or instance through which paths lead, with the keys and values of
+    its parts as the import left them."""
 
     def __init__(
         self, path: str, keys: Sequence[Any], values: Sequence[Any], form: str, has_position: bool
     ) -> None:
-        """`form` turns a key into a step of the path. `has_position` is true if a release could shift
-        what a path through this holder means, by inserting an item in a list."""
+        """`form` is the format that turns a key into a step of the path, such as "[{}]" or ".{}".
+        `has_position` is true if the paths of the parts are positional."""
         self.path = path
         self.keys = keys
         self.values = values
@@ -63,6 +74,7 @@ class Holder:
 
     @cached_property
     def _indexes(self) -> dict[int, int]:
+        """The index of each part, by its `id`. If a part occurs twice, the first index wins."""
         last = len(self.values) - 1
         return dict(zip(map(id, reversed(self.values)), range(last, -1, -1), strict=True))
 
@@ -85,7 +97,9 @@ class Paths:
         self._entered = set[int]()
         self._are_named: dict[type, bool] = {}
         self._indexes: dict[int, dict[str, object]] = {}
-        # A module comes after those that import it, and its own name for a table is the better one.
+        """For each mapping that `_step` has entered, by `id`: its values by step, as "['herb']"."""
+        # `modules` lists a module after the modules that import it. Reversing the order names a
+        # table after the module that defines it, and not after one that only imports it.
         scopes = [(f"{name}:", vars(module)) for name, module in reversed(modules.items())]
         for name, cls in classes.items():
             if name.partition(":")[0] in modules:
@@ -94,6 +108,7 @@ class Paths:
         self._search(self._roots)
 
     def _search(self, roots: list[Holder]) -> None:
+        """Name the constants level by level. Positional holders wait until no other is left."""
         lasting, positional = roots, list[Holder]()
         while lasting or positional:
             level, lasting = lasting, []
@@ -144,8 +159,11 @@ class Paths:
                 yield from _holders_of(value, holder.path_of(value) or "", holder.has_position)
 
     def _may_lead_on(self, level: list[Any]) -> bool:
-        """Tell whether these objects may hold a constant. Few rows of a table do. Among many rows, only
-        a constant that has no name yet counts."""
+        """Tell whether these objects may hold a constant, and so are worth entering one by one.
+
+        The rows of most tables hold none, which `gc.get_referents` shows cheaply for all of them at
+        once. With more than FEW_ROWS_MAX objects, only a constant that has no name yet counts.
+        """
         are_few = len(level) <= FEW_ROWS_MAX
         for _ in range(LOOKAHEAD_MAX):
             if not level:
@@ -174,14 +192,16 @@ class Paths:
         return found
 
     def find(self, name: str) -> object | None:
-        """Follow any path, whether or not it is the name of its object. No code of the app runs."""
+        """Return the object to which a path leads, or None. The path need not be the one that the
+        search chose for the object. No code of the app runs."""
         module, _, path = name.partition(":")
         found = self._follow(self._modules.get(module), f".{path}")
         return self._find_from_member(name) if found is None else found
 
     def _find_from_member(self, name: str) -> object | None:
-        """Follow a path whose beginning is no chain of attributes. An enum's member may be called
-        `v1.0`, and a function may have defined a class."""
+        """Follow a path whose beginning cannot be read as a chain of attributes, by trying each
+        prefix as the name of a module's or a class's member. For example, an enum's member may be
+        called `v1.0`, and a class that a function has defined has `<locals>` in its name."""
         for end in re.finditer(r"[.\[]|$", name):
             member = self._members.get(name[: end.start()])
             if (found := self._follow(member, name[end.start() :])) is not None:
@@ -200,7 +220,8 @@ class Paths:
         return value
 
     def _step(self, value: Any, path: str) -> tuple[Any, str]:
-        """Take the first step of a path, and return the object and the rest."""
+        """Take the first step of a path from `value`. Returns the object that the step leads to, or
+        None, and the rest of the path."""
         if attribute := ATTRIBUTE.match(path):
             return _attribute_of(value, attribute[1]), path[attribute.end() :]
         if issubclass(type(value), SEQUENCES):
@@ -210,6 +231,7 @@ class Paths:
         if issubclass(type(value), MAPPINGS):
             if id(value) not in self._indexes:
                 self._indexes[id(value)] = {f"[{key_text(k)}]": v for k, v in _entries_of(value)}
+            # A key's text may itself contain "]", so try each one as the end of the step.
             for bracket in re.finditer(r"\]", path):
                 if (item := self._indexes[id(value)].get(path[: bracket.end()])) is not None:
                     return item, path[bracket.end() :]
@@ -255,11 +277,13 @@ def is_actor_class(cls: type) -> bool:
 
 
 def is_from_attrs(member: object) -> bool:
-    """Tell whether it is a method that attrs has generated."""
+    """Tell whether a class's member is a method that attrs has generated."""
     return type(member) is FunctionType and member.__code__.co_filename.startswith("<attrs")
 
 
 def _attribute_of(value: Any, name: str) -> object:
+    """Resolve the step `.name` of a path, or return None. Besides an attribute, the name may be
+    `keys()`, `values()`, or a default argument such as `__init__(policy)`."""
     if name in ("keys()", "values()"):
         entries = _entries_of(value) if issubclass(type(value), MAPPINGS) else []
         return [entry[name == "values()"] for entry in entries]
@@ -281,12 +305,14 @@ def _is_container(cls: type) -> bool:
 
 
 def _of_classes(values: Sequence[Any], wanted: set[type], present: set[type]) -> list[Any]:
+    """Select the values of the `wanted` classes. `present` has the classes of all the values."""
     if wanted == present:
         return [*values]
     return [each for each in values if type(each) in wanted] if wanted else []
 
 
 def _scope(prefix: str, members: Any) -> Holder:
+    """Make the holder for the namespace of a module or a class, at which paths begin."""
     public = {name: value for name, value in members.items() if not str(name).startswith("__")}
     public |= _defaults_in(members)
     return Holder(prefix, [*public], [*public.values()], "{}", False)
@@ -301,7 +327,8 @@ def _members_of_class(cls: type) -> dict[str, object]:
 
 
 def field_defaults_in(namespace: Mapping[str, Any]) -> Iterator[tuple[str, object]]:
-    """Yield the defaults and the factories of a record's fields, which its class keeps to itself."""
+    """Yield the name and the default or factory of each field of a record. attrs, dataclasses and
+    pydantic keep these in tables of their own, and not always as attributes of the class."""
     for field in namespace.get("__attrs_attrs__", ()):
         yield field.name, getattr(field.default, "factory", field.default)
     for table in "__dataclass_fields__", "__pydantic_fields__":
@@ -331,6 +358,7 @@ def _defaults_in(members: Any) -> dict[str, object]:
 
 
 def _holders_of(value: Any, path: str, has_position: bool) -> Iterator[Holder]:
+    """Yield the holders for the items and for the attributes of the value at this path."""
     cls = type(value)
     if issubclass(cls, SEQUENCES) and not has_named_items(cls):
         items = [*value]

@@ -1,13 +1,17 @@
 """Decides what becomes of a stored constant when another build takes over.
 
-A constant is stored by name, so an order may hold `PRICES["tea"]` while a release changes that
-price. The constant passes to the new build's object of the same name, its *heir*, only if that has
-the same content, or if `App(follow=[...])` covers the name. Otherwise an old order would silently
-get a new price. The decision is replicated state, so it depends only on the objects that importing
-the two builds has created.
+A *constant* is an object that a module holds, and an actor stores it by name (paths.py). So an
+order may hold `PRICES["tea"]` while a release changes that price, and the old order must not
+silently get the new price.
 
-Code is compared by name, since every release changes code. An attribute that only the new object has is
-no difference, since a stored copy would have gained it too.
+The new build's object of the same name replaces the constant, as its *heir*, only if it has the
+same content, or if the author lists the name in `App(follow=[...])`. Such a name is *followed*. The
+decision is replicated state, so it depends only on the objects that importing the two builds has
+created.
+
+When contents are compared, classes and functions count as equal if their names are, since every
+release changes code. An attribute that only the new object has does not count as a difference,
+since a stored copy would have gained that attribute too.
 """
 
 # pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
@@ -34,10 +38,12 @@ class Fate(Enum):
     """Why a stored constant has no heir in the new build."""
 
     GONE = auto()
+    """The new build has no constant of that name."""
     CHANGED = auto()
     """The constant's name has other content, and the App does not follow it."""
     UNNAMED = auto()
-    """The build is from before constants had paths, so it gets a copy."""
+    """The new build is from before constants had paths, as in a rollback. The actor gets a copy of
+    the constant."""
 
 
 class Succession:
@@ -46,7 +52,8 @@ class Succession:
     def __init__(self, old: Names, new: Names) -> None:
         self._old = old
         self._new = new
-        # An earlier build knows nothing of a later one's tables, so a rollback takes both lists.
+        # An earlier build knows nothing of a later one's tables, so a rollback uses the `follow`
+        # lists of both builds.
         self._followers = (new, old) if new.is_restored else (new,)
         self._heirs: dict[str, object] = new.heirs.setdefault(old, {}).setdefault(
             new.is_restored, {}
@@ -54,7 +61,8 @@ class Succession:
 
     @staticmethod
     def between(old: Names | None, new: Names) -> Succession | None:
-        """Return None unless one of two different builds names its constants by path."""
+        """Return the succession from `old` to `new`. Returns None if there is no other build, or if
+        neither build names its constants by path."""
         return Succession(old, new) if old and old is not new and (old.paths or new.paths) else None
 
     def constant_named(self, name: str) -> object:
@@ -74,7 +82,8 @@ class Succession:
         namesake = self._new_constant(name)
         if namesake is not MISSING and self._has_same_content(constant, namesake):
             return namesake
-        # After `CURRENT = PRICES["2027"]`, what was stored as `CURRENT` is still `PRICES["2026"]`.
+        # Try the constant's other paths. If a release changes `CURRENT = PRICES["2026"]` to
+        # `CURRENT = PRICES["2027"]`, then what was stored as `CURRENT` is still `PRICES["2026"]`.
         for other in self._old.paths.paths_of(constant) if self._old.paths else ():
             heir = self._new_constant(other)
             if heir is not MISSING and self._has_same_content(constant, heir):
@@ -105,7 +114,8 @@ class Succession:
         return sorted(name for name in constants if self.heir_of(name) is Fate.CHANGED)
 
     def has_position(self, name: str) -> bool:
-        """Tell whether a name leads through a list, so that it can never follow."""
+        """Tell whether a name has an index in it, as `MONSTERS[3]` does. `App(follow=...)` never
+        covers such a name, since inserting an item would change its meaning."""
         holder, _ = self._old.constants[id(self.constant_named(name))]
         return isinstance(holder, Holder) and holder.has_position
 
@@ -137,7 +147,8 @@ class Succession:
         return False
 
     def to_copy_with(self, constant: object) -> list[object]:
-        """List a constant that has no heir, and those inside it that have none either."""
+        """List the constants to copy for one that has no heir: first that constant, and then the
+        constants inside it that have no heir either."""
         found, seen, waiting = [constant], {id(constant)}, [constant]
         for holder in waiting:  # The list grows during the loop.
             for part in _parts_of(holder, self._old):
@@ -173,10 +184,13 @@ class Succession:
         return True
 
     def _follows_to(self, was: object, now: object) -> bool:
+        """Tell whether the constant `was` is followed, and its name now leads to `now`. A change
+        inside it then does not count as a change of the constant that holds it."""
         return self._is_followed(was) and self._new_constant(self._old.name_of(was)) is now
 
     def _pairs_inside(self, was: Any, now: Any) -> Iterable[Pair] | None:
-        """Pair the parts of two objects. Returns None if the objects themselves differ."""
+        """Compare two objects shallowly. Returns None if they differ, and otherwise the pairs of
+        their parts that remain to be compared."""
         cls = type(was)
         if cls in SCALARS:
             return () if type(now) is cls and repr(was) == repr(now) else None
@@ -226,6 +240,7 @@ class Succession:
 
 
 def _begins_with(path: str, beginning: str) -> bool:
+    """Tell whether a path begins with these whole steps, as `A.b` does with `A`, unlike `AB`."""
     beginning = beginning.replace('"', "'")
     return path.startswith(beginning) and path[len(beginning) :][:1] in ("", ".", "[", "(")
 

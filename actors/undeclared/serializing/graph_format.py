@@ -1,4 +1,7 @@
-"""The format of a serialized graph, whose bytes depend only on the actor. It is a msgpack extension
+"""Defines the format of a *serialized graph*, and how the values of each class are written in it.
+
+A snapshot uses this format for an actor whose objects are shared, form cycles, or have no declared
+type. The bytes depend only on the actor, so replicas can compare them. They are a msgpack extension
 of the type GRAPH_TYPE:
 
     u8 format │ u32 length of the layouts │ u32 number of entries │ layouts │ entries │ serials │ links
@@ -19,7 +22,9 @@ in which a breadth-first walk meets them. So cycles and long chains need no stac
     links     two integers for each entry that is the `__dict__` of another: the object's number and its own.
               If the actor no longer holds that object, both are the number of the dict, which stays a plain dict
 
-Numbers are big-endian. Classes are stored by name (undeclared/naming/names.py), except for the few below.
+A *leaf* is an immutable value such as a date. A *serial* is an object's lasting number. Numbers are
+big-endian. A layout gives its class by name (undeclared/naming/names.py), or has one of the fixed
+names below, such as ACTOR.
 """
 
 # pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
@@ -61,7 +66,8 @@ STAND_IN_NAMES: dict[type, str] = {
     StoredOrder: "collections:OrderedDict",
     **{stand_in: written_name(cls) for cls, stand_in in ALL_STAND_INS.items()},
 }
-"""The stored name of each stand-in, which is the name of the class that it replaces."""
+"""The stored name of each stand-in, which is a class that replaces one of the standard library in
+the state. It is stored under the name of the class that it replaces."""
 
 
 class Layout(NamedTuple):
@@ -77,8 +83,11 @@ class Layout(NamedTuple):
 
 
 Form = tuple[int, object, tuple[int, str, int]]
-"""How graph_writer.c writes one class. The last item is the class's layout without the
-attributes."""
+"""How graph_writer.c writes the values of one class, as (kind, detail, layout).
+
+The detail depends on the kind. It is the `Shape` of an object or a record, the function that takes
+a leaf, a function or a buffer apart, the name of a container's extra attribute, or None. The layout
+is (kind, name, checksum): a `Layout` without the attributes, which vary between instances."""
 
 
 def layouts_of(found: Iterable[Any]) -> list[Layout]:
@@ -119,6 +128,7 @@ class Forms(dict[type | None, Form]):
         return form
 
     def _describe(self, cls: Any) -> tuple[Kind, object, str]:
+        """Return the kind, the detail and the stored name for a class's `Form`."""
         if cls is FunctionType:
             return Kind.FUNCTION, self._names.name_of, FUNCTION
         if cls in (None, *SENTINELS, MethodType) or issubclass(cls, CODE):
@@ -146,6 +156,8 @@ class Forms(dict[type | None, Form]):
         return Kind.OBJECT, shape, STAND_IN_NAMES.get(cls) or self._names.name_of(cls)
 
     def _container(self, cls: type) -> tuple[Kind, object, str]:
+        """Do the work of `_describe` for a built-in container, or for the *tracked* subclass that
+        logs its writes in the state. `is_open` means that no annotation declares the container."""
         is_tracked = cls not in kinds.CONTAINERS
         plain: type = cls.__mro__[1] if is_tracked else cls
         is_open = (
@@ -165,6 +177,7 @@ class Forms(dict[type | None, Form]):
         return " ".join((self._names.name_of(cls), *getattr(cls, "_fields", ())))
 
     def _name_or_method(self, value: Any) -> object:
+        """Return the parts of a value with the layout NAMED."""
         if empty := EmptyCollection.made_by(value):
             return tuple(empty)
         owner = (

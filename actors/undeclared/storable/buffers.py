@@ -5,7 +5,11 @@ Compiled code writes to their memory, where no write can be intercepted. So each
 it has touched with those copies at each savepoint and at its end, and logs the differences
 (undeclared/tracking/buffers.c).
 
-A serialized graph stores a buffer as its `Parts`, so their format must never change.
+A buffer's *owner* is the number of the actor that holds it (../ownership/owners.h). Besides
+`_RECORDS`, `_native.BUFFERS` lists the records by owner, and then by the buffer's `id`.
+
+A snapshot stores a buffer as its `Parts`, so their format must never change. Each buffer comes back
+with its own memory, so no two stored buffers may share any: that would be a *conflict*.
 """
 
 import gc
@@ -24,7 +28,9 @@ from ...protocol.hidden_costs import Cost
 NEW = 0
 """The owner of the buffers that the running command has stored."""
 SWEPT_FROM_BYTES = 1 << 20
+"""The least size of the new records that makes `_sweep_if_due` look for unused ones."""
 RECORD_BYTES = 256
+"""The estimated size of a record without its copy of the content."""
 Parts = tuple[Any, ...]
 """A buffer's bytes. An array also has its dtype, its shape, its order, and whether it is
 writable."""
@@ -57,7 +63,9 @@ def from_parts(parts: Parts) -> Any:
 
 
 def check(buffer: Any, of_modules: Iterable[Any]) -> None:
-    """Raise TypeError if a restart would not give this buffer back as it is."""
+    """Raise TypeError if a restart would not give this buffer back as it is. `of_modules` are the
+    buffers that the app's modules hold."""
+    # The kinds are bool, int, unsigned, float and complex. "g" and "G" are long doubles.
     if type(buffer) is not bytearray and (
         buffer.dtype.kind not in "biufc" or buffer.dtype.char in "gG"
     ):
@@ -92,8 +100,12 @@ def _root_of(buffer: Any) -> object:
 
 
 def find_conflict(placed: list[tuple[Any, int]], is_complete: bool) -> bool:
-    """Tell whether these buffers, each with its owner, may share memory with others. With `is_complete`,
-    they are all that the touched actors have, and a conflict raises TypeError."""
+    """Look for shared memory among buffers, given as (buffer, owner) pairs.
+
+    Without `is_complete`, the pairs are only some of the actors' buffers, and True means that there
+    may be a conflict. With it, they are all the buffers of the touched actors. A conflict then
+    raises TypeError, and the result is False otherwise.
+    """
     by_root: dict[int, dict[tuple[int, int], Any]] = {}
     for buffer, owner in placed:
         root = _root_of(buffer)
@@ -122,7 +134,8 @@ def _refuse_two_owners(buffers: Iterable[Any]) -> None:
 
 
 def _refuse_overlap(buffers: Iterable[Any]) -> None:
-    """Compare only the views whose ranges of addresses meet, since a matrix may have many rows."""
+    """Raise TypeError if two views share memory. Only views whose ranges of addresses meet are
+    compared, since each row of a large matrix may be stored as a view."""
     numpy: Any = import_module("numpy")
     bounds_of = import_module("numpy.lib.array_utils").byte_bounds
     reaching: list[tuple[Any, int]] = []
@@ -188,7 +201,11 @@ def _sweep_if_due() -> None:
 
 
 def adopt(buffer: Any, owner: int, is_loading: bool) -> Any:
-    """Return the buffer that an actor is to hold for this one: a copy, unless it is the actor's own."""
+    """Give a buffer to an actor, and return the object that the actor is to hold.
+
+    That object is a recorded copy, unless the actor already owns the buffer, or the buffer has just
+    been loaded and has no owner.
+    """
     record = _RECORDS.get(id(buffer))
     if record is not None and record.owner == owner:
         return buffer
@@ -251,7 +268,8 @@ def _restore_bytes(buffer: bytearray, data: bytes) -> None:
 
 
 def _restore_array(array: Any, parts: Parts, present: Parts) -> None:
-    """Keep the array's memory if its size allows, since a view may still point there."""
+    """Change an array from its `present` parts back to `parts`. It keeps its memory if its size
+    allows, since a view may still point there."""
     _, dtype, shape, order, is_writable = parts
     former = from_parts(parts)
     array.flags.writeable = True
@@ -266,7 +284,8 @@ def _restore_array(array: Any, parts: Parts, present: Parts) -> None:
 def _reset_layout(array: Any, dtype: Any, order: str) -> None:
     """Give an array this dtype and order, in the smallest shape that has an order.
 
-    `__setstate__` copies only a little data. It would make a larger array a view of the bytes.
+    The shape has to be small, because `__setstate__` copies the bytes only if there are few. Given
+    more, it would make the array a view of them.
     """
     array.__setstate__((1, (2, 2), dtype, order == "F", bytes(4 * dtype.itemsize)))
     if array.dtype != dtype:  # It has chosen the machine's byte order.

@@ -1,8 +1,11 @@
-"""The stand-ins for locks and conditions. Snapshots hold their attributes, so those names must not
-change.
+"""The *stand-ins* for locks and conditions: classes that replace them when an actor stores one.
 
-No rollback releases a real lock, so the depth of a stored one is an attribute. One thread runs all
-handlers, so nothing could end a wait: a call that would wait raises RuntimeError.
+A domain object may have a lock, as each `queue.Queue` does. A rollback could not release a real
+lock, so the stand-in counts how often it is held in the attribute `depth`, whose writes can be
+undone. One thread runs all handlers, so nothing could ever end a wait. A call that would wait
+therefore raises RuntimeError.
+
+Snapshots hold the attributes of the stand-ins, so those names must not change.
 """
 
 from _thread import LockType, RLock
@@ -72,7 +75,8 @@ class StoredReentrantLock(StoredLock):
 
 
 class StoredCondition:
-    """A `threading.Condition` in the state, as each `queue.Queue` has three. Nobody waits for it."""
+    """A `threading.Condition` in the state, such as the three of a `queue.Queue`. No thread can
+    wait for it, so it is only a wrapper around its lock."""
 
     def __init__(self, original: Any) -> None:
         self.lock: StoredLock = original._lock
@@ -100,13 +104,13 @@ class StoredCondition:
         self.lock.release()
 
     def wait(self, timeout: float | None = None) -> bool:
-        """Return False if the call may not wait."""
+        """Return False, which means a timeout, if `timeout` is 0 or less. Otherwise raise."""
         if timeout is None or timeout > 0:
             _refuse_to_wait("queue or condition")
         return False
 
     def wait_for(self, predicate: Any, timeout: float | None = None) -> Any:
-        """Return what the predicate does, unless the call would wait."""
+        """Return the predicate's result if it is true, and otherwise behave as `wait` does."""
         return predicate() or self.wait(timeout)
 
     def notify(self, n: int = 1) -> None:

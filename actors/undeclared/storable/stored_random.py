@@ -1,7 +1,8 @@
-"""The stand-in for a `random.Random`, which draws the same numbers.
+"""The class that replaces a `random.Random` when an actor stores one. It draws the same numbers.
 
-The original keeps its Mersenne Twister where the undo log sees no change. The stand-in keeps it in
-the attributes `words` and `position`, and most draws change only the position.
+The original keeps its Mersenne Twister in C, where the undo log sees no change, so a failed command
+could not take its draws back. This stand-in keeps the generator in the attributes `words` and
+`position`. Most draws change only the position, so they are cheap to log.
 """
 
 from operator import index

@@ -1,9 +1,18 @@
 """Makes the shapes of undeclared values (graph.h), each when its class first turns up.
 
-A location without a declared type, such as a field of type `Any`, can hold a value of any storable
-class, so its shapes cannot be prepared in advance. A class that some field declares keeps its
-declared shape wherever it appears. The attributes of any other class are all undeclared, so its
-annotations are not checked.
+A *shape* describes a type to the C that checks and tracks the state (declared/shape.h). A
+*location* is a field, an item or a key. A location without a declared type, such as a field of type
+`Any`, can hold a value of any storable class, so the shapes of its values cannot be prepared in
+advance. A class that some field declares keeps its declared shape wherever it appears. The
+attributes of any other class are all undeclared, so its annotations are not checked.
+
+Some classes get no shape, because each value has to be looked at: C then calls `check`. This file
+therefore also words most errors for values that cannot be stored. ../storable/ defines *leaves*
+(immutable values such as dates), *stand-ins* (classes that replace others in the state) and
+*constants* (objects that modules hold).
+
+The *later kinds* are the values that can be stored only since the rule `more_kinds_stored`, such as
+closures, locks and buffers. Replaying an older entry must refuse them with the same error as then.
 """
 
 # pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
@@ -73,6 +82,8 @@ class UndeclaredShapes(dict[type, Shape | None]):
         _native.keep_buffers_with(buffers)
         _native.follow_rules_of(RUNNING_ENTRY)
         self.dict = Shape()
+        """The shape of an undeclared dict. Each shape refers to it, so it is created before it is
+        defined."""
         self._item: Part = self.location, "", None
         self._leaf = self._new(Kind.LEAF, None)
         shape_kinds = CONTAINERS | {tuple: Kind.SEQUENCE, frozenset: Kind.FROZENSET}
@@ -105,6 +116,8 @@ class UndeclaredShapes(dict[type, Shape | None]):
         check: Callable[[Any], object] | None = None,
         traits: int = 0,
     ) -> Shape:
+        """Define the shape of an undeclared class. `check` is the function that C calls for a
+        value, and `traits` are bits of `Trait`."""
         shape = self.dict if cls is dict else Shape()
         if tracked := define(shape, kind, cls, parts, function=check):
             self.tracked.add(tracked)
@@ -119,6 +132,7 @@ class UndeclaredShapes(dict[type, Shape | None]):
         return shape
 
     def _shape_of(self, cls: type) -> Shape | None:
+        """Make the shape of a storable class, or return None if `check` must see each value."""
         if cls in self._declared:
             return self._declared[cls]
         if cls in ALL_STAND_INS:
@@ -129,6 +143,7 @@ class UndeclaredShapes(dict[type, Shape | None]):
                 copy = copy_of_library_value if has_own_row(cls) else copy_of_subclass
                 traits = Trait.STAYS_BARE | (Trait.IS_TOTAL if leaf.is_total else 0)
                 return self._new(Kind.LEAF, None, (), partial(copy, leaf), traits)
+            # Unless every value of the class can be stored, `check` has to try each one.
             return self._leaf if leaf.is_total else None
         if issubclass(cls, tuple):
             return self._new(
@@ -223,6 +238,7 @@ class UndeclaredShapes(dict[type, Shape | None]):
         return value
 
     def _check_later_kind(self, value: Any) -> Any:
+        """Do the work of `check` for a closure, a lock, a buffer, or a leaf of a later kind."""
         cls = type(value)
         if not RUNNING_ENTRY.rules.more_kinds_stored:
             if cls is FunctionType:
@@ -249,13 +265,14 @@ class UndeclaredShapes(dict[type, Shape | None]):
         return self._storable_leaves[cls]
 
     def _check_code(self, code: Any) -> None:
+        """Raise TypeError unless a class or a function can be stored by its name."""
         self.names.name_of(code)
         if is_inner_function(code) and not _native.is_kept_bare(code):
             check_new_function(code)
 
     def _check_factory(self, mapping: defaultdict[Any, Any]) -> None:
-        """Check a factory that is stored by name. check_value.c checks one that has parts, such as a
-        closure or a partial."""
+        """Raise TypeError if a defaultdict's factory should be stored by name, but has no usable
+        name. check_value.c checks the factories that have parts, such as closures and partials."""
         factory: Any = mapping.default_factory
         while empty := EmptyCollection.made_by(factory):
             factory = empty.factory
@@ -283,7 +300,8 @@ def _refuse_later_kind(cls: type) -> None:
 
 
 def _check_queue(queue: object) -> None:
-    """Before the rule `more_kinds_stored`, the error has to name the queue, and not its lock."""
+    """Refuse a queue in an entry from before the rule `more_kinds_stored`. Its lock would be
+    refused anyway, but the replicated error has to name the queue."""
     if not RUNNING_ENTRY.rules.more_kinds_stored:
         _refuse_later_kind(type(queue))
 
@@ -311,6 +329,7 @@ def _check_seeded(value: object) -> None:
 
 
 def _remedy_for_library(cls: type) -> str:
+    """Return the advice for an error that refuses an instance of a library's class."""
     remedy = kinds.remedy_for(cls)
     package = cls.__module__.partition(".")[0]
     is_installed = package not in ("leftfold", *sys.stdlib_module_names)
@@ -364,7 +383,7 @@ def bound(owner: object, name: str) -> object:
     cls = owner if is_class else type(owner)
     member = _member_of(cls, name)
     is_routine = type(member) is FunctionType or inspect.isroutine(member)
-    if not is_routine or hasattr(member, "attrname"):
+    if not is_routine or hasattr(member, "attrname"):  # A `cached_property` has an `attrname`.
         return None
     return cast(Any, member).__get__(None if is_class else owner, cls)
 
@@ -394,8 +413,8 @@ def _check_frozen(members: frozenset[Any]) -> None:
 
 def _log_fields_set(model: Any) -> None:
     """Make the changes of a pydantic model's `model_fields_set` undoable. With
-    `validate_assignment`, pydantic adds to that set past the undo log, so the model gets a new set
-    before each addition."""
+    `validate_assignment`, pydantic adds to that set in a way that bypasses the undo log. So the
+    model gets a new set before each addition, and that assignment is logged."""
     setter = model.__setattr__
     if not model.model_config.get("validate_assignment") or hasattr(setter, "__logs__"):
         return
