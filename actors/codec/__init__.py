@@ -1,4 +1,10 @@
-"""Messages and state as msgpack.
+"""Converts messages and state to and from msgpack, and to and from JSON for clients and tools.
+
+The library msgspec does the work, and defines the bytes. This folder adds the types that msgspec
+lacks, and faster paths in C. Start at integers.py, which has the general `encode` and `decoder`.
+
+A *body* is the msgpack of one message. A *record* is an instance of an attrs class or a dataclass,
+and a *model* is a pydantic model. An `info` is msgspec's description of a declared type.
 
 field_types.py     the table of supported types
 declared_types.py  what a declared type holds

@@ -2,6 +2,9 @@
 
 Those readers may have been written for any build, so a renamed field appears under each of its
 names.
+
+A *box* is a message class whose only field, `value`, carries a value that is no message itself.
+Clients get only that value.
 """
 
 import msgspec
@@ -15,15 +18,16 @@ SCALARS = frozenset((type(None), bool, int, float, str))
 
 
 def encode_part(value: object, message: type | None, *, is_finite: bool = False) -> bytes:
-    """The JSON of a value that was made from a message of this class. Records show only fields."""
+    """Return the JSON of a value that was made from a message of the class `message`. A record
+    shows only its fields, and none of its other attributes."""
     if message is not None and may_hold_open_records(message):
         return msgspec.json.encode(to_plain(value))
     return encode_json(value, is_finite=is_finite)
 
 
 def encode_for_clients(value: object, message: type | None, *, is_finite: bool = False) -> bytes:
-    """The JSON of a message of this class, or of the value that this box carries. For `is_finite`,
-    see `encode_json`."""
+    """Return the JSON of a message of the class `message`, or of its value if that class is a box.
+    For `is_finite`, see `encode_json`."""
     if type(value) in SCALARS:
         return encode_json(value, is_untyped=True, is_finite=is_finite)
     if message is None or (renamer := renamer_for(message)) is None:

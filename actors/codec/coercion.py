@@ -17,9 +17,9 @@ _REFUSED = object()
 
 
 def coerced(value: object, members: list[inspect.Type], *, prefers_text: bool = True) -> object:
-    """What a scalar stands for, given the types that it may have. A string that is valid both as
-    text and as a number stays text if `prefers_text`. A value that fits no type is left for msgspec
-    to refuse."""
+    """Return the value that a scalar stands for, given the types that it may have (`members`). A
+    string that is valid both as text and as a number stays text if `prefers_text`. A value that
+    fits no type is returned unchanged, for msgspec to refuse."""
     hints = tuple(hint for member in members if (hint := _scalar_hint(member)) is not None)
     if not hints or type(value) in hints:
         return value
@@ -39,8 +39,8 @@ def coerced(value: object, members: list[inspect.Type], *, prefers_text: bool = 
 
 
 def _scalar_hint(info: inspect.Type) -> Any:
-    """A scalar type as a hint; None for any other type. Only bytes keep their constraints, since
-    short numbers and "true" are valid base64."""
+    """Return a scalar type as a type hint, or None for any other type. Only bytes keep their length
+    limits, which help to tell them from short numbers and "true": those are valid base64 too."""
     if isinstance(info, inspect.BytesType):
         lengths = msgspec.Meta(min_length=info.min_length, max_length=info.max_length)
         return Annotated[bytes, lengths]
@@ -50,6 +50,8 @@ def _scalar_hint(info: inspect.Type) -> Any:
 
 
 def _is_wrong_constant(value: object, members: list[inspect.Type]) -> bool:
+    """Return whether a value that fits no type is the text of an integer, where a Literal or an
+    enum of integers is declared."""
     is_integer = type(value) is str and value.removeprefix("-").isdigit()
     return is_integer and int in map(type, constants(members))
 

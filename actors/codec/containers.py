@@ -1,12 +1,13 @@
-"""`deque`, `defaultdict`, `Counter`, `NamedTuple` and `TypedDict`: types that are encoded as a list, a
-dict, a tuple or a class.
+"""Supports `deque`, `defaultdict`, `Counter`, `NamedTuple` and `TypedDict` in fields. Each is
+encoded as a list, a dict, a tuple or a class.
 
 msgspec does not know the first three. To it each is a custom type, a subclass of `Collection`, which
 fields/annotations.py puts in the place of the annotation. A deque's `maxlen` and a defaultdict's
 factory are not encoded: they belong to the field, and `Collection.check` refuses a value with others.
 
-`described` gives all five, and `ZoneInfo`, a description that derives from that of their encoding, so
-whatever reads types needs a case for one only where it differs.
+`described` gives each of the five, and `ZoneInfo`, a description of its own. That is a subclass of
+msgspec's description of the encoding: `DequeType` is a `ListType`, for example. So code that reads
+types needs a special case only where the type differs from its encoding.
 """
 
 from collections import Counter, defaultdict, deque
@@ -45,7 +46,7 @@ class Collection(metaclass=_AcceptsValues):
 
     @classmethod
     def build(cls, items: Any = ()) -> Any:
-        """The value with the items of this list or dict."""
+        """Make the collection from the items of a list or a dict."""
         if cls.cls is deque:
             return deque[Any](items, cls.maxlen)
         return (
@@ -69,6 +70,8 @@ class Collection(metaclass=_AcceptsValues):
 
 
 def _is_alike(given: Any, declared: Any, levels: int = FACTORY_LEVELS_MAX) -> bool:
+    """Return whether two factories of a defaultdict behave alike. A closure must have the declared
+    code. Other factories are compared by what they make, down to `levels` nested defaultdicts."""
     if given is declared or given is None or declared is None:
         return given is declared
     if getattr(given, "__closure__", None):
@@ -96,22 +99,22 @@ def _is_same_function(given: Any, declared: Any) -> bool:
 
 
 def is_collection(hint: object) -> bool:
-    """Whether a type hint stands for a deque, a defaultdict or a Counter."""
+    """Return whether a type hint stands for a deque, a defaultdict or a Counter."""
     return type(hint) is _AcceptsValues
 
 
 def is_encoded_deque(cls: type) -> bool:
-    """Whether values of this class are deques, and may be encoded."""
+    """Return whether values of this class are deques, and may be encoded."""
     return issubclass(cls, deque) and RUNNING_ENTRY.encodes_deques
 
 
 def is_named_tuple(cls: Any) -> bool:
-    """Whether this is a NamedTuple class."""
+    """Return whether this is a NamedTuple class."""
     return hasattr(cls, "_fields") and tuple in getattr(cls, "__mro__", ())
 
 
 def is_typed_dict(cls: Any) -> bool:
-    """Whether this is a TypedDict, from `typing` or from `typing_extensions`."""
+    """Return whether this is a TypedDict, from `typing` or from `typing_extensions`."""
     return hasattr(cls, "__required_keys__") and dict in getattr(cls, "__mro__", ())
 
 
@@ -147,7 +150,7 @@ def described(info: inspect.Type) -> inspect.Type:
     if isinstance(info, inspect.NamedTupleType):
         return NamedTupleType(tuple(field.type for field in info.fields), info.cls, info.fields)
     if isinstance(info, inspect.TypedDictType):
-        # msgspec sorts them by name, and a page would send them in that order.
+        # msgspec sorts the fields by name, and a web page would send them in that order.
         names = list((get_origin(info.cls) or info.cls).__annotations__)
         fields = sorted(info.fields, key=lambda field: names.index(field.name))
         return TypedDictType(info.cls, tuple(fields))

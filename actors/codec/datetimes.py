@@ -1,4 +1,5 @@
-"""Datetimes that keep their hour and their date, which a timestamp of msgpack does not.
+"""Encodes datetimes so that they keep their local hour and date. A timestamp of msgpack holds only
+the instant.
 
 A datetime in UTC is a timestamp, and a naive one is text, as msgspec writes them. Any other
 datetime is *local*, and has one of three *forms*, depending on who reads it:
@@ -54,7 +55,11 @@ BEYOND_RFC_3339 = re.compile(
 """A time with the name of a zone, or with seconds in its offset."""
 
 ZoneParts = str | int | tuple[int, str] | None
+"""A zone as it is stored: its name, its offset in microseconds, or that offset with a name. None
+stands for a naive datetime."""
 _Parts = tuple[int, int, int, int, int, int, int, ZoneParts, int]
+"""The content of the extension: year, month, day, hour, minute, second, microsecond, zone and
+fold."""
 _encode = msgspec.msgpack.Encoder().encode
 _decode_extension = msgspec.msgpack.Decoder(msgspec.msgpack.Ext).decode
 _decode_parts = msgspec.msgpack.Decoder(_Parts).decode
@@ -69,7 +74,8 @@ def zone_names() -> frozenset[str]:
 
 
 def zone_parts(zone: Any) -> ZoneParts:
-    """The name of a zone, or its offset in microseconds, with its name if it was given one."""
+    """Return the name of a zone. For a fixed offset, return that in microseconds, together with its
+    name if it was given one."""
     if zone is None:
         return None
     if type(zone) is timezone:
@@ -84,7 +90,7 @@ def zone_parts(zone: Any) -> ZoneParts:
 
 
 def zone_from(parts: Any) -> tzinfo | None:
-    """The inverse of `zone_parts`."""
+    """Return the zone that the result of `zone_parts` describes."""
     if parts is None:
         return None
     if type(parts) is str:
@@ -104,7 +110,8 @@ def zone_named(name: object) -> ZoneInfo:
 
 
 def check_zone_is_kept(zone: tzinfo) -> None:
-    """Raise TypeError if only the offset of the moment would be stored, and not the zone's rules."""
+    """Raise TypeError for a zone that would lose its rules when stored, because only its offset at
+    one moment could be kept. That is a zone whose offset varies, and that has no known name."""
     try:
         is_fixed = zone.utcoffset(None) is not None
     except AttributeError, TypeError:
@@ -146,7 +153,8 @@ def text_with_zone(moment: datetime) -> str:
 
 
 def read_text_with_zone(text: str) -> datetime | None:
-    """The inverse of `text_with_zone`; None for text that msgspec reads as well."""
+    """Parse the result of `text_with_zone`. Return None for text that needs no help, since msgspec
+    can read it."""
     if not (match := BEYOND_RFC_3339.fullmatch(text)):
         return None
     try:
@@ -179,6 +187,7 @@ def exactly(moment: datetime) -> bytes:
     except TypeError:
         moment = at_fixed_offset(moment)
         zone = zone_parts(moment.tzinfo)
+    # An unnamed offset of zero is UTC, and so becomes an ordinary timestamp.
     if zone == 0:
         return _encode(MOMENTS[0].combine(moment, moment.timetz()))
     day = moment.year, moment.month, moment.day
@@ -263,7 +272,7 @@ def _read_marked(body: bytes, start: int) -> datetime:
 
 
 def outside_utc(root: object) -> Iterator[datetime]:
-    """The local and the naive datetimes in a value's containers and fields."""
+    """Yield the local and the naive datetimes in a value's containers and fields."""
     waiting: list[Any] = [root] if _native.may_hold_local_time(root) else []
     seen = set[int]()
     while waiting:

@@ -1,4 +1,5 @@
-"""What a declared type holds, from msgspec's description of it."""
+"""Finds what a declared type holds, from msgspec's description of the type. Encoders and decoders
+use this to skip the search for datetimes in messages that cannot hold any."""
 
 from functools import lru_cache
 from typing import get_args
@@ -16,7 +17,7 @@ _MAY_BE_DATETIMES = (inspect.DateTimeType, inspect.AnyType, inspect.CustomType)
 
 
 def parts_of(info: inspect.Type) -> list[inspect.Type]:
-    """The types of a record's fields, or of a container's keys and items."""
+    """Return the types of a record's fields, or of a container's keys and items."""
     if hint := table_hint(info):
         return list(inspect.multi_type_info(list(get_args(hint))))
     match info:

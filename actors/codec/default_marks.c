@@ -1,4 +1,12 @@
-/* Writes and finds the marks of default_marks.h. It decodes no value, so it serves messages of every type. */
+/* Writes and finds the marks on the arguments that a caller has omitted.
+ *
+ * A client that calls `deposit(100)` also sends the default of each omitted argument. The server may run a build of the
+ * app that lacks such an argument, and can safely ignore it only if the caller never chose its value. So the client
+ * *marks* the argument's name, by writing its length in a longer form (default_marks.h).
+ *
+ * A *body* is the msgpack map of a message, and an *entry* is one name with its value. This file only steps over the
+ * values, so it serves messages of every type. Invariant: a marked body decodes to the same map as the unmarked one.
+ */
 #include "default_marks.h"
 
 #include "objects.h"
@@ -34,7 +42,7 @@ static uint8_t *copy_rest(uint8_t *to, struct reader from)
     return to + length;
 }
 
-/* Copy an entry, with the mark on its name. A name that is too long for one stays as it is. */
+/* Copy an entry, with the mark on its name. A name that is too long for a mark stays as it is. */
 static uint8_t *copy_marked(uint8_t *to, struct reader entry)
 {
     struct reader rest = {entry.at + 1, entry.end};
@@ -95,6 +103,7 @@ static int add_name(PyObject *names, const uint8_t *name, uint64_t length)
     return is_added;
 }
 
+/* Add the marked names of a map to a set. Returns 0 if the map is malformed, or with an exception. */
 static int add_marked_names(PyObject *names, struct reader *reader)
 {
     uint64_t count;

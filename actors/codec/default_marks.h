@@ -1,5 +1,6 @@
-/* The mark on an argument that its caller has omitted, and that holds the default. A build that lacks it ignores it.
- * A nested field that a client only carries back has the same mark (runtime/client/carried_fields.py).
+/* Defines the mark on an argument that its caller has omitted, and that therefore holds its default. A build of the app
+ * that lacks a marked argument ignores it. A nested field that a client has received and only sends back has the same
+ * mark (runtime/client/carried_fields.py).
  *
  * The mark is a name whose length is written in 16 bits, although 8 would do. That is valid msgpack, so every decoder reads
  * the same message as without the mark, including those of earlier releases. Only a renamed field differs: before the rule
@@ -8,9 +9,11 @@
 #pragma once
 #include "msgpack_reader.h"
 
+/* 0xda is msgpack's "str 16", which is followed by two bytes of length. */
 enum { MARKED_NAME_HEAD = 0xda, MARKED_HEAD_BYTES = 3, MARKED_NAME_BYTES_MAX = 255 };
 
-/* The bytes of a marked name. NULL, and the reader stays where it is, if anything else comes next. */
+/* Read a marked name, and return its bytes. If anything else comes next, return NULL and leave the reader where it
+ * is. */
 static inline const uint8_t *next_marked_name(struct reader *reader, uint64_t *length)
 {
     struct reader ahead = *reader;
@@ -22,7 +25,8 @@ static inline const uint8_t *next_marked_name(struct reader *reader, uint64_t *l
     return name;
 }
 
-/* The body, with a mark on each entry that is in the tuple `defaults`, at a position whose bit is set in `omitted`. */
+/* Return a copy of a message's msgpack, with the omitted arguments marked. `defaults` is a tuple with each argument's
+ * encoded name and default, and `omitted` has a bit for each position in that tuple. */
 PyObject *new_marked_body(const uint8_t *body, size_t length, PyObject *defaults, uint64_t omitted);
 
 int add_default_marks(PyObject *module);

@@ -1,9 +1,12 @@
 """Gives C a second try at the messages that hold models, `Any` or datetimes.
 
-The loops in C decline a message that is large, that has a local datetime, or that is itself a model. For
-these three types, the checks in Python would then cost many times as much as the encoding. So their
-encoders and decoders begin here. C takes only the declared classes and ordinary numbers, so what it reads
-or writes needs no further check. Python gets whatever C declines, and names what is wrong with it.
+The loops that run commands in C *decline* a message that is large, that has a datetime outside of
+UTC, or that is itself a pydantic model: they leave it to Python. For models, `Any` and datetimes,
+the checks in Python would then cost many times as much as the encoding. So the encoders and
+decoders of such messages first call the codec in C again, through methods that support these cases.
+
+C takes only the declared classes and ordinary numbers, so what it reads or writes needs no further
+check. Python gets whatever C still declines, and names what is wrong with it.
 """
 
 from collections.abc import Callable
@@ -18,12 +21,14 @@ from .message_codec import codec_for, model_codec
 from .records import CLASSES_MAX, holds_any, holds_models, is_model
 
 FormOf = Callable[[type], Form | None]
-"""Chooses the form of the local datetimes in a value of a class; None makes them UTC."""
+"""A function that chooses how to encode the local datetimes in a value of a class (datetimes.py).
+If it returns None, they are written as UTC."""
 
 
 @lru_cache(CLASSES_MAX)
 def extended_codec(cls: Any) -> _native.MessageCodec | None:
-    """Return the codec of a message class, if it has one and holds any of these types."""
+    """Return the C codec of a message class that holds models, `Any` or datetimes. Return None for
+    any other class, or if C cannot handle the class."""
     if not isinstance(cls, type) or "__message_id__" not in vars(cls):
         return None
     try:
@@ -35,8 +40,8 @@ def extended_codec(cls: Any) -> _native.MessageCodec | None:
 
 
 def encoded_in_c(message: object, form_of: FormOf, *, converts: bool = False) -> bytes | None:
-    """Encode a message, or return None. With `converts`, the bytes are those of its decoded copy, in
-    which an integer has become the declared float or Decimal."""
+    """Encode a message, or return None if C declines it. With `converts`, the bytes are those of
+    its decoded copy, in which an integer has become the declared float or Decimal."""
     cls = type(message)
     if (codec := extended_codec(cls)) is None:
         return None
@@ -55,7 +60,7 @@ def is_read_by_c(cls: type, body: bytes) -> bool:
 def encoding_in_c(
     cls: type, form_of: FormOf, otherwise: Callable[[object], bytes]
 ) -> Callable[[object], bytes]:
-    """Put C in front of an encoder for the messages of one class."""
+    """Return an encoder for the messages of one class that tries C, and then `otherwise`."""
     if (codec := extended_codec(cls)) is None:
         return otherwise
     encode_with = codec.encode_with
@@ -63,7 +68,7 @@ def encoding_in_c(
 
 
 def decoding_in_c(cls: type, otherwise: Callable[[bytes], Any]) -> Callable[[bytes], Any]:
-    """Put C in front of a decoder for the messages of one class."""
+    """Return a decoder for the messages of one class that tries C, and then `otherwise`."""
     if (codec := extended_codec(cls)) is None:
         return otherwise
     decode_with = codec.decode_with

@@ -62,7 +62,8 @@ static int write_extension(uint8_t **at, const uint8_t *end, uint8_t code, const
     return has_head && write_number(at, end, code, 0, 0) && write_run(at, end, content, length);
 }
 
-/* Models (fields/models.py). `field->write` has a bit for each field that has a default. */
+/* Models (fields/models.py). `field->read` is the codec of the model's fields, and `field->write` is an int with a bit
+ * for each field that has a default. */
 
 /* If these bytes come next, skip them and return 1. */
 static int next_is(struct reader *reader, const uint8_t *bytes, size_t length)
@@ -108,6 +109,7 @@ PyObject *read_model(struct reader *reader, uint8_t head, const struct typed_fie
 {
     const struct message_codec *codec = (const struct message_codec *)field->read;
     unsigned long optional = PyLong_AsUnsignedLongMask(field->write);
+    /* Expect a short map (0x80) with all fields, and with `__given__` if any field is optional. */
     if (head != (0x80 | (codec->count + (optional != 0))))
         return NULL;
     PyObject *new_fields = PyDict_New(), *new_names = PySet_New(NULL);
@@ -131,7 +133,7 @@ PyObject *read_model(struct reader *reader, uint8_t head, const struct typed_fie
 static int write_given(uint8_t **at, const uint8_t *end, const struct message_codec *codec, unsigned long optional, PyObject *model)
 {
     uint8_t content[1 + CODEC_FIELDS_MAX * sizeof codec->fields[0].name], *content_at = content + 1;
-    content[0] = 0x90;
+    content[0] = 0x90; /* an empty msgpack array, whose count grows below */
     PyObject *new_names = PyObject_GenericGetAttr(model, name_fields_set);
     int done = new_names && PySet_Check(new_names);
     for (size_t number = 0; done && number < codec->count; number++) {
@@ -241,7 +243,8 @@ static PyObject *read_typed_text(struct reader *content, const struct typed_fiel
         new_name = Py_NewRef(name_decimal);
     else if (next_is(content, (const uint8_t *)"\x92", 1))
         new_name = read_key(content);
-    /* Python takes a Decimal whose name is encoded in a longer form, since it may be extreme. */
+    /* A Decimal whose class name is encoded in a longer form than DECIMAL_START is left to Python. Here it would miss
+     * the check of `is_numeral` below. */
     int is_known = is_decimal || (new_name && PyUnicode_Check(new_name) && !names_decimal(new_name));
     PyObject *class = is_known ? PyDict_GetItemWithError(PyTuple_GET_ITEM(field->read, 0), new_name) : NULL;
     Py_XDECREF(new_name);
@@ -255,7 +258,7 @@ static PyObject *read_typed_text(struct reader *content, const struct typed_fiel
     PyObject *new_text = PyUnicode_DecodeUTF8((const char *)text, (Py_ssize_t)length, NULL);
     PyObject *value = new_text ? PyObject_CallFunctionObjArgs(PyTuple_GET_ITEM(field->read, 1), new_text, class, NULL) : NULL;
     Py_XDECREF(new_text);
-    if (value && is_outside_utc(value)) /* the app decides whether it stays so */
+    if (value && is_outside_utc(value)) /* Python decides whether it keeps its zone, by the app's setting */
         Py_CLEAR(value);
     return value;
 }
@@ -264,6 +267,7 @@ PyObject *read_untyped(struct reader *reader, uint8_t head, const struct typed_f
 {
     uint64_t count;
     struct reader content;
+    /* The heads are tested in this order: str, int, float, None or bool, bytes, map, array and extension. */
     if (head >> 5 == 5 || (head >= 0xd9 && head <= 0xdb))
         return read_str(reader, head);
     if (head <= 0x7f || head >= 0xe0 || (head >= 0xcc && head <= 0xd3))
@@ -301,7 +305,7 @@ static int write_typed_text(uint8_t **at, const uint8_t *end, const struct typed
     return done && write_extension(at, end, TYPED_CODE, content, (size_t)(content_at - content));
 }
 
-/* No Python runs in here, so no container can change while it is written. */
+/* Write a value under `Any`. No Python code runs in here, so no container can change while it is written. */
 int write_untyped(uint8_t **at, const uint8_t *end, const struct typed_field *field, PyObject *value, int depth)
 {
     unsigned int kind = kind_of(value);
@@ -325,8 +329,8 @@ int write_untyped(uint8_t **at, const uint8_t *end, const struct typed_field *fi
     return done;
 }
 
-/* Local datetimes (datetimes.py). `field->read` and `field->write` are msgspec's, which refuses a naive one where the
- * field needs a zone. */
+/* Local datetimes (datetimes.py). `field->read` and `field->write` are msgspec's decoder and encoder. The decoder
+ * refuses a naive datetime where the field needs a zone. */
 
 PyObject *read_local_time(struct reader *reader, uint8_t head, const struct typed_field *field)
 {
@@ -351,6 +355,7 @@ PyObject *bytes_of_local_time(const struct typed_field *field, PyObject *moment)
     Py_DECREF(new_offset);
     if (!is_naive)
         return PyObject_CallOneArg(local_time_function, moment);
+    /* Decode the bytes of a naive datetime again, to learn whether its field allows one. */
     PyObject *bytes = PyObject_CallOneArg(field->write, moment);
     PyObject *new_copy = bytes ? PyObject_CallOneArg(field->read, bytes) : NULL;
     if (!new_copy)

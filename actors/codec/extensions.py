@@ -1,8 +1,9 @@
-"""Values that must be recognizable in msgpack without any declared type. Each is an extension.
+"""Defines the msgpack extensions for values that must be recognizable without any declared type.
 
-Tools and upcasters read bodies without their classes, and may write them again. They get the objects of
-this file, which are written back unchanged. So a secret stays masked even there, and never passes for a
-`str`.
+Tools and upcasters, which convert values from an older version of the app, decode messages without
+their classes, and may encode them again. They get *plain values*: dicts, lists and scalars, and the
+objects of this file, which are written back unchanged. So a secret stays masked even there, and
+never passes for a `str`.
 """
 
 import sys
@@ -23,8 +24,8 @@ KINDS: Final = {cast(type, BY_NAME[name].cls): name for name in (*COLLECTIONS, *
 
 
 class Extension:
-    """The base of these values. It is not a record, so an encoder passes it to its hook. Its `repr`
-    shows no content."""
+    """The base of these values. It is not a record, so msgspec passes it to the encoder's
+    `enc_hook`. Its `repr` shows no content."""
 
     __slots__ = ("content",)
     code: ClassVar[int]
@@ -75,7 +76,7 @@ def is_secret(value: object) -> bool:
 
 
 def is_url(cls: type) -> bool:
-    """Whether it is one of pydantic's classes for URLs."""
+    """Return whether a class is one of pydantic's classes for URLs."""
     return any(base.__name__ in ("_BaseUrl", "_BaseMultiHostUrl") for base in cls.__mro__)
 
 
@@ -90,7 +91,7 @@ def encodable(value: Any, encode: Callable[[object], bytes]) -> object:
 
 
 def restored(plain: Any) -> Any:
-    """Plain values, with each `Typed` as the value that it stands for."""
+    """Return plain values with each `Typed` replaced by the value that it stands for."""
     return _mapped(plain, _value_of)
 
 
@@ -104,7 +105,8 @@ def _value_of(typed: Typed) -> object:
 
 
 def ordinary(plain: Any) -> Any:
-    """Plain values as pages and JSON have them: with text and arrays in the place of each `Typed`."""
+    """Return plain values as web pages and JSON need them: with each `Typed` replaced by its text
+    or its array, and without any `Given`."""
     return _mapped(plain, _content_of)
 
 

@@ -4,8 +4,8 @@
  * names that a class allows, at every depth. field_names.py makes it, and describes its format. This file walks the
  * bytes along the outline, and creates no objects.
  *
- * A value *follows* its outline if it has no other names. Each function of that name returns 0 if the value does
- * not, or if its bytes are malformed, and sets no exception.
+ * A value *follows* its outline if it has no other names. Each function with "follow" in its name returns 0 if the
+ * value does not, or if its bytes are malformed, and sets no exception.
  */
 #include "field_names.h"
 #include "msgpack_reader.h"
@@ -48,6 +48,7 @@ static PyObject *outline_named(PyObject *pairs, Py_ssize_t *next_at, const uint8
     return NULL;
 }
 
+/* For a record, whose outline is a list of names and their outlines. */
 static int fields_follow(struct reader *reader, uint64_t count, PyObject *record, int depth)
 {
     for (Py_ssize_t next_at = 0; count; count--) {
@@ -109,6 +110,8 @@ static int follows(struct reader *reader, PyObject *outline, int depth)
     int is_map = next_map(reader, *head, &count);
     if (!is_map && !next_array(reader, *head, &count))
         return skip_scalar(reader, *head);
+    /* The outline is (None, [outlines]) for a tuple, (tag name, [tag, outline, ...]) for a union, a list for a record,
+     * or (outline,) for a container. */
     int is_pair = PyTuple_CheckExact(outline) && PyTuple_GET_SIZE(outline) == 2;
     if (is_pair && PyTuple_GET_ITEM(outline, 0) == Py_None)
         return !is_map && positions_follow(reader, count, PyTuple_GET_ITEM(outline, 1), depth);

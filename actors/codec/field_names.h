@@ -2,7 +2,7 @@
 #pragma once
 #include <Python.h>
 
-/* Whether no record in this body has a name that the outline lacks. */
+/* Return whether every record in a message's msgpack has only names that the outline allows. */
 int follows_outline(const uint8_t *body, size_t length, PyObject *outline);
 
 int add_field_names(PyObject *module);

@@ -1,5 +1,6 @@
-"""Where the records of a message are, and which names they have. field_names.c then tells in one pass
-that a body has no field which a decoder would drop.
+"""Describes where the records (nested objects) of a message class are, and which field names they
+have. With that description, field_names.c can tell in one pass that a message's bytes have no field
+which a decoder would drop. Otherwise unknown_fields.py has to search, which is slower.
 
 The *outline* of a type is one of these:
 
@@ -30,8 +31,11 @@ def outline_of(message: type) -> object:
 
 
 def _outline(info: inspect.Type, records: dict[object, list[object]]) -> object:
-    """Return the outline of a type. A member of a union that holds no record needs none. If C
-    mistakes it for a member that does, C only declines to vouch for the body."""
+    """Return the outline of a type. `records` has the outlines of the classes met so far.
+
+    The members of a union that hold no record are left out. If C meets a value of such a member and
+    applies another member's outline, the worst result is that C declines to vouch for the message.
+    """
     outlines = ((member, _outline_of_member(member, records)) for member in alternatives(info))
     holding = [(member, outline) for member, outline in outlines if outline is not None]
     if len(holding) <= 1:

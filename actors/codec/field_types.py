@@ -91,8 +91,9 @@ SCALARS: Final[dict[type, FieldType]] = {row.info: row for row in (*_SCALARS, *_
 
 
 def has_only_scalars(cls: type) -> bool:
-    """Whether this is an attrs class whose fields are all annotated with a bare scalar class. Most
-    messages are, and msgspec takes long to describe a class."""
+    """Return whether this is an attrs class whose fields are all annotated with a bare scalar
+    class. That is true of most messages, and callers can then avoid msgspec's slow description of
+    the class."""
     return attrs.has(cls) and all(
         type(field.type) is type and field.type in _SCALAR_CLASSES for field in attrs.fields(cls)
     )
@@ -105,13 +106,13 @@ def limits_of(limited: object) -> dict[str, Any]:
 
 
 def scalar_class(info: inspect.Type) -> type | None:
-    """The class of a scalar type's values; None for any other type."""
+    """Return the class of a scalar type's values, or None for any other type."""
     row = SCALARS.get(type(info))
     return None if row is None else row.cls
 
 
 def constants(members: list[inspect.Type]) -> Iterable[object]:
-    """The values of the Literals and Enums among the members."""
+    """Return the values of the Literals and Enums among the members of a union."""
     literals = (member.values for member in members if isinstance(member, inspect.LiteralType))
     enums = (member.cls for member in members if isinstance(member, inspect.EnumType))
     return chain(*literals, (constant.value for constant in chain(*enums)))

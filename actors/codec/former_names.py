@@ -1,12 +1,13 @@
-"""Fields that were renamed, and the names under which they are written.
+"""Supports fields that were renamed, by choosing the names under which they are read and written.
 
 Every decoder accepts a field under any of its names. An actor is written with the current names. A
 message is written with the *oldest* ones, because it outlives its build: older clients read it, and
 it waits in timers, effects and retained events. So a rename changes no byte of any message. JSON
 has a field under *all* of its names, because nothing tells which one its reader knows.
 
-msgspec knows only the current names, so the others are replaced in the plain values. That is slow,
-but most messages never get here: C reads and writes their oldest names (message_codec.py).
+msgspec knows only the current names, so the others are replaced in the *plain values*: the dicts
+and lists that decoding without types gives. That is slow, but most messages never get here: C reads
+and writes their oldest names (message_codec.py).
 """
 
 from collections.abc import Callable, Iterable
@@ -49,7 +50,8 @@ class Was:
 
 
 def former_names_of(cls: type) -> dict[str, tuple[str, ...]]:
-    """The former names of a class's fields, by current name. fields/annotations.py records them."""
+    """Return the former names of a class's fields, by current name. fields/annotations.py records
+    them."""
     names: dict[str, tuple[str, ...]] = {}
     for base in reversed(cls.__mro__):
         names |= vars(base).get("__former_names__", {})
@@ -57,27 +59,29 @@ def former_names_of(cls: type) -> dict[str, tuple[str, ...]]:
 
 
 Naming = Callable[[type, tuple[str, ...]], Iterable[str]]
-"""Given a class and the names of one of its fields, newest first, it returns those to write."""
+"""A function that takes a class and the names of one of its fields, newest first, and returns the
+names to write."""
 
 
 def current_name(_: type, names: tuple[str, ...]) -> Iterable[str]:
-    """The naming that msgspec reads."""
+    """Choose the newest name, which is the only one that msgspec reads."""
     return names[:1]
 
 
 def oldest_name(_: type, names: tuple[str, ...]) -> Iterable[str]:
-    """The naming of messages."""
+    """Choose the oldest name, under which messages are written."""
     return names[-1:]
 
 
 def all_names(_: type, names: tuple[str, ...]) -> Iterable[str]:
-    """The naming of JSON for clients."""
+    """Choose every name, as the JSON for clients needs."""
     return names
 
 
 def _with_choice(naming: Naming, owner: type, name: str) -> Naming:
-    """The naming inside a field that is written under this name. If the field recurs there, as in a
-    tree, it keeps that name; otherwise each level would double the size."""
+    """Return the naming for the contents of a field of `owner` that is being written under `name`.
+    If the same field recurs in those contents, as in a tree, it gets only that name. Otherwise each
+    level would double the size."""
 
     def inner(cls: type, names: tuple[str, ...]) -> Iterable[str]:
         return [name] if cls is owner and name in names else naming(cls, names)
@@ -87,8 +91,8 @@ def _with_choice(naming: Naming, owner: type, name: str) -> Naming:
 
 @define(eq=False)
 class _Record:
-    """A class, with all names and the contents of each field. Each of a field's names is a key of
-    `fields`."""
+    """A class and its fields. `fields` maps every name of a field, current or former, to all of
+    that field's names and to a description of its contents."""
 
     cls: type
     fields: dict[str, tuple[tuple[str, ...], _Place]]
@@ -101,7 +105,9 @@ class _Place:
     records: dict[str, _Record] = Factory(dict[str, _Record])
     """The classes that the value itself may have, by name."""
     item: _Place | None = None
+    """The items of a list or of another collection."""
     positions: list[_Place] | None = None
+    """Each position of a tuple of fixed length."""
     key_and_value: list[_Place] | None = None
 
 
@@ -121,14 +127,15 @@ class Renamer:
         self._root = self._place_for(inspect.type_info(hint))
 
     def may_find_names_in(self, body: bytes) -> bool:
-        """Whether this msgpack may need renaming."""
+        """Return whether this msgpack may need renaming."""
         if any(name in body for name in self.encoded_names):
             return True
         reads_marks = RUNNING_ENTRY.rules.unknown_defaults_ignored
         return reads_marks and any(name in body for name in self._marked_names)
 
     def renamed(self, value: object, naming: Naming) -> Any:
-        """A copy of the value with other names. What does not fit is left for a decoder to refuse."""
+        """Return a copy of the value with the names that `naming` chooses. Parts that do not fit
+        the type stay as they are, for a decoder to refuse."""
         return _renamed(value, self._root, naming)
 
     def _place_for(self, info: inspect.Type) -> _Place:
@@ -171,13 +178,14 @@ class Renamer:
 
 
 def with_mark(name: str) -> bytes:
-    """The name of a field as msgpack, such that a build which lacks the field ignores it."""
+    """Encode a field's name as msgpack, with the mark that makes a build without that field ignore
+    it."""
     encoded = name.encode()
     return MARKED_NAME_HEAD + len(encoded).to_bytes(2) + encoded
 
 
 def renamer_for(hint: Any) -> Renamer | None:
-    """The renamer for a type; None if no field in it has a former name."""
+    """Return the renamer for a type, or None if no field in it has a former name."""
     return _cached_renamer(hint) if Renamer.is_needed else None
 
 
@@ -188,7 +196,7 @@ def _cached_renamer(hint: Any) -> Renamer | None:
 
 
 def _renamed(value: Any, place: _Place, naming: Naming) -> Any:
-    # The class is kept, since the key of a dict must stay hashable.
+    # A container keeps its class, since the key of a dict must stay hashable.
     kind: type[Any] = value.__class__
     if issubclass(kind, list | tuple):
         return value.__class__(_renamed_items(value, place, naming))

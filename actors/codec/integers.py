@@ -1,14 +1,19 @@
-"""Arbitrary-size integers in msgpack, whose native integers have 64 bits.
+"""The general msgpack encoder and decoder for messages and state: `encode` and `decoder`. They wrap
+msgspec, and add integers of any size and the other values that it lacks.
 
-A larger one is an extension of type 1: the number in two's complement, little-endian, in as few
-bytes as it needs. msgspec writes and reads everything else, and this module tries it first, so apps
-without such numbers pay nothing.
+msgpack's own integers have 64 bits. A larger integer is an extension of type 1: the number in two's
+complement, little-endian, in as few bytes as it needs. This module always tries msgspec first, and
+encodes a value piece by piece only if that overflows. So apps without such numbers pay nothing.
 
 Older cluster versions do not support such integers (rules.py): `encode_64_bits` raises
 OverflowError there, and a message with one is refused.
 
 A Table is written as the dict with the same items, and made from one. A set is written in sorted order
 (set_order.py), a member of a union with its tag (unions.py), and a datetime with its zone (datetimes.py).
+
+A *local* datetime is neither naive nor in UTC, and its *form* is one of the encodings in
+datetimes.py. `RUNNING_ENTRY` has the rules of the log entry that is being applied, since a replay
+must write the same bytes as the original run.
 """
 
 from collections import deque
@@ -55,6 +60,8 @@ class Untyped:
 
 
 def _from_table(value: Any) -> object:
+    """Convert a Table, or any other value that msgspec cannot encode, to a value that it can. This
+    is the encoders' `enc_hook`."""
     if type(value) is Table:
         return dict(cast("Table[Any, Any]", value).items())  # Quoted, as subscripting is slow.
     if is_encoded_deque(value.__class__):
@@ -95,6 +102,8 @@ def _real_date(fake: date) -> date:
 
 
 def _decode_custom(hint: Any, items: object) -> object:
+    """Build a value of a type that msgspec does not know, from what it has decoded without types.
+    This is the decoders' `dec_hook`."""
     if hint is ZoneInfo:
         return datetimes.zone_named(items)
     if is_tagged_union(hint):
@@ -137,6 +146,8 @@ def request_form(_: type) -> datetimes.Form:
 
 def encode(value: object, form_of: FormOf = usual_form) -> bytes:
     """Encode a value as msgpack."""
+    # Messages with `Any` or pydantic models have a faster path in C. If that declines, the values
+    # under `Any` are first replaced by ones that msgpack can restore.
     if Untyped.exists and (
         "__lowered__" in (notes := vars(type(value))) or "__holds_models__" in notes
     ):
@@ -153,6 +164,8 @@ def encode(value: object, form_of: FormOf = usual_form) -> bytes:
             body = encode_64_bits(plain)
     except OverflowError:  # It has a large integer, or a datetime that UTC does not reach.
         return _encode_piecewise(plain, form_of(type(value)))
+    # msgspec has written every aware datetime as a timestamp in UTC. If that may have dropped a
+    # zone which should be kept, encode the value again.
     if _may_have_lost_zone(plain, body) and (form := form_of(type(value))):
         return encoded_in_c(value, form_of) or _with_zones(plain, form) or body
     return body
@@ -181,7 +194,7 @@ def encoder(message: type, form_of: FormOf) -> Encode:
 
 @lru_cache(CLASSES_MAX)
 def sender_encoder(message: type) -> Encode:
-    """The `encoder` of clients and workers."""
+    """Return the `encoder` that clients and workers use."""
     return encoder(message, request_form)
 
 
@@ -206,6 +219,8 @@ def _encode_by_field(value: object, form: datetimes.Form | None) -> bytes:
 
 
 def _encode_exactly(value: object) -> bytes:
+    """Encode a value that leftfold itself will decode again, so with the full zones of its
+    datetimes."""
     form = datetimes.exactly if RUNNING_ENTRY.rules.zones_kept else None
     try:
         body = _encode_in_one_pass(value)
@@ -231,6 +246,8 @@ def _with_zones(value: object, form: datetimes.Form) -> bytes | None:
 
 
 def _lowered(value: object) -> object:
+    """Replace the values under a message's `Any` that msgpack would not restore, each by a `Typed`
+    (fields/untyped_values.py)."""
     lower = vars(type(value)).get("__lowered__")
     return value if lower is None else lower(value)
 
@@ -253,6 +270,7 @@ def _encode_in_one_pass(value: object) -> bytes:
 
 
 def _encode_piecewise(value: object, form: datetimes.Form | None) -> bytes:
+    """Encode a value in Python, which is slow but supports large integers and local datetimes."""
     write = partial(_in_pieces, form=form)
     return _native.with_sorted_sets(write, value) if RUNNING_ENTRY.sorts_sets else write(value)
 
@@ -274,7 +292,7 @@ def _to_builtins(value: object) -> Any:
 
 
 def decoder(cls: type[T]) -> Callable[[bytes], T]:
-    """Reads values of this class from msgpack."""
+    """Return a function that decodes values of this class from msgpack."""
     decode_64_bits = msgspec.msgpack.Decoder(
         cls, dec_hook=_decode_custom, ext_hook=_read_value
     ).decode
@@ -298,6 +316,8 @@ def decoder(cls: type[T]) -> Callable[[bytes], T]:
         return value
 
     def in_utc(value: T) -> T:
+        """Convert a value's local datetimes to UTC, by encoding and decoding it. Refuse naive
+        ones."""
         moments = [*datetimes.outside_utc(value)]
         if any(moment.tzinfo is None for moment in moments):
             raise msgspec.ValidationError(NAIVE_REFUSED)
@@ -351,7 +371,8 @@ def with_offsets(body: bytes, form: datetimes.Form = datetimes.exactly) -> bytes
 
 
 def read_extension(code: int, data: memoryview) -> object:
-    """The integer or the datetime that an extension holds, for decoders of values of any type."""
+    """Return the integer or the datetime that an extension holds, for decoders of values of any
+    type."""
     if code == datetimes.EXTENSION and RUNNING_ENTRY.rules.zones_kept:
         return datetimes.read_exactly(data)
     if code in BY_CODE and RUNNING_ENTRY.rules.models_sent:
@@ -397,17 +418,18 @@ def _write(value: Any, out: bytearray, form: datetimes.Form | None) -> None:
 
 
 def array_head(length: int) -> bytes:
-    """The header of an array with this many items."""
+    """Return the header of an array with this many items."""
     return _head(length, 0x90, 0xDC)
 
 
 def map_head(length: int) -> bytes:
-    """The header of a map with this many entries."""
+    """Return the header of a map with this many entries."""
     return _head(length, 0x80, 0xDE)
 
 
 def _head(length: int, short: int, long: int) -> bytes:
-    """The header of a map or an array."""
+    """Return the header of a map or an array. `short` is the first byte for up to 15 items, and
+    `long` is the first byte for a length of 16 bits."""
     if length < 16:
         return bytes((short | length,))
     return pack(">BH", long, length) if length < 1 << 16 else pack(">BI", long + 1, length)

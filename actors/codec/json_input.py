@@ -3,6 +3,10 @@
 msgspec reads and validates the common case. The forms that json_values.py uses where JSON has none
 (pairs for a dict, and strings for non-finite floats, huge integers and boolean keys) are translated
 by the declared type, and then validated in the same way.
+
+A *plain* value is parsed JSON: dicts, lists and scalars. `members` are the types that a value may
+have, which are several for a union. The *exact way* of reading parses fractions as Decimals, and
+then translates. The format STATE is the JSON that operators see and type (json_values.py).
 """
 
 import re
@@ -57,7 +61,7 @@ type_info = lru_cache(CLASSES_MAX)(inspect.type_info)
 
 
 def decode_json(text: bytes | msgspec.Raw, cls: type[T]) -> T:
-    """The message in a JSON document. Raises msgspec's errors."""
+    """Decode a message from a JSON document. Raises msgspec's errors."""
     if not NEGATIVE_ZERO.search(text) and renamer_for(cls) is None:
         try:
             return _decoder(cls).decode(text)
@@ -85,6 +89,8 @@ def _refuse_untyped_float(text: str) -> NoReturn:
 
 
 class _Reading(NamedTuple):
+    """The options of one translation, which `from_plain` and `translated` explain."""
+
     strict: bool
     is_typed: bool
     skips_pydantic: bool = False
@@ -101,15 +107,16 @@ def from_plain(data: object, cls: type[T], *, strict: bool = True, is_typed: boo
 def translated(
     data: object, cls: type, *, strict: bool, is_typed: bool, skips_pydantic: bool = False
 ) -> object:
-    """The first step of `from_plain`: plain values in the forms that msgspec converts. With
-    `skips_pydantic`, whatever pydantic is to validate stays as it was sent."""
+    """Translate plain values to the forms that msgspec converts, which is the first step of
+    `from_plain`. With `skips_pydantic`, whatever pydantic is to validate stays as it was sent."""
     how = _Reading(strict, is_typed, skips_pydantic)
     return _translated(with_current_names(data, cls), type_info(cls), how)
 
 
 def validating_classes(data: Any, members: list[inspect.Type]) -> tuple[Any, ...]:
-    """Find the pydantic classes among which pydantic chooses one for this value, if it validates it.
-    A before validator may take anything, so it also gets a value that no other member could."""
+    """Return the pydantic classes that this value may become, or an empty tuple if the value is not
+    for pydantic to validate. A `mode="before"` validator may accept anything, so pydantic also gets
+    a value other than a dict, if no other member of the union could take it."""
     records = [member.cls for member in members if isinstance(member, inspect.DataclassType)]
     classes = tuple(cls for cls in records if is_pydantic(get_origin(cls) or cls))
     if not classes:
@@ -124,14 +131,14 @@ def validating_classes(data: Any, members: list[inspect.Type]) -> tuple[Any, ...
 
 
 def with_current_names(data: object, cls: type) -> object:
-    """Plain values of this class, with each renamed field under its newest name."""
+    """Return the plain values of a class with each renamed field under its newest name."""
     renamer = renamer_for(cls)
     return data if renamer is None else renamer.renamed(data, current_name)
 
 
 def from_bare_text(text: str, info: inspect.Type) -> object:
-    """The plain value of text without quotes, as in a query string: a number wherever it can be
-    one, unless it can be a `str`. Raises msgspec's errors."""
+    """Read text without quotes, as in a query string. It becomes a number wherever it can be one,
+    unless the type also allows a `str`. Raises msgspec's errors."""
     members = alternatives(info)
     is_translated = _from_scalar(text, members) is not text
     return text if is_translated else coerced(text, members, prefers_text=False)
@@ -155,7 +162,7 @@ def _convert(value: object, hint: Any) -> Any:
 
 
 def alternatives(info: inspect.Type) -> list[inspect.Type]:
-    """The members of a union, or else just the type."""
+    """Return the members of a union, or else just the type."""
     if is_expanded(info) and type(info) is not inspect.UnionType:
         return [info]
     if isinstance(info, inspect.CustomType):
@@ -179,8 +186,8 @@ def _expanded_class(cls: type) -> inspect.Type:
 
 
 def may_be_pairs(info: inspect.DictType) -> bool:
-    """Whether a dict of this type may be written as pairs: if a key can be something other than
-    text or a number, or if two keys can look alike, as 1 and "1" or two NaNs do."""
+    """Return whether a dict of this type may be written as pairs: if a key can be something other
+    than text or a number, or if two keys can look alike, as 1 and "1" or two NaNs do."""
     keys = alternatives(info.key_type)
     if isinstance(keys[0], inspect.LiteralType) and len(set(map(type, keys[0].values))) > 1:
         return True
@@ -193,7 +200,8 @@ def _find(members: list[inspect.Type], kind: type[T] | tuple[type[T], ...]) -> T
 
 
 def _translated(data: Any, info: inspect.Type, how: _Reading, *, is_key: bool = False) -> Any:
-    """What msgspec accepts for this data. Data that does not fit is left for it to refuse."""
+    """Translate data to what msgspec accepts for its type. Data that does not fit is left for
+    msgspec to refuse. `is_key` says that the result must be hashable."""
     members = alternatives(info)
     may_be_untyped = not how.is_typed or RUNNING_ENTRY.rules.models_sent
     if isinstance(members[0], inspect.AnyType) and may_be_untyped:
@@ -205,7 +213,8 @@ def _translated(data: Any, info: inspect.Type, how: _Reading, *, is_key: bool = 
     if type(data) is dict:
         return _from_object(cast(dict[str, Any], data), members, how, is_key)
     scalar = _from_scalar(data, members)
-    # Replicas read what an operator types, so accepting more of that would change their verdicts.
+    # What an operator types is logged, and read by each replica. Accepting more of such input would
+    # change the outcome of old log entries in a replay.
     if type(scalar) is float and not how.is_typed and _stands_for_integer(scalar, data, members):
         return int(scalar)
     return _finished(scalar, members, how)
@@ -229,13 +238,15 @@ def _stands_for_integer(number: float, sent: object, members: list[inspect.Type]
 
 
 def _finished(scalar: object, members: list[inspect.Type], how: _Reading) -> object:
+    """Apply the last conversions to a scalar or a key: bytes in hexadecimal, times, coercion, and
+    the names of enum members."""
     if how.is_typed and type(scalar) is str and _find(members, inspect.BytesType):
         try:
             return bytes.fromhex(scalar)
         except ValueError:
             raise msgspec.ValidationError("Expected bytes in hexadecimal") from None
     is_time = type(scalar) is str and _find(members, (inspect.DateTimeType, inspect.TimeType))
-    if is_time and not how.is_typed:  # What an operator types has a replicated verdict.
+    if is_time and not how.is_typed:  # An operator's input is logged, so its reading is fixed.
         scalar = BEYOND_MICROSECONDS.sub("", WITHOUT_SECONDS.sub(r"\1:00", str(scalar)))
     if is_time and _find(members, inspect.DateTimeType) and RUNNING_ENTRY.keeps_zones:
         scalar = read_text_with_zone(str(scalar)) or scalar
@@ -245,7 +256,8 @@ def _finished(scalar: object, members: list[inspect.Type], how: _Reading) -> obj
 
 
 def _from_enum_name(scalar: object, members: list[inspect.Type]) -> object:
-    """The value of the enum's member that has this name. A member's value takes precedence."""
+    """Return the value of the enum's member that has this name. A member's value takes
+    precedence."""
     enum = _find(members, inspect.EnumType)
     if enum is None or scalar is None or scalar in constants(members):
         return scalar
@@ -264,6 +276,7 @@ def _from_enum_name(scalar: object, members: list[inspect.Type]) -> object:
 
 
 def _from_scalar(data: object, members: list[inspect.Type]) -> object:
+    """Convert a number or a string to the kind of number that the declared types call for."""
     if type(data) is Decimal:
         is_exact = _find(members, inspect.DecimalType) and not _find(members, inspect.FloatType)
         return data if is_exact else _float(_not_rounded(data, members))
@@ -309,7 +322,8 @@ def _not_rounded(number: Decimal, members: list[inspect.Type]) -> Decimal:
 
 
 def item_types(members: list[inspect.Type]) -> Iterable[inspect.Type] | None:
-    """The types of an array's items, without end; None if no member is written as an array."""
+    """Return the types of an array's items as an endless iterator, or None if no member is written
+    as an array."""
     array = cast(Any, _find(members, _ARRAYS))
     if isinstance(array, inspect.TupleType):
         return chain(array.item_types, repeat(inspect.AnyType()))
@@ -317,7 +331,8 @@ def item_types(members: list[inspect.Type]) -> Iterable[inspect.Type] | None:
 
 
 def record_type(fields: Any, members: list[inspect.Type]) -> inspect.DataclassType | None:
-    """The class that an object stands for."""
+    """Return the record type that a JSON object stands for, or None. Among several, its `$type`
+    decides."""
     records = [member for member in members if isinstance(member, inspect.DataclassType)]
     if len(records) > 1:
         records = [record for record in records if tag_of(record.cls) == fields.get(TAG)]
@@ -330,6 +345,8 @@ def _from_array(
     mapping = _find(members, inspect.DictType)
     are_pairs = mapping is not None and all(map(_is_pair, items))
     types = item_types(members)
+    # A union may allow both an array and a dict. The data is then a dict only if it consists of
+    # pairs that the array could not hold.
     if types and not (are_pairs and items and _takes_no_array(members)):
         typed = zip(items, types, strict=False)
         return tuple(_translated(item, info, how, is_key=is_key) for item, info in typed)
@@ -349,7 +366,8 @@ def _from_array(
 
 
 def _takes_no_array(members: list[inspect.Type]) -> bool:
-    """Whether the first item of the union's array cannot be an array itself, such as a pair."""
+    """Return whether the first item of the union's array cannot be an array itself, such as a
+    pair."""
     first = next(iter(item_types(members) or ()))
     return not _find(alternatives(first), (*_ARRAYS, inspect.DictType, inspect.AnyType))
 
@@ -380,7 +398,8 @@ def _from_object(
 
 
 def _from_name(name: str, members: list[inspect.Type], how: _Reading) -> object:
-    """A dict's key. As in msgspec, it is a number if it can be, unless it can be a `str`."""
+    """Convert a name in a JSON object to a dict's key. As in msgspec, the key is a number if it can
+    be, unless it can be a `str`."""
     if _find(members, inspect.StrType):
         return name
     has_integers = _find(members, inspect.IntType) or any(map(_is_flag, members))
@@ -410,7 +429,8 @@ def _is_flag(info: inspect.Type) -> bool:
 
 
 def is_read_back(key: object, info: inspect.Type) -> bool:
-    """Whether a key in the format STATE stays text, or stays a number, as the name in an object."""
+    """Return whether a key in the format STATE survives being written as a name in a JSON object:
+    text must be read back as text, and a number as a number."""
     try:
         read = _from_name(str(key), alternatives(info), _Reading(strict=True, is_typed=True))
     except msgspec.ValidationError:

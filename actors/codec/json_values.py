@@ -1,4 +1,4 @@
-"""Any value of a field as JSON: the one conversion behind HTTP, streams and the tools.
+"""Converts any value of a field to JSON. HTTP, streams and the tools all use this conversion.
 
 A set is a sorted array, a datetime is an RFC 3339 string, and a member of a union of classes is an
 object whose `$type` names its class. What JSON cannot express is written in another way, so a value
@@ -56,12 +56,14 @@ _NOT_FINITE = re.compile(rb"\xcb[\x7f\xff][\xf0-\xff]")
 
 @attrs.frozen
 class JsonFormat:
-    """The points on which the released formats differ."""
+    """The points on which the two JSON formats differ. STATE is what the tools show of actors, and
+    MESSAGES is what clients and streams get."""
 
     bytes_text: Callable[[bytes], str]
     is_for_state: bool
-    """State is shown with its fields in declaration order. A quarantined actor may hold anything,
-    so cycles are cut off and a foreign value is only named.
+    """State is shown with its fields in declaration order. An actor that is quarantined (out of
+    service, since replicas disagree about it) may hold anything, so cycles are cut off and a
+    foreign value is only named.
 
     Otherwise a value is as msgspec writes it. Tuples and numeric keys stay what they are in the
     plain values, for the tools that print Python's notation.
@@ -98,7 +100,8 @@ def encode_json(
 
 
 def _is_readable(text: bytes) -> bool:
-    """Whether a parser gets all of msgspec's JSON: no key repeats, and no integer is too long."""
+    """Return whether a parser gets all of msgspec's JSON: no key repeats, and no integer is too
+    long."""
     if len(text) > INTEGER_CHARACTERS_MAX and _TOO_LOW_TO_READ.search(text):
         return False
     # A round trip drops a repeated key, and takes a fraction of the time of `to_plain`.
@@ -106,7 +109,7 @@ def _is_readable(text: bytes) -> bool:
 
 
 def may_hide_floats(text: bytes, value: object) -> bool:
-    """Whether a null in msgspec's JSON of this value may stand for NaN or an infinity."""
+    """Return whether a null in msgspec's JSON of this value may stand for NaN or an infinity."""
     if text.find(b"null") < 0:
         return False
     try:
@@ -116,20 +119,20 @@ def may_hide_floats(text: bytes, value: object) -> bool:
 
 
 def is_surely_finite(body: bytes) -> bool:
-    """Whether no bytes of this msgpack look like NaN or an infinity."""
+    """Return whether no bytes of this msgpack look like NaN or an infinity."""
     return _FLOAT_HEAD not in body or not _NOT_FINITE.search(body)
 
 
 def to_plain(value: object, format: JsonFormat = MESSAGES) -> Any:
-    """The value as dicts, lists, strings and numbers, which `msgspec.json` can write."""
+    """Convert a value to dicts, lists, strings and numbers, which `msgspec.json` can write."""
     if format.is_for_state:
         value = unfolded(value)
     return _plain(value, format, not _is_message(value), 0)
 
 
 def _is_message(value: object) -> bool:
-    """Tell whether a value is a message, which has no tag. What a plain method returns may be in a
-    union, and then needs one."""
+    """Tell whether a value is a message, which never gets a `$type` tag. Any other value, such as
+    what an actor's method returns, may be a member of a union, and then needs its tag."""
     return hasattr(type(value), "__message_id__")
 
 
@@ -185,6 +188,8 @@ def _plain_record(value: Any, format: JsonFormat, may_have_tag: bool, depth: int
     cls = cast("type[Any]", type(value))
     tag = tag_of(cls) if may_have_tag else None
     with_unions = vars(cls).get("__union_fields__", ())
+    # Match the order of msgspec's output. A record with a tag or with unions reaches msgspec as a
+    # dict in declaration order (`tagged` in unions.py).
     is_as_declared = format.is_for_state or tag or (with_unions and (may_have_tag or depth == 1))
     fields: dict[str, Any] = {TAG: tag} if tag else {}
     for name in _declared_order(cls) if is_as_declared else _encoded_order(cls):
@@ -223,6 +228,7 @@ def _plain_dict(mapping: Any, format: JsonFormat, may_have_tag: bool, depth: int
         if type(item) is not Given
     ]
     by_text = {str(key): item for key, item in pairs if isinstance(key, str | int | float)}
+    # Use pairs if some key is neither text nor a number, or if two keys have the same text.
     if len(by_text) < len(pairs) or id(mapping) in format.as_pairs:
         return pairs
     if format.is_for_state:

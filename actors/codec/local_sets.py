@@ -1,4 +1,9 @@
-"""What a transaction remembers about the order of a set that is not stored.
+"""Remembers, during one transaction, the order of a *local* set: one that is not stored in an
+actor.
+
+Python's order of a set may differ between replicas, so handlers see a local set in sorted order
+(set_order.py). Sorting alone would lose the order of a copied set, and would be slow for each
+`pop`.
 
 Two things are kept beside such a set, until the set is freed or the transaction ends:
 
@@ -28,21 +33,23 @@ Entry = tuple[member_order.Key, int, Any]
 
 @define(eq=False)
 class LocalOrder:
-    """The order of one set. Its `heap` is a priority queue. C uses its four lists."""
+    """The order of one set. C also accesses `inherited`, `queue`, `added` and `heap`."""
 
     owner: object
     """A weak reference to the set, which drops this order when the set is freed."""
     inherited: list[Any] = Factory(list[Any])
+    """The members of the stored set from which this set was copied, in their order."""
     queue: list[Any] = Factory(list[Any])
     """The members in order, last first. Those that have left the set are skipped."""
     added: list[Any] = Factory(list[Any])
     """The members that have entered the set, and are in neither the queue nor the heap."""
     heap: list[Entry] = Factory(list[Entry])
-    """The replacement of the queue, once a member has entered that C has not queued."""
+    """A priority queue, which replaces `queue` once a member has entered that C has not queued."""
     _present: dict[Any, Any] = Factory(dict[Any, Any])
-    """The latest to enter the set, for each group of equal members in the heap, such as 1 and
-    True."""
+    """For each group of equal members in the heap, such as 1 and True, the member that entered the
+    set last."""
     _ranks: dict[Any, int] = Factory(dict[Any, int])
+    """The position of each member in `inherited`."""
     _numbers: count[int] = Factory(count)
 
     def arranged(self, members: list[Any]) -> list[Any]:
@@ -85,6 +92,8 @@ class LocalOrder:
         self.queue, self.added = [], []
 
     def _entry(self, member: Any) -> Entry:
+        """Make a member's entry in the heap. The keys of inherited members begin with 0, so they
+        come before all others."""
         self._present[member] = member
         rank = self._ranks.get(member)
         if rank is not None:

@@ -1,8 +1,8 @@
 /* Finds the datetimes that are not in UTC, in a value or in the bytes of a request. datetimes.py does all the rest.
  *
- * msgpack's timestamp holds only an instant, so encoding a datetime loses its zone. Python handles such datetimes,
- * but looking for them there would slow down every message. These functions are the quick tests that come first.
- * They may say yes in vain, but never miss one.
+ * msgpack's timestamp holds only an instant, so encoding a datetime loses its zone. Python handles such datetimes, but
+ * looking for them there would slow down every message. These functions are the quick tests that come first. They may
+ * report a datetime that is not there, but never miss one.
  *
  * No code of the app runs here.
  */

@@ -1,15 +1,15 @@
-/* Finds the datetimes that are not in UTC; see datetimes.py. */
+/* Finds the datetimes that are not in UTC, which need more than a msgpack timestamp; see datetimes.py. */
 #pragma once
 #include <Python.h>
 
-/* Whether it is a local or a naive datetime. */
+/* Return whether a value is a datetime that is naive, or has a zone other than UTC. */
 int is_outside_utc(PyObject *value);
-/* Whether it is a datetime in UTC. */
+/* Return whether a value is a datetime in UTC. */
 int is_in_utc(PyObject *value);
-/* Whether its class is exactly datetime, or exactly time. */
+/* Return whether a value's class is exactly datetime, or exactly time. */
 int is_datetime(PyObject *value);
 int is_time_of_day(PyObject *value);
-/* Of a datetime. */
+/* Return the `fold` of a value that must be a datetime. */
 int has_fold(PyObject *moment);
 
 int add_local_times(PyObject *module);

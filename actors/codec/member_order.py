@@ -1,10 +1,14 @@
 """Sorts the members of a set in an app that stores undeclared values, where they may be any objects.
 
-For the members that a declared set can hold, it is the order of set_order.py. A stored object that
-is hashed by its address is sorted by its serial number (undeclared/tracking/serials.c), and comes before
-the others. Any other object is sorted by those of its own attributes that are plain values, and
-then by its serial. If two members are alike in all that, nothing but their addresses could decide,
-so that is an error.
+A value is *undeclared* if no annotation gives its exact type. Python's own order of a set depends
+on addresses, so it would differ between replicas. An object's *serial* is a number that stands in
+for its address. A *plain* value is a scalar, or a tuple or a frozen record of plain values.
+
+For the members that a declared set can hold, the order is that of set_order.py. A stored object
+that is hashed by its address is sorted by its serial number (undeclared/tracking/serials.c), and
+comes before the others. Any other object is sorted by those of its own attributes that are plain
+values, and then by its serial. If two members are alike in all that, nothing but their addresses
+could decide, so that is an error.
 """
 
 # pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
@@ -48,6 +52,7 @@ def in_total_order(members: list[Any]) -> list[Any]:
         return _sorted_by_keys(members)
     if len(others) > 1:
         others = _sorted_by_columns(others) or _sorted_by_keys(others)
+    # None comes first, then the objects with serials, and then all others.
     nones = 1 if others and others[0] is None else 0
     return [*others[:nones], *numbered, *others[nones:]] if others else numbered
 
@@ -67,7 +72,8 @@ def _sorted_by_keys(members: list[Any]) -> list[Any]:
 def _sorted_by_columns(members: list[Any]) -> list[Any] | None:
     """Give the result of `_sorted_by_keys` without a Python call for each member, or None.
 
-    That works for members of one class whose first parts compare as they are, and tell them apart.
+    A *column* is one attribute or tuple position of all members. This works for members of one
+    class whose first columns can be compared directly, and tell the members apart.
     """
     (cls, *other_classes) = set(map(type, members))
     if other_classes:
@@ -88,7 +94,8 @@ def _sorted_by_columns(members: list[Any]) -> list[Any] | None:
 
 
 def _columns(members: list[Any], cls: type) -> Iterator[list[Any]]:
-    """Yield each part of all members, in the order of their keys, as far as all have the same parts."""
+    """Yield the members' columns, in the order in which their sort keys list them, for as long as
+    all members have the same attributes."""
     if cls is tuple:
         yield from map(list, zip(*members, strict=False))
         return
@@ -111,6 +118,9 @@ def key_of(value: Any) -> Key:
 
 
 def _key(value: Any) -> Key:
+    """Compute a sort key that begins with the name of the value's type, so that values of different
+    types are never compared. A "~" marks a variant that cannot be compared with the usual values,
+    such as NaN."""
     cls = value.__class__
     if value is None:
         return ("",)
@@ -151,6 +161,7 @@ def _clock_key(value: datetime | time) -> Key:
 
 
 def _key_of_parts(value: Any) -> Key:
+    """Compute the sort key of a tuple, a frozenset or an object."""
     cls = value.__class__
     if isinstance(value, tuple):
         return "tuple", *map(key_of, value)  # pyright: ignore

@@ -43,7 +43,8 @@ void release_message(PyObject *message)
         Py_DECREF(message);
 }
 
-/* Record which arguments the constructor of a command or a query was not given. */
+/* Record which arguments the constructor of a command or a query was not given. `names` is the dict of its keyword
+ * arguments, or NULL. Returns 0, or -1 with an exception. */
 static int note_omissions(PyObject *self, PyObject *arguments, PyObject *names)
 {
     PyObject *new_names = PyObject_GetAttr(self, argument_names);
@@ -111,7 +112,8 @@ static PyObject *call_class(PyObject *type, PyObject *const *arguments, size_t c
     return new_message;
 }
 
-/* A class with an __init__ or __new__ of its own is called like any other. */
+/* Return whether `call_class` may construct a class. One with an __init__ or __new__ of its own is called like any
+ * other. */
 static int has_plain_constructor(PyTypeObject *type)
 {
     object_new = (newfunc)PyType_GetSlot(&PyBaseObject_Type, Py_tp_new);
@@ -119,6 +121,8 @@ static int has_plain_constructor(PyTypeObject *type)
            layout_of(type)->init == message_init && layout_of(type)->new == object_new;
 }
 
+/* Register a class for construction in C. The arguments are the class, and the names of its fields in the order of its
+ * constructor. */
 PyObject *set_by_position(PyObject *module, PyObject *arguments)
 {
     (void)module;
@@ -151,6 +155,7 @@ PyObject *set_by_position(PyObject *module, PyObject *arguments)
         struct type_object *parts = (struct type_object *)parsed.type;
         parts->call = call_class;
         size_t base_bytes = class->notes_omissions ? sizeof(struct arguments) : sizeof(PyObject);
+        /* An instance can be reused only if it has no storage besides its fields, such as a __dict__. */
         class->keeps_spares = (size_t)parts->instance_bytes == base_bytes + parsed.count * sizeof(PyObject *);
     }
     Py_RETURN_NONE;

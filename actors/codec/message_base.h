@@ -1,6 +1,6 @@
-/* Takes and returns the spare instances of message classes (message_base.c).
+/* Takes and returns the *spares* of message classes: emptied instances that are kept for reuse (message_base.c).
  *
- * Every command does both twice, so its codecs look up their classes once and pass them in.
+ * Every command takes and returns a spare twice, so the codecs look up their classes once and pass them in.
  */
 #pragma once
 #include "message_codec.h"
@@ -24,16 +24,16 @@ static inline uint64_t omitted_arguments(PyObject *message)
     return PyObject_TypeCheck(message, arguments_type) ? ((struct arguments *)message)->omitted : 0;
 }
 
-/* It is never freed. */
+/* What C knows about a message class that it constructs. The struct is never freed, since a codec may point to it. */
 struct message_class {
     PyTypeObject *type;
     PyObject *spares[SPARES_MAX]; /* instances without values */
     size_t spares_count;
-    int keeps_spares, notes_omissions;
-    size_t count, offsets[CODEC_FIELDS_MAX];
+    int keeps_spares, notes_omissions; /* the latter: its instances are `struct arguments` */
+    size_t count, offsets[CODEC_FIELDS_MAX]; /* the number of fields, and where each is in an instance */
 };
 
-/* NULL, without an exception, if C does not construct this class. */
+/* Return the struct of a class, or NULL without an exception if C does not construct the class. */
 struct message_class *message_class_of(PyTypeObject *type);
 /* Like Py_DECREF, for an object that may be a message. */
 void release_message(PyObject *message);
@@ -43,18 +43,21 @@ static inline PyObject **message_field(PyObject *message, const struct message_c
     return (PyObject **)((char *)message + class->offsets[number]);
 }
 
-/* An instance whose fields are not set. `class` is that of the type, or NULL. */
+/* Return an instance whose fields are not set. `class` is the struct of `type`, or NULL. */
 static inline PyObject *empty_message(struct message_class *class, PyTypeObject *type)
 {
     return class && class->spares_count ? class->spares[--class->spares_count] : PyType_GenericAlloc(type, 0);
 }
 
-/* Steals the only reference to an instance of the class. */
+/* Empty an instance and keep it as a spare, or free it. The caller gives up its reference, which must be the only
+ * one. */
 static inline void keep_spare(struct message_class *class, PyObject *message)
 {
     if (class->keeps_spares && !((struct type_object *)class->type)->finalize) {
         for (size_t at = 0; at < class->count; at++)
             Py_CLEAR(*message_field(message, class, at));
+        /* If the message is still recorded as a part of an actor's state, drop that record, as freeing the message
+         * would. */
         if (owner_number(message))
             forget_object(message);
         if (class->notes_omissions)
@@ -67,7 +70,7 @@ static inline void keep_spare(struct message_class *class, PyObject *message)
     Py_DECREF(message);
 }
 
-/* `release_message`, for an object that is probably of this codec's class. The codec may be NULL. */
+/* Do what `release_message` does, but faster if the object is of this codec's class. The codec may be NULL. */
 static inline void release_message_of(const struct message_codec *codec, PyObject *message)
 {
     if (codec && codec->class && Py_TYPE(message) == codec->type && Py_REFCNT(message) == 1)

@@ -107,6 +107,7 @@ static const struct codec_field *read_name(const struct message_codec *codec, st
 static int read_fields(const struct message_codec *codec, struct reader *reader, PyObject *message)
 {
     const uint8_t *head = next(reader, 1);
+    /* The head must be that of a short map, with no more entries than the class has fields. */
     if (!head || *head < 0x80 || *head > (0x80 | codec->count))
         return 0;
     size_t present = *head & 0x0f;
@@ -131,6 +132,7 @@ static inline PyObject *read_message(const struct message_codec *codec, struct r
     PyObject *message = empty_message(codec->class, codec->type);
     if (message && (!read_fields(codec, reader, message) || (is_last && reader->at != reader->end))) {
         Py_CLEAR(message); /* this also releases the fields that were read */
+        /* An error about a value, such as invalid UTF-8, only declines the message. msgspec will raise it again. */
         if (PyErr_Occurred() && PyErr_ExceptionMatches(PyExc_Exception) && !PyErr_ExceptionMatches(PyExc_MemoryError))
             PyErr_Clear();
     }
@@ -159,6 +161,7 @@ size_t codec_hashes(const struct message_codec *codec, const uint8_t *body, size
         uint64_t number, size = sizeof number;
         unsigned int field_kind;
         const void *bytes = &number;
+        /* Skip None, false, true and floats, which cannot be keys. */
         if (head == 0xc0 || head == 0xc2 || head == 0xc3 || (head == 0xcb && next(&reader, 8)))
             continue;
         if (next_int(&reader, head, &number))
@@ -197,6 +200,7 @@ size_t codec_encode_within(const struct message_codec *codec, PyObject *message,
 
 /* Checking */
 
+/* Check one field of an actor, for `codec_check`. */
 static int check_field(const struct codec_field *field, PyObject **slot)
 {
     const char *name = (const char *)field->name + 1;
@@ -235,7 +239,7 @@ static int is_table_and_function(PyObject *pair)
     return PyTuple_Check(pair) && PyTuple_GET_SIZE(pair) == 2 && PyDict_Check(PyTuple_GET_ITEM(pair, 0));
 }
 
-/* Record how a field that is not a scalar is read and written. */
+/* Record how a field that is not a scalar is read and written. `description` is a `Typed` of message_codec.py. */
 static int set_form(struct message_codec *codec, size_t at, PyObject *description)
 {
     struct typed_field *field = &codec->typed[at];
@@ -256,6 +260,8 @@ static int set_form(struct message_codec *codec, size_t at, PyObject *descriptio
     return 1;
 }
 
+/* Add a field to a codec. `pair` is (name, HOLDS_ bits[, depth of lists[, default]]). The dicts `forms` and
+ * `written_names` are keyed by the field's name, and may be NULL. */
 static int add_field(struct message_codec *codec, PyObject *pair, PyObject *forms, PyObject *written_names)
 {
     const char *name;
@@ -286,6 +292,7 @@ static int add_field(struct message_codec *codec, PyObject *pair, PyObject *form
     return !description || set_form(codec, at, description);
 }
 
+/* Construct a MessageCodec. `Py_tp_doc` below lists the arguments. */
 static PyObject *plain_new(PyTypeObject *type, PyObject *arguments, PyObject *names)
 {
     (void)names;
@@ -317,6 +324,7 @@ static PyObject *plain_new(PyTypeObject *type, PyObject *arguments, PyObject *na
     return (PyObject *)codec;
 }
 
+/* Return 1 if the codec's class keeps its fields in slots, and otherwise 0 with an exception. */
 static int has_slots(PyObject *self)
 {
     if (((struct message_codec *)self)->is_in_dict)
@@ -340,6 +348,7 @@ static PyObject *decode_all(PyObject *self, PyObject *payload)
     struct reader reader = {view.buf, (const uint8_t *)view.buf + view.len};
     const uint8_t *head = next(&reader, 1);
     uint64_t count = head ? *head & 0x0f : 0;
+    /* Accept a short array, or one with a count of 16 bits. */
     int is_array = head && (*head >> 4 == 9 || (*head == 0xdc && next_number(&reader, 2, &count)));
     PyObject *list = is_array && count ? PyList_New(0) : NULL;
     while (list && count--) {

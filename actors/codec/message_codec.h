@@ -17,13 +17,16 @@
 
 enum { CODEC_FIELDS_MAX = 15, CODEC_TEXT_BYTES = 512, CODEC_REPLY_BYTES = 16384 };
 
-/* What a field may hold: a set of these. */
+/* The bits of `codec_field.holds`, one for each kind of plain value. KINDS in message_codec.py has the same numbers. */
 enum { HOLDS_NONE = 1, HOLDS_BOOL = 2, HOLDS_INT = 4, HOLDS_FLOAT = 8, HOLDS_STR = 16, HOLDS_BYTES = 32 };
 
-/* How a class that is not plain is read and written (typed_values.c). msgspec does that for a TEXT or a MOMENT.
- * extension_values.c has ANY and MODEL.
- * From RECORD on, a form has a codec of its own. That of a container has its parts as fields: the key and the value of a
- * DICT, each position of a TUPLE, and the item of a SEQUENCE, which is a tuple of any length, or of an optional LIST. */
+/* A form says how a value that is not plain is read and written (typed_values.c). msgspec converts a TEXT, such as a
+ * date or a UUID, and a MOMENT, which is a datetime. extension_values.c handles ANY and MODEL.
+ *
+ * From RECORD on, a form has a codec of its own. The "fields" of a container's codec are its parts: the key and the
+ * value of a DICT, each position of a TUPLE, or the item of a SEQUENCE or a LIST. A SEQUENCE is a tuple of any length.
+ * LIST is only for an optional list, since `codec_field.lists` describes the others.
+ */
 enum form {
     FORM_PLAIN, FORM_DECIMAL, FORM_ENUM, FORM_TEXT, FORM_MOMENT, FORM_ANY,
     FORM_RECORD, FORM_MODEL, FORM_DICT, FORM_TUPLE, FORM_SEQUENCE, FORM_LIST,
@@ -32,9 +35,10 @@ enum form {
 /* How to write an integer in a field for a float or a Decimal: as msgspec does, or as the value that it is decoded to. */
 enum integers { AS_GIVEN, AS_DECLARED };
 
+/* The part of a field's description that is seldom needed for a plain value. */
 struct typed_field {
-    PyObject *name;
-    PyObject *owned; /* everything below points into this */
+    PyObject *name; /* the attribute's name, as a str */
+    PyObject *owned; /* the tuple that keeps the three members below alive, or NULL for a plain field */
     PyTypeObject *type;
     PyObject *read; /* ENUM: the members or literals by value. TEXT, MOMENT: a function, as is `write`. Others: a codec */
     PyObject *write;
@@ -46,7 +50,7 @@ struct codec_field {
     uint8_t is_renamed; /* then `name` is its oldest one */
     size_t name_bytes;
     size_t offset; /* of the value in the object */
-    unsigned int holds;
+    unsigned int holds; /* the HOLDS_ bits of the plain values that it may hold */
     unsigned int lists;      /* list nesting depth of the values */
     PyObject *default_value; /* a plain value, or NULL */
 };
@@ -55,9 +59,9 @@ struct message_codec {
     PyObject_HEAD
     PyTypeObject *type;
     struct message_class *class; /* message_base.h; may be NULL */
-    size_t count;
-    int has_forms;  /* or lists. A message may then hold mutable values, and writing it may allocate objects */
-    int is_in_dict; /* of a container, or a nested record without slots, whose fields have no offsets */
+    size_t count; /* the number of fields */
+    int has_forms; /* some field has a form or a list, so a message may hold mutable values, and writing may allocate */
+    int is_in_dict; /* the fields have no offsets: this describes a container, or a record without slots */
     struct codec_field fields[CODEC_FIELDS_MAX];
     struct typed_field typed[CODEC_FIELDS_MAX]; /* apart, so that plain messages touch less memory */
 };
@@ -85,11 +89,11 @@ extern PyType_Spec message_codec_spec;
 
 int prepare_typed_values(void);
 
-/* Return a new message from this body. Returns NULL without an exception to leave it to msgspec, or with one that
- * concerns the process. */
+/* Return a new message from this body. Returns NULL without an exception to leave it to msgspec, or NULL with an
+ * exception that is not the message's fault, such as a MemoryError. */
 PyObject *codec_decode(const struct message_codec *codec, const uint8_t *body, size_t length);
-/* The hashes that this body's fields of one kind would have as keys of `key_kind` (table/table.h). Returns their count.
- * It allocates no objects, and stops at anything unusual. */
+/* Compute the hashes that this body's fields of one kind (KEY_INT, KEY_STR or KEY_BYTES) would have as keys of
+ * `key_kind` (table/table.h), and return their count. It allocates no objects, and stops at anything unusual. */
 size_t codec_hashes(const struct message_codec *codec, const uint8_t *body, size_t length, unsigned int kind,
                     unsigned int key_kind, uint64_t hashes[CODEC_FIELDS_MAX]);
 /* Write the body of a message of this class. Returns its length, or 0 to leave it to msgspec. Sets no exception.

@@ -5,6 +5,9 @@ Their fields hold int, bool, float, str, bytes or None; or a Decimal, an enum, a
 UUID, `Any`, or a record or a model of such fields; or lists, tuples and dicts of these. No code of
 the app runs when a message is decoded. msgspec still defines the bytes: the order of the fields is
 taken from what it writes, and it gets every message that is unusual in any way.
+
+A *plain* value is an int, a bool, a float, a str, bytes or None. A *form* tells C how to handle any
+other value.
 """
 
 from decimal import Decimal
@@ -35,11 +38,13 @@ from .records import (
 )
 
 KINDS: Final[dict[type, int]] = {NoneType: 1, bool: 2, int: 4, float: 8, str: 16, bytes: 32}
+"""The `HOLDS_` bit of each plain type, as in message_codec.h."""
 TABLE_DEPTH_MAX = 3
 FIELDS_MAX = 15
 NAME_BYTES_MAX = 31
 HOOKS = ("__attrs_pre_init__", "__attrs_post_init__")
 OWN = ("__new__", "__setattr__", "__getattribute__")
+"""The methods that a class must not override if C is to create and fill its instances."""
 CONSTRAINTS_KEY = "constraints"
 """The key of the constraints in the `extra` of a `msgspec.Meta`, which carries them into msgspec's
 description of a type."""
@@ -70,8 +75,9 @@ def codec_for(cls: type) -> _native.MessageCodec | None:
 
 
 def model_codec(cls: type) -> _native.MessageCodec | None:
-    """Return the codec of a model that is a message itself. It has no slots, so the loops in C cannot
-    use it, and only `encode_with` and `decode_with` work."""
+    """Return the codec of a pydantic model that is itself a message. The codec describes the model
+    as the only item of a tuple. A model has no slots, so the loops in C cannot use the codec, and
+    only `encode_with` and `decode_with` work."""
     form = _container_form(tuple, (cls,), (cls,))
     return cast(Any, form and form[2])
 
@@ -96,6 +102,7 @@ def _codec(
         return None
     if not all(is_stored(cls, name) for name in names):
         return None
+    # Let msgspec encode a sample, to learn the order in which it writes the fields.
     empty = cast(Any, object).__new__(cls)
     for name in names:
         object.__setattr__(empty, name, None)
@@ -256,7 +263,8 @@ def _container_form(cls: Any, parts: tuple[Any, ...], outer: tuple[type, ...]) -
 
 
 def _is_simple_key(hint: Any, outer: tuple[type, ...]) -> bool:
-    """Whether no code of the app hashes such keys, and no two of them have the same bytes."""
+    """Return whether C may use a type for a dict's keys: no code of the app hashes them, and no two
+    of them have the same bytes."""
     if hint in (str, int, bytes):
         return True
     form = _form_of(hint, outer)
@@ -284,7 +292,7 @@ def _is_passive_record(cls: Any) -> bool:
 
 
 def _is_dict_entry(cls: type, name: str) -> bool:
-    """Whether the field is in an instance's `__dict__`, and behind no property."""
+    """Return whether the field is in an instance's `__dict__`, and behind no property."""
     attribute = cast(object, getattr_static(cls, name, None))
     is_direct = type(attribute) is _native.TrackedAttribute or not hasattr(attribute, "__set__")
     return is_direct and name not in slots_of(cls)
@@ -292,15 +300,15 @@ def _is_dict_entry(cls: type, name: str) -> bool:
 
 @cache
 def record_codec(cls: type) -> _native.MessageCodec:
-    """The codec of one of leftfold's own records, which C must be able to read. It checks none of the
-    bounds of their fields."""
+    """Return the codec of one of leftfold's own records, which C must be able to read. The codec
+    checks none of the bounds of the fields."""
     codec = _codec(cls, get_type_hints(cls))
     assert codec is not None and _is_passive_record(cls)
     return codec
 
 
 def row_codec(cls: type) -> _native.MessageCodec | None:
-    """The codec of a class whose instances are nothing but plain values, without lists."""
+    """Return the codec of a class whose instances are nothing but plain values, without lists."""
     try:
         hints = get_type_hints(cls, include_extras=True)
         is_flat = all(kinds_of(hints[field.name]) for field in attrs.fields(cls))
@@ -320,8 +328,9 @@ def _has_own_slot(cls: type, name: str) -> bool:
 
 
 def _described(default: object, hint: Any) -> tuple[Any, ...]:
-    """What a field holds, its list nesting depth, and its default if that is a plain value. Empty
-    if C cannot read it."""
+    """Return the kinds that a field holds, its list nesting depth, and its default if that is a
+    plain value. Return an empty tuple unless the field holds only plain values, or lists of
+    them."""
     hint, lists = _without_lists(hint)
     kinds = kinds_of(hint)
     known = [default] if type(default) in KINDS else []
@@ -329,7 +338,8 @@ def _described(default: object, hint: Any) -> tuple[Any, ...]:
 
 
 def state_codec(cls: type) -> _native.MessageCodec | None:
-    """The checker for an actor's plain fields, run after each handler; None if it has none.
+    """Return the codec whose `check` tests an actor's plain fields after each handler, or None if
+    the actor has no such field.
 
     It does not look into lists, dicts and nested objects, nor at fields of other types, inherited
     ones, and those after the fifteenth: machine/replay_only/nested_values.py does.
@@ -339,7 +349,7 @@ def state_codec(cls: type) -> _native.MessageCodec | None:
 
 
 def state_fields(cls: type) -> tuple[tuple[str, int], ...]:
-    """An actor's plain fields, each with the kinds of values that it may hold."""
+    """Return an actor's plain fields, each with the kinds of values that it may hold."""
     hints = get_type_hints(cls, include_extras=True)
     names = [field.name for field in attrs.fields(cls) if _has_own_slot(cls, field.name)]
     # The cluster versions that use this check have never applied it to a `type` statement's alias.
@@ -352,12 +362,12 @@ def state_fields(cls: type) -> tuple[tuple[str, int], ...]:
 
 
 FieldPath = tuple[tuple[type, type, str], ...]
-"""A way through fields. Each step has the class with the field, the class that defines its slot,
-and the field's name."""
+"""A chain of nested fields. Each step has the class with the field, the class that defines its
+slot, and the field's name."""
 
 
 def table_paths(cls: type, before: FieldPath = ()) -> list[FieldPath]:
-    """The fields that lead from an actor class to each Table in it, shortest paths first."""
+    """Return the fields that lead from an actor class to each Table in it, shortest paths first."""
     if len(before) == TABLE_DEPTH_MAX:
         return []
     paths: list[FieldPath] = []
@@ -371,7 +381,8 @@ def table_paths(cls: type, before: FieldPath = ()) -> list[FieldPath]:
 
 @lru_cache(CLASSES_MAX)
 def _tables_and_records(cls: type) -> tuple[tuple[str, type | None], ...]:
-    """The fields that hold a Table or an attrs instance: each name, with None or with that class."""
+    """Return the fields that hold a Table or an attrs instance. Each is a name, with None for a
+    Table and otherwise with the attrs class."""
     hints = get_type_hints(cls)
     fields: list[tuple[str, type | None]] = []
     for field in attrs.fields(cls):
@@ -384,13 +395,13 @@ def _tables_and_records(cls: type) -> tuple[tuple[str, type | None], ...]:
 
 
 def is_bare(cls: type) -> bool:
-    """Whether an instance is nothing but its fields, and no code runs when one is set."""
+    """Return whether an instance is nothing but its fields, and no code runs when one is set."""
     fields = attrs.fields(cls)
     # An ActorBase's key is not state, and neither are the omissions that Arguments notes.
     base = next(
         each for each in (_native.ActorBase, _native.Arguments, object) if each in cls.__mro__
     )
-    word = object().__sizeof__() // 2
+    word = object().__sizeof__() // 2  # An object's header has two words.
     return (
         cls.__basicsize__ == base.__basicsize__ + word * len(fields)
         and cls.__dictoffset__ == 0
@@ -401,8 +412,8 @@ def is_bare(cls: type) -> bool:
 
 
 def kinds_of(hint: Any) -> int:
-    """The kinds of values that a field of this type may hold, as a bit set. 0 if it may hold others
-    too, or if only msgspec can tell which kind an encoded number is."""
+    """Return the kinds of values that a field of this type may hold, as a bit set. 0 if it may hold
+    others too, or if only msgspec can tell which kind an encoded number is."""
     kinds = _set_of_kinds(hint)
     return 0 if kinds & KINDS[int] and kinds & KINDS[float] else kinds
 

@@ -1,7 +1,8 @@
-"""`SecretStr` and the URLs of pydantic, which a model in a message may hold.
+"""Supports pydantic's `SecretStr` and URLs, which a model in a message may hold.
 
-To msgspec each is a custom type, a subclass of `ModelText`, which fields/models.py puts in the place of the
-annotation. Everything else sees a kind of `str`. fields/tuple_enums.py reads its enums in the same way.
+To msgspec each is a custom type, a subclass of `ModelText`, which fields/models.py puts in the
+place of the annotation. All other code that reads types sees a kind of `str`. fields/tuple_enums.py
+reads its enums in the same way.
 """
 
 from functools import cache, partial
@@ -39,7 +40,7 @@ def is_model_text(hint: object) -> bool:
 
 @cache
 def model_text(cls: type, kind: type[inspect.Type], build: Any) -> type[ModelText]:
-    """The stand-in for a class. `build` takes that class and a decoded value."""
+    """Return the stand-in for a class. `build` takes that class and a decoded value."""
     body: dict[str, object] = {
         "cls": cls,
         "info": kind(),

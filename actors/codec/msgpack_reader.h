@@ -1,4 +1,13 @@
-/* Reads plain values from msgpack.
+/* Reads plain values from msgpack, for the codecs of message_codec.h.
+ *
+ * A value's *head* is its first byte, which gives its type. A `next_` function returns bytes or numbers, and a `read_`
+ * function returns a new Python object. The heads are:
+ *
+ *     00-7f, e0-ff  a small integer      c0, c2, c3  nil, false, true      cc-cf  uint 8 to 64
+ *     80-8f         a short map          c4-c6       bytes                 d0-d3  int 8 to 64
+ *     90-9f         a short array        c7-c9       an extension          d4-d8  an extension of fixed size
+ *     a0-bf         a short str          ca, cb      float 32, float 64    d9-db  str
+ *     dc, dd        an array             de, df      a map
  *
  * Each function advances the reader. It returns 0 or NULL if the bytes end early or hold something else; the caller
  * then leaves everything to msgspec.
@@ -12,7 +21,7 @@ struct reader {
     const uint8_t *at, *end;
 };
 
-/* The next bytes, or NULL if too few remain. */
+/* Take the next bytes, and return their start, or NULL if too few remain. */
 static inline const uint8_t *next(struct reader *reader, size_t bytes)
 {
     if ((size_t)(reader->end - reader->at) < bytes)
@@ -21,7 +30,7 @@ static inline const uint8_t *next(struct reader *reader, size_t bytes)
     return reader->at - bytes;
 }
 
-/* A big-endian number. */
+/* Read a big-endian number. */
 static inline int next_number(struct reader *reader, size_t bytes, uint64_t *number)
 {
     const uint8_t *digits = next(reader, bytes);
@@ -33,7 +42,7 @@ static inline int next_number(struct reader *reader, size_t bytes, uint64_t *num
     return 1;
 }
 
-/* The integer with this head, in two's complement. It is unsigned only after the head 0xcf. */
+/* Read the integer with this head, in two's complement. The result is unsigned only after the head 0xcf. */
 static inline int next_int(struct reader *reader, uint8_t head, uint64_t *number)
 {
     *number = (uint64_t)(int8_t)head;
@@ -42,6 +51,7 @@ static inline int next_int(struct reader *reader, uint8_t head, uint64_t *number
     size_t bytes = (size_t)1 << (head & 3);
     if (head < 0xcc || head > 0xd3 || !next_number(reader, bytes, number))
         return 0;
+    /* Extend the sign of a signed integer. */
     unsigned int shift = head < 0xd0 ? 0 : 64 - 8 * (unsigned int)bytes;
     *number = (uint64_t)((int64_t)(*number << shift) >> shift);
     return 1;
@@ -86,7 +96,8 @@ static inline const uint8_t *next_bytes(struct reader *reader, uint8_t head, uin
     return head >= 0xc4 && head <= 0xc6 ? next_run(reader, head - 0xc4u, length) : NULL;
 }
 
-/* The number of items after the head of an array or a map. Each takes a byte or more, which bounds what is allocated. */
+/* Read the number of items after the head of an array or a map. Each item takes at least a byte, so a count above the
+ * remaining bytes is refused. That bounds what the caller allocates. */
 static inline int next_count(struct reader *reader, uint8_t head, uint8_t short_head, uint8_t long_head, uint64_t *count)
 {
     *count = head & 0x0f;
@@ -98,7 +109,7 @@ static inline int next_count(struct reader *reader, uint8_t head, uint8_t short_
 static inline int next_array(struct reader *reader, uint8_t head, uint64_t *count) { return next_count(reader, head, 0x90, 0xdc, count); }
 static inline int next_map(struct reader *reader, uint8_t head, uint64_t *count) { return next_count(reader, head, 0x80, 0xde, count); }
 
-/* What follows the head of a value that is no array or map. */
+/* Skip what follows the head of a value that is no array or map. */
 static inline int skip_scalar(struct reader *reader, uint8_t head)
 {
     uint64_t number;
@@ -114,6 +125,7 @@ static inline int skip_scalar(struct reader *reader, uint8_t head)
     return next_int(reader, head, &number) || next_str(reader, head, &number) || next_bytes(reader, head, &number);
 }
 
+/* Skip a whole value. Instead of recursing, it counts the values that are still to come. */
 static inline int skip_value(struct reader *reader)
 {
     for (uint64_t left = 1; left; left--) {
@@ -155,6 +167,6 @@ static inline PyObject *read_bytes(struct reader *reader, uint8_t head)
     return bytes ? bytes_from(bytes, (size_t)length) : NULL;
 }
 
-/* The value of one of the codec's fields (message_codec.c), and a value that is not plain (typed_values.c). */
+/* Read the value of one of the codec's fields (message_codec.c), or a value that is not plain (typed_values.c). */
 PyObject *read_field(const struct message_codec *codec, const struct codec_field *field, struct reader *reader);
 PyObject *read_typed(struct reader *reader, enum form form, const struct typed_field *field);

@@ -1,4 +1,5 @@
-/* Writes plain values with the bytes that msgspec gives them.
+/* Writes plain values as msgpack, with the bytes that msgspec gives them, for the codecs of message_codec.h. A *head*
+ * is the first byte of a value, which gives its type; msgpack_reader.h lists them.
  *
  * Each function writes at `*at` and advances it. It returns 0, without an exception, if there is no room before `end`
  * or the value is unusual; the caller then leaves everything to msgspec.
@@ -6,7 +7,7 @@
 #pragma once
 #include "message_codec.h"
 
-/* Where the next bytes go; NULL: there is no room for them. */
+/* Reserve the next bytes, and return their start, or NULL if there is no room for them. */
 static inline uint8_t *room(uint8_t **at, const uint8_t *end, size_t bytes)
 {
     if ((size_t)(end - *at) < bytes)
@@ -15,6 +16,7 @@ static inline uint8_t *room(uint8_t **at, const uint8_t *end, size_t bytes)
     return *at - bytes;
 }
 
+/* Write a head, and then a big-endian number of this many bytes. With 0 bytes, only the head is written. */
 static inline int write_number(uint8_t **at, const uint8_t *end, uint8_t head, uint64_t number, size_t bytes)
 {
     uint8_t *target = room(at, end, 1 + bytes);
@@ -65,7 +67,7 @@ static inline int write_run(uint8_t **at, const uint8_t *end, const uint8_t *run
     return target != NULL;
 }
 
-/* A length that takes two bytes after `head`, or else four after the head that follows it. */
+/* Write `head` and a length of two bytes, or if that is too few, `head + 1` and a length of four. */
 static inline int write_wide_length(uint8_t **at, const uint8_t *end, uint8_t head, size_t length)
 {
     if (length <= UINT16_MAX)
@@ -73,7 +75,7 @@ static inline int write_wide_length(uint8_t **at, const uint8_t *end, uint8_t he
     return length <= UINT32_MAX && write_number(at, end, head + 1, length, 4);
 }
 
-/* The head of a str or bytes. `head` is the one for a length of one byte. */
+/* Write the head and the length of a str or bytes. `head` is the one for a length of one byte. */
 static inline int write_length(uint8_t **at, const uint8_t *end, uint8_t head, size_t length)
 {
     if (length <= UINT8_MAX)
@@ -111,7 +113,7 @@ static inline int write_map_head(uint8_t **at, const uint8_t *end, size_t count)
                       : write_wide_length(at, end, 0xde, count);
 }
 
-/* `kind`: the value's `kind_of`, or 0 to decline it. */
+/* Write a plain value. `kind` is the value's `kind_of`, or 0 to decline the value. */
 static inline int write_of_kind(uint8_t **at, const uint8_t *end, PyObject *value, unsigned int kind)
 {
     switch (kind) {
@@ -150,7 +152,7 @@ static inline int write_value(uint8_t **at, const uint8_t *end, PyObject *value)
     return write_of_kind(at, end, value, value ? kind_of(value) : 0);
 }
 
-/* A copy of fixed length needs no call. */
+/* Write a field's name. This always copies 32 bytes, since a copy of fixed length needs no call of memcpy. */
 static inline int write_name(uint8_t **at, const uint8_t *end, const struct codec_field *field)
 {
     if ((size_t)(end - *at) < sizeof field->name)
@@ -168,8 +170,8 @@ int write_list(uint8_t **at, const uint8_t *end, const struct message_codec *cod
 int write_other(uint8_t **at, const uint8_t *end, const struct message_codec *codec, size_t number, PyObject *value,
                 enum integers integers);
 
-/* A value of the codec's field with this number, nested in this many lists; NULL: it is not set. A value that may not fit
- * the field is unusual. */
+/* Write a value of the codec's field with this number, nested in this many lists. `value` is NULL if the field is not
+ * set. That is declined, and so is a value that may not fit the field's type. */
 static inline int write_nested(uint8_t **at, const uint8_t *end, const struct message_codec *codec, size_t number,
                                PyObject *value, unsigned int lists, enum integers integers)
 {

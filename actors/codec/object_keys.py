@@ -18,19 +18,20 @@ split_array = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
 
 
 def head_of(body: bytes) -> bytes:
-    """The header of an encoded map or array."""
+    """Return the header of an encoded map or array."""
     return body[: LONG_HEAD_BYTES.get(body[0], 1)]
 
 
 def split_map(body: bytes) -> list[msgspec.Raw]:
-    """The keys and values of an encoded map, in turn."""
+    """Return the keys and values of an encoded map, in turn."""
     start = LONG_HEAD_BYTES.get(body[0], 1)
     count = int.from_bytes(body[1:start]) if start > 1 else body[0] & 0x0F
     return split_array(pack(">BI", 0xDD, 2 * count) + body[start:])
 
 
 class _Key(dict[Any, Any]):
-    """The fields of a key. No two keys of a map are the same, so identity will do."""
+    """A dict that can be a key. No two keys of one map are equal, so it may be hashed by
+    identity."""
 
     def __hash__(self) -> int:  # type: ignore[override]
         return id(self)

@@ -1,7 +1,7 @@
 """Names the limits that Python and msgspec put on a message, whose own errors give no number.
 
 `too_deep` is for a sender, and must not reach a command's reply, since it depends on the process.
-The other texts are replicated state.
+The other texts may appear in replies, and so must be the same on every replica.
 """
 
 import sys
@@ -16,12 +16,13 @@ RECURSION_LIMIT = "calls and messages must have well under 1,000 levels, unless 
 
 
 def too_deep() -> str:
-    """What a RecursionError means when a message is encoded or decoded."""
+    """Return what a RecursionError means when a message is encoded or decoded."""
     return f"nested too deeply: a message must have well under {sys.getrecursionlimit():,} levels"
 
 
 def with_digit_limit(error: str) -> str:
-    """The text of an error from reading JSON, with the limit if an integer has exceeded it."""
+    """Return the text of an error from reading JSON, with the limit if an integer has exceeded
+    it."""
     if "Integer value out of range" not in error:
         return error
     return f"{error} (an integer has at most {INTEGER_DIGITS_MAX:,} digits in JSON)"

@@ -1,4 +1,8 @@
-"""Treats attrs classes and dataclasses alike. Both are *records*: objects made of named fields."""
+"""Treats attrs classes and dataclasses alike. Both are *records*: objects made of named fields.
+
+The predicates that look for names such as `__holds_models__` read notes that the checks in
+actors/fields/ leave on a class.
+"""
 
 import dataclasses
 import sys
@@ -22,18 +26,19 @@ _ABSENT = object()
 
 
 def is_record(cls: type) -> bool:
-    """Whether this is an attrs class or a dataclass."""
+    """Return whether this is an attrs class or a dataclass."""
     return hasattr(cls, "__dataclass_fields__") or attrs.has(cls)
 
 
 def field_names(cls: type) -> list[str]:
-    """The fields of a record class, in the order of their declaration."""
+    """Return the fields of a record class, in the order of their declaration."""
     fields = attrs.fields(cls) if attrs.has(cls) else dataclasses.fields(cast(Any, cls))
     return [field.name for field in fields if field.name != GIVEN]
 
 
 def written_names(cls: Any) -> list[str]:
-    """The fields that msgpack has of a record."""
+    """Return the names of the fields that are encoded for a record. For a model, they include
+    GIVEN."""
     return [*cls.__dataclass_fields__] if hasattr(cls, GIVEN) else field_names(cls)
 
 
@@ -50,7 +55,7 @@ def is_model(cls: object) -> bool:
 
 
 def is_pydantic(cls: object) -> bool:
-    """Whether this is a pydantic dataclass, or a model."""
+    """Return whether this is a pydantic dataclass, or a model."""
     return hasattr(cls, "__pydantic_validator__")
 
 
@@ -63,22 +68,23 @@ def computed_fields(cls: Any) -> dict[str, Any]:
 
 
 def generic_origin(cls: type) -> type | None:
-    """The model `Page` for its subclass `Page[Item]`; None for any other class."""
+    """Return the model `Page` for its subclass `Page[Item]`, or None for any other class."""
     return vars(cls).get("__pydantic_generic_metadata__", {}).get("origin")
 
 
 def holds_models(message: type) -> bool:
-    """Whether a message class declares a model, at any depth (fields/field_rules.py)."""
+    """Return whether a message class declares a model, at any depth (fields/field_rules.py)."""
     return "__holds_models__" in vars(message)
 
 
 def holds_any(message: type) -> bool:
-    """Whether a message class declares `Any`, at any depth."""
+    """Return whether a message class declares `Any`, at any depth."""
     return "__lowered__" in vars(message)
 
 
 def copy_as(cls: Any, original: object, fields: dict[str, Any]) -> Any:
-    """A record with these fields in the place of the original. No code of the app runs."""
+    """Make a record of the class `cls` with these fields, to replace `original`. No code of the app
+    runs."""
     record: Any = object.__new__(cls)
     for name, item in fields.items():
         object.__setattr__(record, name, item)
@@ -89,24 +95,26 @@ def copy_as(cls: Any, original: object, fields: dict[str, Any]) -> Any:
 
 
 def slots_of(cls: type) -> list[str]:
-    """The names of the slots of a class and of its bases."""
+    """Return the names of the slots of a class and of its bases."""
     return [name for base in cls.__mro__ for name in vars(base).get("__slots__", ())]
 
 
 def is_open(cls: type) -> bool:
-    """Whether msgspec may write more than this class's fields. Of an attrs instance, it writes every
-    public attribute, such as one that a hook has set, or a cached property."""
+    """Return whether msgspec may write more than this class's fields. Such a class is *open*.
+    msgspec writes every public attribute of an attrs instance, such as one that a hook has set, or
+    a cached property."""
     return attrs.has(cls) and (cls.__dictoffset__ != 0 or has_other_slots(cls))
 
 
 def has_other_slots(cls: type) -> bool:
-    """Whether a record class has a public slot that is not a field."""
+    """Return whether a record class has a public slot that is not a field."""
     others = {*slots_of(cls)} - {*field_names(cls)}
     return any(not name.startswith("_") for name in others)
 
 
 def may_hold_open_records(message: type) -> bool:
-    """Whether a message class may be, or hold, one that `is_open` (fields/annotations.py)."""
+    """Return whether a message class may be, or hold, a class for which `is_open` is true
+    (fields/annotations.py)."""
     return "__may_be_open__" in vars(message)
 
 
@@ -124,12 +132,13 @@ class _InstanceDefault:
 
 
 def is_pydantic_field(value: object) -> bool:
-    """Whether this is the result of pydantic's `Field()`."""
+    """Return whether this is the result of pydantic's `Field()`."""
     return type(value).__name__ == "FieldInfo"
 
 
 def default_in(cls: type, field: dataclasses.Field[Any]) -> Any:
-    """The default that a decoder gives a dataclass's field; it may be `dataclasses.MISSING`."""
+    """Return the default that a decoder gives a dataclass's field; it may be
+    `dataclasses.MISSING`."""
     return vars(cls).get("__pydantic_defaults__", {}).get(field.name, field.default)
 
 
@@ -159,8 +168,9 @@ def _has_pydantic_default(cls: type, field: dataclasses.Field[Any]) -> bool:
 
 @attrs.frozen
 class _EncodedFields:
-    """msgspec's encoders look for `__dataclass_fields__` on an instance, and everything else looks
-    on its class, where this hides itself."""
+    """A descriptor that makes an attrs class look like a dataclass to msgspec's encoders only. They
+    look for `__dataclass_fields__` on an instance. All other code looks on the class, where the
+    descriptor raises AttributeError."""
 
     fields: object
 
@@ -171,8 +181,9 @@ class _EncodedFields:
 
 
 def encode_private_fields(cls: Any) -> None:
-    """Make msgspec encode the fields of an attrs class that have a leading underscore. It leaves
-    those out, but not a dataclass's."""
+    """Make msgspec encode the fields of an attrs class that have a leading underscore. msgspec
+    leaves such fields out for attrs but not for a dataclass, so the class gets the field list of an
+    equivalent dataclass."""
     names = field_names(cls)
     if attrs.has(cls) and any(name.startswith("_") for name in names):
         twin: Any = dataclasses.make_dataclass("Twin", names, init=False, repr=False, eq=False)
@@ -180,7 +191,7 @@ def encode_private_fields(cls: Any) -> None:
 
 
 def is_frozen(cls: type) -> bool:
-    """Whether a record class refuses assignments to its fields."""
+    """Return whether a record class refuses assignments to its fields."""
     if attrs.has(cls):
         decorated = next(each for each in cls.__mro__ if "__attrs_attrs__" in vars(each))
         return attrs.inspect(decorated).is_frozen

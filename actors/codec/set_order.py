@@ -4,6 +4,9 @@ Python's own order depends on what was added and removed before, so it would dif
 In an app that declares a set anywhere, every set and frozenset iterates in sorted order while a handler
 runs or a value is encoded (determinism/sorted_sets.c). Other apps, and other
 code in the process, are not affected.
+
+An *undeclared* value is one whose exact type no annotation gives. In an app that stores such
+values, a set may hold any objects, and member_order.py sorts them.
 """
 
 import builtins
@@ -28,15 +31,16 @@ _iterate_unsorted = set[Any].__iter__
 
 
 def holds_sets(classes: Iterable[type], *, in_aliases: bool = True) -> bool:
-    """Whether a set is declared in one of these checked classes, at any depth. `in_aliases`: the
-    values of generic aliases count too."""
+    """Return whether a set is declared in one of these checked classes, at any depth. `in_aliases`:
+    the values of generic aliases count too."""
     mark = "__holds_sets__" if in_aliases else "__shows_sets__"
     return any(vars(cls).get(mark) for cls in classes)
 
 
 @cache
 def install() -> None:
-    """Enable sorted iteration of sets in the call mode SORTED_SETS."""
+    """Patch the interpreter so that sets iterate in sorted order, whenever the call mode includes
+    SORTED_SETS."""
     _native.intercept_set_iteration(in_order)
     # These read a set's table without iterating it.
     mappings: list[Any] = [dict, vars(builtins).get("frozendict", dict)]
@@ -69,7 +73,8 @@ def strictly_in_order(members: list[Any]) -> list[Any]:
 
 
 def sort_key(value: Any) -> tuple[Any, ...]:
-    """Values of different types are ordered by the names of the types, and None comes first."""
+    """Return the sort key of a set's member. Values of different types are ordered by the names of
+    the types, and None comes first."""
     cls = cast("type[Any]", type(value))  # Quoted, as subscripting is slow.
     if value is None:
         return ("",)
@@ -87,10 +92,11 @@ def sort_key(value: Any) -> tuple[Any, ...]:
 
 
 def convert_sorted(convert: Callable[[Any], Any], value: Any) -> Any:
-    """The result of `convert`, which is a `msgspec.to_builtins`, with every set in sorted order.
+    """Apply `convert`, which is a `msgspec.to_builtins`, and put every set of the result in sorted
+    order.
 
-    It calls `list(a_set)`, which from Python 3.13 on reads the set's table without iterating it.
-    Only the sets are replaced: the order of fields is replicated state, and must not depend on
+    msgspec calls `list(a_set)`, which from Python 3.13 on reads the set's table without iterating
+    it. Only the sets are replaced: the order of fields is replicated state, and must not depend on
     whether this process has seen a set.
     """
 
@@ -130,6 +136,8 @@ def iterate(self: set[Any]) -> Iterator[Any]:
 
 def least(members: set[Any]) -> Any:
     """Find the first member of a set that is not empty. The caller must remove it."""
+    # A large set keeps a sorted queue between pops (local_sets.py). `__shape__` marks the class of
+    # a set in the state.
     may_queue = type(members) is set or "__shape__" in vars(type(members))
     is_large = len(members) > SMALL_SET or id(members) in _native.LOCAL_ORDERS
     if may_queue and is_large and _native.keeps_local_orders():
@@ -144,6 +152,8 @@ def least(members: set[Any]) -> Any:
 
 
 def _pop(original: Any) -> Any:
+    """Replace `set.pop`, so that it takes the first member in order. `original` is the bound
+    method."""
     if not original.__self__:
         return original()
     original.__self__.discard(first := least(original.__self__))
@@ -151,5 +161,6 @@ def _pop(original: Any) -> Any:
 
 
 def _extend(original: Any, members: set[Any]) -> None:
+    """Replace `list.extend` for an argument that is a set. `original` is the bound method."""
     has_order = id(members) in _native.LOCAL_ORDERS
     original(_native.sorted_members(members) if has_order else in_order(list(members)))

@@ -1,4 +1,8 @@
-"""The text of the undeclared values that JSON lacks, and how what unfolding.py shows is read back.
+"""Writes the text of values that JSON lacks, and reads back the JSON that unfolding.py shows.
+
+This is for *undeclared* values, whose type no annotation gives, when an operator views or sets
+them. A *leaf* is such a value that is shown as one text, for example `{"$class": "Decimal",
+"$value": "1.50"}`.
 
 Only the standard library's classes below are read, so no input can name a class of the app.
 """
@@ -67,6 +71,8 @@ def text_of_leaf(value: Any) -> str | None:
 
 
 def _clock(cls: Any) -> Callable[[str], Any]:
+    """Return the parser for the text of a datetime or a time."""
+
     def read(text: str) -> Any:
         written, _, zone = text.removesuffix(SECOND).removesuffix("]").partition("[")
         value = cls.fromisoformat(written).replace(fold=text.endswith(SECOND))
@@ -96,7 +102,8 @@ MAPPINGS: dict[str, Callable[[Any], Any]] = {
 
 
 def read_shown(shown: Any) -> Any:
-    """The value that this JSON shows. Raises ValueError for an object of the app, or a `$ref`."""
+    """Return the value that this JSON shows. Raises ValueError for an object of the app, or a
+    `$ref`."""
     if type(shown) is list:
         return [*map(read_shown, shown)]  # pyright: ignore
     if type(shown) is not dict:

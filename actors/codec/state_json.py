@@ -1,4 +1,5 @@
-"""Values as `leftfold state` prints them, so that `set` and `call` read them back unchanged.
+"""Converts values to the JSON that `leftfold state` prints, such that `leftfold set` and `leftfold
+call` read them back unchanged.
 
 The names of a JSON object are always text, so `{"1": 5}` cannot stand for both of the keys 1 and "1"
 of a `dict[int | str, int]`. A dict is written as pairs if json_input.py would misread one of its
@@ -20,7 +21,7 @@ from .unfolding import unfolded
 
 
 def to_state(value: object, info: inspect.Type) -> Any:
-    """A value of this declared type, in the format STATE."""
+    """Convert a value of this declared type to the format STATE (json_values.py)."""
     if (tree := unfolded(value, info)) is not value:
         return to_plain(tree, STATE)
     misread = frozenset(
@@ -41,7 +42,8 @@ def to_argument(value: object, info: inspect.Type) -> Any:
 def _possible_pairs(
     value: Any, info: inspect.Type, depth: int
 ) -> Iterator[tuple[Any, inspect.DictType]]:
-    """The dicts that may be pairs, with their types. A quarantined actor may not fit its types."""
+    """Yield the dicts that may have to be written as pairs, with their types. The depth is limited,
+    since a quarantined actor need not fit its types and may hold a cycle."""
     if depth == DEPTH_MAX:
         return
     mapping = _dict_type(value, info)
@@ -61,7 +63,7 @@ def _dict_type(value: object, info: inspect.Type) -> inspect.DictType | None:
 
 
 def _parts(value: Any, info: inspect.Type) -> Iterator[tuple[object, inspect.Type]]:
-    """The parts of a value that may hold a dict, each with its type."""
+    """Yield the parts of a value that may hold a dict, each with its type."""
     if mapping := _dict_type(value, info):
         for item in value.values():
             yield item, mapping.value_type
@@ -73,7 +75,8 @@ def _parts(value: Any, info: inspect.Type) -> Iterator[tuple[object, inspect.Typ
 
 
 def _fields(value: Any, info: inspect.Type) -> Iterator[tuple[object, inspect.Type]]:
-    """The fields of a record, each with its type; none unless the value is of this type."""
+    """Yield the fields of a record, each with its type, or nothing if the value is not of this
+    type."""
     if isinstance(info, TypedDictType):
         if issubclass(value.__class__, dict):
             yield from ((value.get(field.name), field.type) for field in info.fields)

@@ -1,7 +1,9 @@
 """Finds instances of subclasses in a message, which its receiver would decode as the declared class.
 
-In a reply or an event, that is intended, since it keeps the subclass's fields private. But an
-argument of a method would lose its fields and its behavior, so arguments are refused.
+In a reply or an event, that loss is intended, since it keeps the subclass's fields private. But a
+method would get an argument without its fields and its behavior, so such arguments are refused.
+
+A *hook* is a method such as `__post_init__`, which runs when an object is constructed.
 """
 
 from collections import deque
@@ -18,7 +20,7 @@ from .unions import UNTOUCHED
 
 
 def may_hold_subclasses(cls: type) -> bool:
-    """Whether a class that this message's fields declare has a subclass."""
+    """Return whether a class that this message's fields declare has a subclass."""
     for record in cls.__dict__.get("__record_types__", ()):  # `any` would take twice as long.
         if type.__subclasses__(record):
             return True
@@ -26,7 +28,8 @@ def may_hold_subclasses(cls: type) -> bool:
 
 
 def holds_subclass(message: object) -> bool:
-    """Whether a message that can be encoded holds a subclass that none of its fields declares."""
+    """Return whether a message that can be encoded holds a subclass that none of its fields
+    declares."""
     declared: frozenset[type] = vars(type(message))["__record_types__"]
     waiting: list[Any] = [message]
     while waiting:

@@ -81,6 +81,7 @@ int is_numeral(const uint8_t *text, uint64_t length)
         uint8_t byte = text[at];
         if ((byte >= '0' && byte <= '9') || byte == '.' || byte == '-' || byte == '+')
             continue;
+        /* Allow an exponent of one digit, such as E-7. */
         int is_small_exponent = byte == 'E' && at && at + 3 == length && (text[at + 1] == '+' || text[at + 1] == '-');
         if (!is_small_exponent)
             return 0;
@@ -197,6 +198,7 @@ PyObject *read_typed(struct reader *reader, enum form form, const struct typed_f
         return read_items(reader, *start, form, (const struct message_codec *)field->read);
     case FORM_MOMENT: /* a timestamp has 4, 8 or 12 bytes after its type */
         length = *start == 0xd6 ? 5 : *start == 0xd7 ? 9 : *start == 0xc7 ? 14 : 0;
+        /* Anything but an ordinary timestamp may be a local or a naive datetime. */
         if (!length || (*start == 0xc7 && reader->at < reader->end && *reader->at != 12))
             return read_local_time(reader, *start, field);
         text = next(reader, (size_t)length);
@@ -339,7 +341,7 @@ int write_typed(uint8_t **at, const uint8_t *end, enum form form, const struct t
 {
     PyObject *new_part = NULL;
     int done;
-    Py_INCREF(value); /* an allocation may run finalizers, which may change its place */
+    Py_INCREF(value); /* an allocation may run finalizers, which may remove it from its holder */
     const struct message_codec *parts = (const struct message_codec *)field->read;
     if (form == FORM_RECORD) {
         done = write_record(at, end, parts, value, integers);
@@ -363,6 +365,7 @@ int write_typed(uint8_t **at, const uint8_t *end, enum form form, const struct t
         done = new_part && PyBytes_CheckExact(new_part) &&
                write_run(at, end, (const uint8_t *)PyBytes_AsString(new_part), (size_t)Py_SIZE(new_part));
     }
+    /* Within `encode_with`, which sets that function, the caller decides what to do with an exception. */
     if (!done && !local_time_function)
         PyErr_Clear(); /* msgspec raises this error again */
     Py_XDECREF(new_part);

@@ -1,4 +1,9 @@
-"""Shows a part of a graph as a tree, so that whatever reads trees can read it, and ends.
+"""Shows stored objects as a tree, for tools that print or compare them.
+
+An actor's objects may form a *graph*, with shared objects and cycles, on which a recursive reader
+would repeat itself or never end. To *unfold* a value is to copy it into a finite tree of dicts and
+lists. A value is *undeclared*, or *open*, if no annotation gives its exact type. An object has an
+*owner* if it is a part of some actor's graph.
 
 Each object is shown once, at the reference nearest to the root. The other forms are:
 
@@ -40,9 +45,10 @@ from .unions import TAG, expanded, tag_of
 
 REF, NAME, OBJECTS = "$ref", "$name", "$objects"
 DEPTH_MAX = 24
-"""The deepest nesting that is shown. Each level may take three in JSON, whose readers stop at a
-hundred."""
+"""The deepest nesting that is shown. Each level may take three levels in JSON, whose readers stop
+at a hundred."""
 OPEN = inspect.AnyType()
+"""The type of an undeclared value."""
 JSON_SCALARS = frozenset((type(None), bool, int, str))
 DECLARED_SCALARS = frozenset(row.cls for row in SCALARS.values())
 MUTABLE = (list, dict, set, deque, Table)
@@ -52,7 +58,8 @@ CONTAINERS = (list, tuple, set, frozenset, deque, dict, defaultdict, Counter, Or
 Info = inspect.Type | None
 """The declared type of a value; None if it is unknown."""
 Members = dict[tuple[int, type], tuple[Info, Info]]
-"""The results of `member_for`, by the `id` of a type and by class. Each keeps that type alive."""
+"""A cache of `member_for`, by the `id` of a declared type and the value's class. Each entry has the
+result and the declared type, which it keeps alive so that the `id` stays unique."""
 _json_text = json.JSONEncoder(ensure_ascii=False).encode
 
 
@@ -67,9 +74,11 @@ class Spot:
     holder: Any
     """The dict or the list in the result."""
     label: Any
+    """The key or the index in `holder`."""
     step: object
     """The last step of the path: an attribute's name, or a list that holds a key or an index."""
     outer: Spot | None
+    """The spot of the value that holds this one, or None for the root."""
     depth: int
     _path: str | None = None
 
@@ -85,7 +94,7 @@ class Spot:
 
 
 def key_text(key: object) -> str:
-    """A key or an index, as a path has it."""
+    """Return the text of a key or an index within a path."""
     if type(key) is int:
         return str(key)
     return _json_text(key if type(key) in JSON_SCALARS else text_of_leaf(key) or "...")
@@ -111,8 +120,8 @@ def glimpsed(value: Any, items_max: int, depth_max: int) -> Any:
 
 
 def may_be_in_graph(value: object) -> bool:
-    """Tell whether a value may be or hold a part of a graph. A value without identity has no owner,
-    but may hold something that has one."""
+    """Tell whether a value may be or hold a part of a graph. An immutable value, such as a tuple,
+    has no owner, but may hold something that has one."""
     if not _native.count_owned() or _native.has_owner(value):
         return _native.has_owner(value)
     cls = type(value)
@@ -138,7 +147,8 @@ def holds_objects(value: Any) -> bool:
 
 @define
 class Unfolding:
-    """One breadth-first walk."""
+    """One breadth-first walk, which unfolds a value. The order ensures that each object is shown at
+    the reference nearest to the root."""
 
     root_path: str = ""
     elsewhere: Callable[[Any, Spot], str | None] | None = None
@@ -146,20 +156,26 @@ class Unfolding:
     refer to instead."""
     members: Members = Factory(dict)
     items_max: int | None = None
+    """The most items to show of each container, or None for all."""
     depth_max: int | None = None
     values_max: int | None = None
     """The most attributes and items to show. Beyond that, the walk raises TooManyValues."""
     has_marks: bool = False
+    """Whether the result needs any `$` form, and so differs from an ordinary tree."""
     has_objects: bool = False
+    """Whether the result has a `$ref`, a `$name`, or an object whose class no field names."""
     has_met_graph: bool = False
+    """Whether the walk has met an object with an owner."""
     _waiting: deque[tuple[Any, Info, Spot]] = Factory(deque)
     _homes: dict[int, tuple[Spot, object]] = Factory(dict)
+    """Where each object is shown, by its `id`. The entry keeps the object alive."""
     _moved: dict[str, Any] = Factory(dict)
+    """The root's `$objects`: the objects that lie too deep to be shown in place."""
     _objects: Spot | None = None
     _values_count: int = 0
 
     def of(self, root: Any, info: Info) -> Any:
-        """The tree that shows a value."""
+        """Return the tree that shows a value."""
         top = Spot([None], 0, self.root_path, None, 0)
         self._objects = Spot(None, None, OBJECTS, top, 0)
         self._waiting.append((root, info, top))
@@ -175,6 +191,8 @@ class Unfolding:
         }
 
     def _shown(self, value: Any, info: Info, spot: Spot) -> Any:
+        """Return what stands at `spot`: a reference, or the value's own level with its parts
+        queued."""
         has_owner = _native.has_owner(value)
         if has_owner or isinstance(value, MUTABLE):
             self.has_met_graph |= has_owner
@@ -200,6 +218,8 @@ class Unfolding:
         return {REF: path}
 
     def _move(self, value: Any, info: Info) -> Any:
+        """Queue an object that lies too deep for the root's `$objects`, and return a reference to
+        it."""
         self.has_marks = True
         label = str(len(self._moved) + 1)
         spot = Spot(self._moved, label, label, self._objects, 1)
@@ -210,6 +230,8 @@ class Unfolding:
     def _put(
         self, holder: Any, label: Any, step: object, value: Any, info: Info, outer: Spot
     ) -> None:
+        """Put a part of a value into `holder[label]`. A scalar or a reference goes there at once,
+        and anything else is queued."""
         if self._values_count == self.values_max:
             raise TooManyValues
         self._values_count += 1
@@ -278,6 +300,7 @@ class Unfolding:
     # Undeclared values
 
     def _marked(self, cls: type, *, is_object: bool = False) -> dict[str, Any]:
+        """Begin a dict that names the class of the value which it shows."""
         self.has_marks = True
         self.has_objects |= is_object
         return {CLASS: cls.__qualname__}
@@ -349,7 +372,7 @@ def _escaped(key: str) -> str:
 
 
 def member_for(value: Any, info: Info) -> Info:
-    """The alternative of a declared type that a value belongs to."""
+    """Return the alternative of a declared type that a value belongs to."""
     if info is None:
         return None
     info = expanded(info)
@@ -384,6 +407,8 @@ def declared_types(cls: type) -> dict[str, inspect.Type] | None:
 
 
 def _attributes(value: Any) -> list[tuple[str, object]]:
+    """List an object's attributes without running its code: a named tuple's fields, the slots, and
+    the `__dict__`."""
     cls = type(value)
     found: list[tuple[str, object]] = []
     if isinstance(value, tuple):

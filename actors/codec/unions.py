@@ -53,21 +53,25 @@ class TaggedUnion(metaclass=_AcceptsMembers):
 
 
 def is_tagged_union(hint: object) -> bool:
-    """Whether a type hint stands for a union of classes."""
+    """Return whether a type hint stands for a union of classes."""
     return type(hint) is _AcceptsMembers
 
 
 def is_expanded(info: msgspec.inspect.Type) -> bool:
-    """Whether `expanded` has nothing to do. That is so for most types, and is asked for each item of a list."""
+    """Return whether `expanded` would leave a type as it is. This quick test holds for most types,
+    and runs for each item of a list."""
     if type(info) is msgspec.inspect.DataclassType:
         return not hasattr(info.cls, GIVEN)
     return type(info) not in _EXPANDABLE
 
 
 def expanded(info: msgspec.inspect.Type) -> msgspec.inspect.Type:
-    """Describes a union of classes as the union that it is, and the types of containers.py by their
-    encoding. It strips metadata, except a Table's. Dates need it too: msgspec does not recognize
-    their classes while freezegun has replaced the names."""
+    """Replace the stand-in for a union of classes by a description of that union, and describe the
+    types of containers.py by their encoding. Strip metadata, except a Table's.
+
+    Dates need replacing too, since msgspec does not recognize their classes while freezegun has
+    replaced the names.
+    """
     if is_expanded(info):
         return info
     if isinstance(info, msgspec.inspect.Metadata) and not table_hint(info):
@@ -81,12 +85,12 @@ def expanded(info: msgspec.inspect.Type) -> msgspec.inspect.Type:
 
 
 def tag_of(cls: type) -> str | None:
-    """The tag of a class that is a member of some union."""
+    """Return the tag of a class that is a member of some union."""
     return vars(get_origin(cls) or cls).get("__union_tag__")
 
 
 def decode_member(union: type[TaggedUnion], value: Any, convert: Callable[[Any, Any], Any]) -> Any:
-    """The value of a union, from untyped data. `convert(data, type)` decodes one alternative."""
+    """Decode a union's value from untyped data. `convert(data, type)` decodes one alternative."""
     is_object = hasattr(value, "keys")
     if not is_object and union.others is not None:
         return convert(value, union.others)
@@ -97,7 +101,8 @@ def decode_member(union: type[TaggedUnion], value: Any, convert: Callable[[Any, 
 
 
 def tagged(value: Any) -> Any:
-    """What to give to an encoder in place of this value: the members of unions become tagged dicts.
+    """Return what to give to an encoder in place of this value: the members of unions become tagged
+    dicts.
 
     A message or an actor is never tagged itself, even if some union lists its class.
     """

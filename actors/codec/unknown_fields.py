@@ -37,8 +37,10 @@ class UnknownField(NamedTuple):
     """A field that the class of its object lacks."""
 
     path: tuple[Step, ...]
+    """The steps from the message to the object that has the field."""
     name: str
     known: list[str]
+    """The names of the fields that the object's class, `owner`, does have."""
     owner: type
 
     @property
@@ -48,15 +50,16 @@ class UnknownField(NamedTuple):
 
 
 def unknown_field(data: object, cls: type, *, skips_pydantic: bool = False) -> UnknownField | None:
-    """The first field in a message's plain values that its class does not declare."""
+    """Return the first field in a message's plain values that its class does not declare."""
     return next(unknown_fields(data, cls, skips_pydantic=skips_pydantic), None)
 
 
 def unknown_fields(
     data: object, cls: type, *, skips_pydantic: bool = False
 ) -> Iterator[UnknownField]:
-    """The undeclared fields in plain values from JSON or msgpack. `skips_pydantic` is for a request
-    that fields/arguments.py builds, where pydantic looks for those in its own part."""
+    """Yield the undeclared fields in plain values from JSON or msgpack. `skips_pydantic` is for a
+    request that fields/arguments.py builds, where pydantic itself finds the unknown fields of its
+    classes."""
     named = with_current_names(data, cls)
     for path, fields, record in _containers(named, type_info(cls), (), skips_pydantic):
         if record is None:
@@ -72,7 +75,8 @@ def unknown_fields(
 def _containers(
     data: Any, info: inspect.Type, path: tuple[Step, ...], skips_pydantic: bool
 ) -> Iterator[tuple[tuple[Step, ...], Any, inspect.DataclassType | None]]:
-    """This object or array and all those inside it, each with its path and any class it stands for."""
+    """Yield this object or array and all those inside it, each with its path and any class it
+    stands for."""
     members, is_object = alternatives(info), issubclass(data.__class__, dict)
     if skips_pydantic and validating_classes(data, members):
         return
