@@ -1,5 +1,8 @@
 """The rules for one field: which types it may have, and how its annotation and default are read.
 
+These checks run when an actor or a message class is defined. A *hint* is an evaluated annotation, a
+*note* is an item of its `Annotated` metadata, and a *record* is an attrs class or a dataclass.
+
 field_places.py     the line that declares a field, for a refusal
 field_rules.py      the field types that messages and actors may have
 annotations.py      rewrites annotations into types that msgspec decodes

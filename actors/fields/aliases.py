@@ -1,4 +1,4 @@
-"""The aliases that a `type` statement makes, and what they stand for."""
+"""Resolves the aliases that a `type` statement makes, such as `type Pair[T] = tuple[T, T]`."""
 
 import sys
 import typing
@@ -20,16 +20,16 @@ def alias_in(hint: Any) -> Any:
 
 
 def value_of(alias: Any, arguments: tuple[Any, ...]) -> Any:
-    """What an alias stands for, given these type arguments. Raises NameError if a name in it is not
-    defined yet, and DefinitionError if the arguments do not fit."""
+    """Return what an alias stands for, given these type arguments. Raises NameError if a name in it
+    is not defined yet, and DefinitionError if the arguments do not fit."""
     parameters = type_parameters(alias)
     module = getattr(sys.modules.get(alias.__module__), "__dict__", {})
     try:
         value = evaluated(alias.__value__, module, parameters)
     except ImportError as error:  # A lazy import, from a module that is still being imported.
         raise NameError(str(error)) from error
-    # Older releases left this to msgspec, which replaces a parameter without an argument by its
-    # bound.
+    # Older versions of leftfold left a generic alias without arguments to msgspec, which replaces
+    # each parameter by its bound. Code from their logs must be read in the same way.
     is_left_open = not (arguments or Definitions.are_checked)
     if not parameters or (is_left_open and not all(map(has_default, parameters.values()))):
         return value
@@ -43,7 +43,8 @@ def value_of(alias: Any, arguments: tuple[Any, ...]) -> Any:
 
 
 def without_alias(hint: Any) -> Any:
-    """The hint, or what it stands for if it is an alias. Aliases within it remain."""
+    """Return what a hint stands for if it is an alias, and otherwise the hint. Aliases within it
+    remain."""
     seen: list[Any] = []
     while (alias := alias_in(hint)) is not None and hint not in seen:
         seen.append(hint)
@@ -52,7 +53,7 @@ def without_alias(hint: Any) -> Any:
 
 
 def subscripted(origin: Any, parts: tuple[Any, ...]) -> Any:
-    """A container or a union of these types."""
+    """Make the container type `origin[parts]`, or the union of `parts`."""
     is_union = origin in (Union, UnionType)
     if is_union or origin is Table:
         return cast(Any, Union if is_union else Table)[parts]
@@ -62,5 +63,5 @@ def subscripted(origin: Any, parts: tuple[Any, ...]) -> Any:
 
 
 def has_default(parameter: Any) -> bool:
-    """Whether a type parameter has a default, as it may from Python 3.13 on."""
+    """Return whether a type parameter has a default, as it may from Python 3.13 on."""
     return hasattr(parameter, "has_default") and parameter.has_default()

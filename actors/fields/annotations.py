@@ -8,6 +8,11 @@ a `datetime` must have one. An alias is replaced by what it stands for, and `Was
 (open_hints.py). Every other annotation is left as it was written. In a message, recursive aliases
 and most generic classes are refused here, since msgspec would fail on them without naming the
 field.
+
+A *hint* is an evaluated annotation, and a *note* is an item of its `Annotated` metadata. An
+undeclared type is also called *open*: a value there is stored with its own class. Besides
+rewriting, `prepare_annotations` records what it has found in attributes of the root class, such as
+`__holds_sets__`, which the codecs read.
 """
 
 import builtins
@@ -78,14 +83,16 @@ AWARE, NAIVE = msgspec.Meta(tz=True), msgspec.Meta(tz=False)
 DATETIME = (datetime,)
 """The class is kept in a tuple, because freezegun patches module-level names."""
 PLAIN = (int, str, bytes, bool, float)
-"""The most common types. They need no work, and looking for some would slow every start."""
+"""The most common types. They need no rewriting, and examining each of them would slow every
+start."""
 GENERIC = "generic classes and methods are not supported; write one for each type"
 RECURSIVE = "are not supported; use a @state class that holds itself, or Any"
 
 
 @define
 class Contents:
-    """What the type of one field mentions."""
+    """What the type of one field mentions, which `_rewrite` collects. `is_state`, `may_be_naive`,
+    `may_be_open` and `is_sent` are inputs instead, which say where the field is."""
 
     classes: list[type] = Factory(list[type])
     has_union: bool = False
@@ -95,9 +102,11 @@ class Contents:
     """Whether a NewType or a generic class leads to classes that are not among `classes`."""
     is_state: bool = True
     may_be_naive: bool = False
+    """Whether a datetime in the field may lack a time zone."""
     may_be_open: bool = False
     """Whether the field is a part of the state, in a build that can store undeclared values."""
     has_open_place: bool = False
+    """Whether some part of the field's type is undeclared."""
     has_tuple_enum: bool = False
     is_sent: bool = False
     """Whether the field is a part of a message that `takes_models`."""
@@ -105,21 +114,24 @@ class Contents:
 
 @frozen
 class _RecordedWas:
-    """Replaces a `Was` in a TypedDict, whose subclasses copy its annotations and inherit nothing else."""
+    """The stand-in for a `Was` in a TypedDict. A subclass of a TypedDict copies its annotations and
+    inherits nothing else, so the former names must stay in the annotation."""
 
     names: tuple[str, ...]
 
 
 def takes_models(root: type) -> bool:
-    """Whether a class is a message that may hold models and `Any`. A rejection may not: a field of
-    such a type stays out of its reply, so that no web page sees what the author took for
-    private."""
+    """Return whether a class is a message that may hold pydantic models and `Any`. The message for
+    a `Rejected` exception may not: a field of such a type stays out of its reply, so that no web
+    page sees what the author took for private."""
     is_message = "__message_id__" in vars(root) and "__of_rejection__" not in vars(root)
     return is_message and Definitions.rules.models_sent
 
 
 def prepare_annotations(root: type, *, may_be_open: bool = False) -> None:
-    """Rewrite the annotations. Raises NameError if a type is not defined yet; retry later."""
+    """Rewrite the annotations of a class, and of all classes in its fields. `may_be_open` allows
+    undeclared types. Raises NameError if a type is not defined yet, and the caller may then retry
+    later."""
     if is_model(root) and takes_models(root):
         adapt_model(root)
     fields: dict[type, dict[str, Contents]] = {}
@@ -153,6 +165,8 @@ def prepare_annotations(root: type, *, may_be_open: bool = False) -> None:
         cast(Any, root).__holds_sets__ = True
         cast(Any, root).__shows_sets__ = _shows_set(root, set())
         set_order.install()
+    # Find the fields of each class that lead to a union of classes, since an encoder must add tags
+    # there. Classes may refer to each other, so repeat until nothing changes.
     holders: dict[type, frozenset[str]] = {}
     while True:
         reaching = {
@@ -168,8 +182,8 @@ def prepare_annotations(root: type, *, may_be_open: bool = False) -> None:
 
 
 def _shows_set(hint: Any, seen: set[Any]) -> bool:
-    """Whether a hint, as it was written, leads to a set other than through the value of a generic
-    alias. Up to cluster version 6, only such a set counts."""
+    """Return whether a hint, as it was written, leads to a set other than through the value of a
+    generic alias. Up to cluster version 6, only such a set counts."""
     if isinstance(hint, ALIAS):
         parts = [] if hint in seen else [hint.__value__]
         seen.add(hint)
@@ -190,6 +204,7 @@ def _reaches(field: Contents, holders: dict[type, frozenset[str]]) -> bool:
 
 
 def _prepare(cls: type, may_be_open: bool, is_sent: bool) -> dict[str, Contents]:
+    """Rewrite the annotations of one class, and return what each field mentions."""
     fields: dict[str, Contents] = {}
     for name, owner, hint in _hints(cls):
         contents = fields[name] = Contents(
@@ -212,7 +227,8 @@ def _prepare(cls: type, may_be_open: bool, is_sent: bool) -> dict[str, Contents]
 
 
 def _may_be_naive(owner: type) -> bool:
-    """leftfold's own classes are defined once, for all cluster versions."""
+    """Return whether a class's datetimes may be naive. Those of leftfold's own classes may not,
+    since these classes are defined once, for all cluster versions."""
     return Definitions.rules.zones_kept and owner.__module__.partition(".")[0] != "leftfold"
 
 
@@ -253,14 +269,14 @@ def _without_was(owner: type, name: str, hint: Any) -> Any:
 
 
 def _wrapped_by(hint: Any) -> Any:
-    """The type behind a NewType or an alias; None for any other hint."""
+    """Return the type behind a NewType or an alias, or None for any other hint."""
     if isinstance(hint, ALIAS):
         return hint.__value__
     return getattr(hint, "__supertype__", None)
 
 
 def _leads_to_was(hint: Any, seen: set[int]) -> bool:
-    """Whether there is a `Was` in a type, or in a class inside it."""
+    """Return whether there is a `Was` in a type, or in a class inside it."""
     if isinstance(hint, Was | _RecordedWas) or (_has_fields(hint) and former_names_of(hint)):
         return True
     parts = get_args(hint)
@@ -299,7 +315,7 @@ def _hints(cls: type) -> Iterator[tuple[str, type, Any]]:
 
 
 def hints_of(cls: type) -> Iterator[Any]:
-    """The types of a record's fields."""
+    """Return the types of a record's fields."""
     return (hint for _, _, hint in _hints(cls))
 
 
@@ -322,7 +338,8 @@ def _evaluated(owner: type, name: str, written: Any) -> Any:
 
 
 def _is_evaluated(hint: Any) -> bool:
-    """Whether a hint consists of classes alone, as most do. Evaluating it would slow every start."""
+    """Return whether a hint consists of classes alone, as most do. Evaluating it would slow every
+    start."""
     if get_origin(hint) is Annotated:
         return _is_evaluated(hint.__origin__)
     if isinstance(hint, GenericAlias | UnionType):
@@ -368,7 +385,8 @@ def _rewrite(
             raise DefinitionError(f"{where}: {error}") from error
         return _rewrite(value, where, contents, (*aliases, alias), sample, notes)
     if _wrapped_by(hint) is not None and _leads_to_was(hint, set()):
-        # Other such wrappers stay, since stored builds rely on how msgspec reads what is in them.
+        # Only a NewType that hides a `Was` is unwrapped. Others stay, since the builds in existing
+        # logs rely on how msgspec reads their contents.
         return _rewrite(_wrapped_by(hint), where, contents, aliases, sample, notes)
     if origin is None and _wrapped_by(hint) is not None:
         contents.hides_classes |= _leads_to_class(hint)
@@ -385,7 +403,8 @@ def _rewrite(
     if origin is Iterable and not contents.is_state:
         return _rewrite(GenericAlias(list, arguments), where, contents, aliases, sample, notes)
     if hint in DATETIME:
-        # msgspec refuses the two notes together: nothing would keep zones out of such a field.
+        # With the note NAIVE, also add AWARE, so that msgspec refuses the field: nothing would keep
+        # zones out of it.
         return hint if contents.may_be_naive and NAIVE not in notes else Annotated[hint, AWARE]
     if hint is time:
         return Annotated[hint, NAIVE]
@@ -486,12 +505,15 @@ def _is_fixed_tuple(hint: Any) -> bool:
 
 
 def _can_be_declared(parts: tuple[Any, ...]) -> bool:
+    """Return whether the members of a union can be told apart by their bytes, or by the tags of
+    their classes."""
     if any(map(is_any, parts)):
         return False
     others = [part for part in parts if not _count_classes(part) and part is not NoneType]
     if not others or (len(others) == 1 and len(parts) == 2 and NoneType in parts):
         return True
-    # What msgspec makes of a class depends on annotations that are yet to be rewritten.
+    # msgspec's verdict on a class depends on annotations that are yet to be rewritten, so ask it
+    # only about the outlines of the members.
     outlines = tuple(_outline(part) for part in parts)
     return (
         not any(map(is_collection, others))
@@ -559,7 +581,7 @@ def _rewrite_annotated(
 
 
 def _leads_to_class(hint: Any, aliases: tuple[Any, ...] = ()) -> bool:
-    """Whether a type mentions a class with fields. `aliases` are those being expanded."""
+    """Return whether a type mentions a class with fields. `aliases` are those being expanded."""
     parts = [*get_args(hint)]
     if (alias := alias_in(hint)) is not None and alias not in aliases:
         parts, aliases = [*parts, alias.__value__], (*aliases, alias)
@@ -575,6 +597,7 @@ def _has_fields(cls: Any) -> bool:
 
 
 def _count_classes(hint: Any) -> int:
+    """Return how many record classes a member of a union stands for."""
     if is_tagged_union(hint):
         return len(hint.classes)
     return is_generic_dataclass(hint) or (isinstance(hint, type) and is_record(hint))
@@ -612,7 +635,7 @@ def _tagged_union(alternatives: tuple[Any, ...]) -> type[TaggedUnion]:
 
 
 def generic_fields(root: type) -> Iterator[str]:
-    """The fields of this class that have a type variable or a generic class."""
+    """Yield the fields of this class that have a type variable or a generic class."""
     for name, owner, hint in _hints(root):
         if _is_generic(vars(owner).get("__written__", {}).get(name, hint)):
             yield f"{root.__qualname__}.{name}"

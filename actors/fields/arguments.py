@@ -1,4 +1,5 @@
-"""Builds a request's arguments as a Python caller would, for pages, HTTP, imports and `leftfold call`.
+"""Builds a request's arguments by calling their classes, as a Python caller would. This serves the
+senders that have only data: web pages, HTTP, imports and `leftfold call`.
 
 Guarantees: each object comes from one call of its class, inner objects first, with values of the
 declared types. What was sent for a field that the constructor does not take is ignored, since a page
@@ -68,7 +69,7 @@ _decoder_of: Callable[[type], Callable[[bytes], object]] = lru_cache(CLASSES_MAX
 
 
 def built_from_json(text: bytes | msgspec.Raw, cls: type[T], uses_aliases: bool = False) -> T:
-    """The message in a JSON document."""
+    """Build a message from a JSON document."""
     if not _is_left_to_msgspec(cls) and (needs_constructors(cls) or FINE_TIME.search(text)):
         return built_from_plain(decode_exactly(text), cls, uses_aliases=uses_aliases)
     return decode_json(text, cls)
@@ -100,7 +101,7 @@ def built_from_plain(
 
 
 def built_from_msgpack(data: object, cls: type, *, allows_unknown: bool = False) -> object:
-    """The message in msgpack that was decoded without types."""
+    """Build a message from msgpack that was decoded without types."""
     builder = _Builder((bytes,), bool(pydantic_classes(cls)), allows_unknown=allows_unknown)
     return builder.whole(with_current_names(data, cls), cls)
 
@@ -128,10 +129,12 @@ def check_validated(message: object) -> None:
 
 @frozen
 class _Builder:
-    """Replaces the data of each class with an instance, which msgspec then takes as it is."""
+    """Builds the objects of one request, innermost first. It replaces the data of each class with
+    an instance, which msgspec then accepts as it is."""
 
     native_types: tuple[type, ...]
-    """The types that the format has, so that no string stands for them."""
+    """The types that the request's format can express directly, such as bytes in msgpack. No string
+    stands for them."""
     has_pydantic: bool
     strict: bool = True
     is_typed: bool = False
@@ -139,12 +142,14 @@ class _Builder:
     allows_unknown: bool = False
 
     def whole(self, data: object, hint: Any) -> Any:
+        """Build a whole value from its data, and check it if it is a message."""
         value = self.value(data, type_info(hint), hint, ROOT)
         if "__message_id__" in vars(value.__class__):
             check_validated(value)
         return value
 
     def value(self, data: object, info: inspect.Type, hint: Any, path: str) -> Any:
+        """Build one value. `path` says where it is in the request, for errors."""
         return _located(path, self._convert, self._with_instances(data, info, path), hint)
 
     def request(self) -> Request:
@@ -206,6 +211,8 @@ class _Builder:
         }
 
     def _instance(self, data: Any, info: inspect.DataclassType | NamedTupleType, path: str) -> Any:
+        """Build a record or a NamedTuple from the data of its fields, by calling its class if
+        possible."""
         constructor = constructor_of(class_of(info))
         if constructor is None:
             fields = self._fields(data, info.fields, path)

@@ -1,8 +1,8 @@
 """Makes the `Collection` (codec/containers.py) for a declared deque, defaultdict or Counter.
 
-A `maxlen` and a factory come from the field's default, or from the corresponding part of it. Where
-there is none, a deque has its declared maximum length, and a defaultdict makes the empty value of its
-value type.
+A deque's `maxlen` and a defaultdict's factory come from the field's default, or from the
+corresponding part of that default. Without a default, a deque has the maximum length that its
+annotation declares, and a defaultdict makes the empty value of its value type.
 """
 
 import dataclasses
@@ -24,7 +24,8 @@ from ..protocol.rules import Definitions
 from ..table import Table
 
 Sample = Callable[[], Any]
-"""Returns a default value, or None. Making one runs the app's code, so it is done only on demand."""
+"""A function that returns a default value, or None. Making the value runs the app's code, so that
+is done only on demand."""
 WITH_EMPTY_VALUE = (
     bool,
     int,
@@ -46,7 +47,8 @@ _makers = WeakValueDictionary[tuple[type, int | None, int], Callable[[], object]
 
 
 def default_of(cls: Any, name: str) -> Any:
-    """The default of a field; None if it has none that can be made outside of a command."""
+    """Return the default of a field, or None if it has none that can be made outside of a
+    command."""
     if attrs.has(cls):
         default = attrs.fields_dict(cls)[name].default
         factory = getattr(default, "factory", None)
@@ -68,7 +70,7 @@ def _made_by(factory: Callable[[], object]) -> Any:
 
 
 def item_of(sample: Sample) -> Any:
-    """A value that the default holds or makes."""
+    """Return a sample of the items in a default: what its factory makes, or else its first item."""
     value = sample()
     if factory := getattr(value, "default_factory", None):
         return _made_by(factory)
@@ -126,7 +128,8 @@ class EmptyCollection(NamedTuple):
         return cls(hint.cls, hint.maxlen, hint.factory) if is_collection(hint) else None
 
     def maker(self) -> Callable[[], object]:
-        """The one factory that this describes, so that `==` and `is` say the same after a restart."""
+        """Return the factory that this describes. Equal descriptions get the same object, so that
+        `==` and `is` give the same answers after a restart."""
         key = self.cls, self.maxlen, id(self.factory)
         if known := _makers.get(key):
             return known
@@ -136,6 +139,8 @@ class EmptyCollection(NamedTuple):
 
 
 def _empty_value_maker(hint: Any) -> Callable[[], object] | None:
+    """Return a factory for the empty value of a type, such as `int` for 0, or None if the type has
+    no such value."""
     while get_origin(hint) is Annotated:
         hint = get_args(hint)[0]
     cls = get_origin(hint) or hint

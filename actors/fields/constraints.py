@@ -1,10 +1,12 @@
-"""Constraints in `Annotated` metadata, as `annotated_types` and pydantic write them.
+"""Checks the constraints in `Annotated` metadata, as `annotated_types` and pydantic write them:
+`Annotated[int, Gt(0)]`, for example.
 
 Neither library is imported: their objects are recognized by the names of their classes. msgspec never
 sees these constraints, so stored data that violates one still decodes, and only new values are
 checked: arguments and outgoing messages by `checker`, and writes to the state by `StateCheck`.
 
-A *nested* constraint is one that older cluster versions overlook (`nested_constraints_checked`).
+A *nested* constraint is one that older cluster versions overlook (`nested_constraints_checked`),
+such as one inside a NewType. It is kept apart so that their logs replay with the same outcomes.
 
 In this file, a *note* is an item of `Annotated` metadata. The constraints of an annotation are
 gathered in one `msgspec.Meta` note, which carries them into msgspec's description of the type.
@@ -43,7 +45,8 @@ MAPPINGS = (dict, Table)
 ARRAYS = (list, tuple, set, frozenset, deque)
 _note_numbers = count()
 Check = Callable[[Any], str | None]
-"""Returns the path to the first value that violates a constraint, and how; or None."""
+"""A function that checks a value. It returns None, or the path to the first part that violates a
+constraint, followed by the complaint."""
 FieldChecks = list[tuple[str, Check]]
 
 
@@ -93,6 +96,8 @@ TESTS: dict[str, tuple[Callable[[Any, Any], object], str]] = {
     "decimal_places": (lambda value, most: _digits(value)[1] <= most, "have at most {} decimals"),
     "uuid_version": (lambda value, version: value.version == version, "be of version {}"),
 }
+"""Each constraint by its name: a test that takes the value and the bound, and the words for what it
+demands."""
 
 
 class Constraint(NamedTuple):
@@ -102,7 +107,7 @@ class Constraint(NamedTuple):
     bound: Any
 
     def complaint(self, value: object) -> str:
-        """What is wrong with a value that fails the test, as the end of a sentence."""
+        """Return what is wrong with a value that fails the test, as the end of a sentence."""
         if not RUNNING_ENTRY.rules.access_offered:
             return f" must {self.demand()}, and is {shown(value)}"
         # The value may be a password, and this text reaches logs and `leftfold status`.
@@ -114,7 +119,7 @@ class Constraint(NamedTuple):
         return f" must {self.demand()}"
 
     def demand(self) -> str:
-        """What a value must do, as in "be at least 1"."""
+        """Return what a value must do, as in "be at least 1"."""
         # The text is replicated, and a function's repr holds its address.
         function = getattr(self.bound, "__qualname__", "its predicate")
         bound = function if callable(self.bound) else getattr(self.bound, "pattern", self.bound)
@@ -127,7 +132,7 @@ class Constraints:
 
     tests: tuple[Constraint, ...]
     ignored: tuple[str, ...]
-    """The names of the metadata that has no translation."""
+    """The names of the metadata that leftfold does not understand, and so does not check."""
     is_nested: bool = False
 
 
@@ -147,7 +152,8 @@ def note_for(notes: tuple[Any, ...]) -> msgspec.Meta | None:
         elif name not in HARMLESS:
             ignored.append(name)
     found = Constraints(tuple(tests), tuple(ignored))
-    # A class may be met inside a wrapper first, and then outside.
+    # A class may be met inside a NewType first, where its constraints were noted as nested. If it
+    # is then met outside, it needs an ordinary note too.
     is_new = bool(options) or before.is_nested
     return msgspec.Meta(extra={KEY: found}) if is_new and (tests or ignored) else None
 
@@ -160,13 +166,15 @@ def nested_note_for(notes: tuple[Any, ...]) -> msgspec.Meta | None:
 
 
 def shadowed_notes(notes: list[Any], outer: tuple[Any, ...]) -> list[msgspec.Meta]:
-    """Copies of the notes from inside an alias, which the note for the `outer` metadata replaces."""
+    """Copy the notes of constraints from inside an alias, as nested ones. The note for the `outer`
+    metadata has the same key, and so would replace them."""
     inner = (constraints_in(note) for note in notes if not any(note is each for each in outer))
     return [_nested(found[KEY]) for found in inner if KEY in found]
 
 
 def with_limits_as_constraints(hint: Any) -> Any:
-    """The same type, whose limits from `msgspec.Meta` are checked here instead of by msgspec."""
+    """Return the same type, whose limits from `msgspec.Meta` are checked here instead of by
+    msgspec."""
     notes = getattr(hint, "__metadata__", ())
     tests = tuple(test for note in notes for test in _limits_in(note))
     if not tests:
@@ -191,13 +199,14 @@ def _nested(constraints: Constraints) -> msgspec.Meta:
 
 
 def constraints_in(note: Any) -> dict[str, Constraints]:
-    """The constraints in a note or in msgspec's description of a type, by their keys."""
+    """Return the constraints in a note or in msgspec's description of a type, by their keys."""
     extra = extra_of(note) if isinstance(note, msgspec.Meta | inspect.Metadata) else {}
     return {key: each for key, each in extra.items() if isinstance(each, Constraints)}
 
 
 def annotated(hint: Any, notes: list[Any]) -> Any:
-    """A type with metadata. Types are looked up in dicts, and some predicates cannot be hashed."""
+    """Make a type with this metadata. Notes that cannot be hashed, such as some predicates, are
+    dropped, since types are looked up in dicts."""
     kept = [*filter(_is_hashable, notes)]
     return cast(Any, Annotated)[(hint, *kept)] if kept else hint
 
@@ -211,6 +220,8 @@ def _is_hashable(note: object) -> bool:
 
 
 def _options(notes: Iterable[Any]) -> Iterator[tuple[str, Any]]:
+    """Yield the name and the bound of each option that the two libraries have put in these
+    notes."""
     for note in notes:
         name, library = note.__class__.__name__, note.__class__.__module__.partition(".")[0]
         if getattr(note, "__is_annotated_types_grouped_metadata__", False) is True:
@@ -239,12 +250,13 @@ class Member(NamedTuple):
 
 
 def extra_of(info: inspect.Type | msgspec.Meta) -> dict[str, Any]:
-    """What the `msgspec.Meta` notes on a type hold as `extra`."""
+    """Return what the `msgspec.Meta` notes on a type hold as `extra`."""
     return getattr(info, "extra", None) or {}
 
 
 def members(info: inspect.Type, outer: tuple[Constraints, ...] = ()) -> list[Member]:
-    """The alternatives of a union, or else just the type. None is exempt from constraints."""
+    """Return the alternatives of a union, or else just the type. None is exempt from
+    constraints."""
     if isinstance(info, inspect.Metadata):
         outer = (*outer, *constraints_in(info).values())
     info = expanded(info)
@@ -256,7 +268,7 @@ def members(info: inspect.Type, outer: tuple[Constraints, ...] = ()) -> list[Mem
 def all_members(
     info: inspect.Type, is_opaque: Callable[[inspect.Type], bool] = lambda _: False
 ) -> Iterator[Member]:
-    """The members of a type and of every type inside it. Opaque types are not searched."""
+    """Yield the members of a type and of every type inside it. Opaque types are not searched."""
     waiting, seen = [info], set[object]()
     while waiting:
         for member in members(waiting.pop()):
@@ -274,7 +286,8 @@ def _tests(member: Member, with_limits: bool, with_nested: bool) -> list[Constra
 
 
 def _all_of(constraints: list[Constraint], check_parts: Check | None = None) -> Check:
-    """Runs the tests in turn, and then checks what the value holds. None passes."""
+    """Make a check that runs the tests in turn, and then `check_parts` on the value. None always
+    passes."""
     tests = [(TESTS[each.name][0], each.bound, each) for each in constraints]
 
     def check(value: Any) -> str | None:
@@ -293,7 +306,8 @@ def _all_of(constraints: list[Constraint], check_parts: Check | None = None) -> 
 
 
 def _by_member(choices: list[Member], checks: list[Check | None]) -> Check:
-    """Runs the check of the alternative that a value belongs to, or will be converted to."""
+    """Make a check for a union, which runs the check of the alternative that a value belongs to, or
+    will be converted to."""
     by_first_class = _by_first_class(choices, checks)
     if sum(not isinstance(member.info, inspect.NoneType) for member in choices) == 1:
         return by_first_class
@@ -334,7 +348,9 @@ def _nearest_base(cls: type, among: dict[type, Any]) -> type | None:
 
 
 def _by_first_class(choices: list[Member], checks: list[Check | None]) -> Check:
-    """Runs the check of the first alternative that a value is an instance of, or else a number's."""
+    """Make a check for a union, which runs the check of the first alternative that a value is an
+    instance of. If there is none, it runs the check of a float or a Decimal, which an integer may
+    stand for."""
     pairs = [
         (class_of_values(member.info), check)
         for member, check in zip(choices, checks, strict=True)
@@ -365,7 +381,7 @@ def checker(cls: type, with_limits: bool = False) -> Check | None:
 
 
 def checker_under(rules: Rules, cls: type, with_limits: bool = False) -> Check | None:
-    """The `checker` of a cluster version."""
+    """Return the `checker` that applies under the rules of a cluster version."""
     check, former_check = _checkers(cls, with_limits)
     if check is None or rules.nested_constraints_checked:
         return check
@@ -385,6 +401,8 @@ def _checkers(cls: type, with_limits: bool) -> tuple[Check | None, Check | None]
 
 @attrs.define
 class _Compiler:
+    """Turns a type into nested functions that check its constraints."""
+
     with_limits: bool
     with_nested: bool
     _fields: dict[type, FieldChecks] = attrs.Factory(dict[type, FieldChecks])
@@ -413,6 +431,8 @@ class _Compiler:
         return _all_of(tests, _for_fields(fields, self._dict_test(info)))
 
     def _dict_test(self, info: inspect.Type) -> Callable[[object], bool] | None:
+        """Return the test for whether a record's value is a dict, whose fields are then its
+        items."""
         if type(info) is TypedDictType:
             return lambda value: hasattr(value, "get")
         return dict.__instancecheck__ if self.with_nested else None
@@ -456,11 +476,13 @@ class StateCheck:
     """The constraints on one field or item in the state, which check_value.c calls for each value
     written.
 
-    After a wrong write, whole actors are checked to find its path. They may hold older values that
-    violate a constraint, so such a check applies only the constraints that `searching` names.
+    After a wrong write, the whole actor is checked again, to find the path to the value. The actor
+    may also hold older values that violate some constraint, so such a check applies only the
+    constraints that `searching` selects.
     """
 
     violated: ClassVar[StateCheck | None] = None
+    """The check that failed last."""
     culprits: ClassVar[list[object]] = []
     """The value that a search has found, if any. It may be a key on its own path."""
     _sought: ClassVar[Callable[[StateCheck], bool] | None] = None
@@ -474,6 +496,8 @@ class StateCheck:
         self._former_check = _by_first_class(choices, checks(with_nested=False))
 
     def __call__(self, value: object, is_whole: bool) -> None:
+        """Raise ValueError if a value violates a constraint. `is_whole` says that a whole actor is
+        being checked."""
         if RUNNING_ENTRY.rules.nested_constraints_checked:
             check = self._check
         elif RUNNING_ENTRY.rules.constraints_checked:

@@ -1,4 +1,5 @@
-"""How to call a class with the values of its fields, and whether that does more than store them.
+"""Finds out how to call a class with the values of its fields, and whether that call does more than
+store them.
 
 arguments.py calls these constructors. Nothing here decides a replicated outcome.
 """
@@ -52,7 +53,7 @@ class Constructor:
 
 
 def class_of(info: inspect.Type) -> Any:
-    """The record or the NamedTuple that a type describes; None for any other type."""
+    """Return the record or the NamedTuple that a type describes, or None for any other type."""
     if isinstance(info, TypedDictType):
         return None
     if isinstance(info, inspect.DataclassType | NamedTupleType):
@@ -62,11 +63,13 @@ def class_of(info: inspect.Type) -> Any:
 
 @lru_cache(CLASSES_MAX)
 def field_hints(hint: Any) -> dict[str, Any]:
-    """The annotations of a class, with the type arguments of a generic one filled in."""
+    """Return the annotations of a class, with the type arguments of a generic one filled in."""
     cls = get_origin(hint) or hint
     hints = get_type_hints(cls, include_extras=True)
     if cls is hint:
         return hints
+    # Substitute the type arguments in all hints at once, by subscripting one tuple type. Its first
+    # item fixes the order of the parameters.
     together: Any = GenericAlias(tuple, (GenericAlias(tuple, cls.__parameters__), *hints.values()))
     return dict(zip(hints, get_args(together[get_args(hint)])[1:], strict=True))
 
@@ -121,7 +124,8 @@ def pydantic_config(cls: Any) -> dict[str, Any]:
 
 @lru_cache(CLASSES_MAX)
 def needs_constructors(hint: Any) -> bool:
-    """Whether decoding a value of this type may have another outcome than constructing it."""
+    """Return whether decoding a value of this type may have another outcome than constructing
+    it."""
     if isinstance(hint, type) and has_only_scalars(hint):
         return _has_own_code(hint)
     classes = (class_of(member.info) for member in all_members(type_info(hint)))
@@ -137,6 +141,8 @@ def runs_code_when_decoded(hint: Any) -> bool:
 
 
 def _has_own_code(cls: Any) -> bool:
+    """Return whether constructing a class may do more than store its arguments and fixed
+    defaults."""
     if is_named_tuple(cls):
         return any("__new__" in vars(base) for base in takewhile(_lacks_fields, cls.__mro__))
     if is_pydantic(cls) or any(hasattr(cls, name) for name in (*HOOKS, "__attrs_pre_init__")):
@@ -175,7 +181,7 @@ def pydantic_classes(hint: Any) -> frozenset[Any]:
 
 
 def has_own_factories(message: type) -> bool:
-    """Whether the app's code makes a default of a message, or of a record in it."""
+    """Return whether the app's code makes a default of a message, or of a record in it."""
     classes = (message, *vars(message).get("__record_types__", ()))
     return any(_may_vary(factory) for cls in classes for factory in _factories_of(cls))
 
@@ -191,7 +197,7 @@ def _lacks_fields(base: type) -> bool:
 
 
 def is_handwritten(method: object) -> bool:
-    """Whether it is a function that neither attrs nor dataclasses has generated."""
+    """Return whether a method is a function that neither attrs nor dataclasses has generated."""
     if not isfunction(method):
         return False
     code = method.__code__

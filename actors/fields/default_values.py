@@ -32,7 +32,7 @@ COPYING_METHODS = ("__new__", "__reduce__", "__reduce_ex__")
 
 
 class DefaultValue:
-    """The factory of one field."""
+    """The factory that gives each object a copy of one field's default."""
 
     def __init__(self, value: object) -> None:
         self._shared = value
@@ -47,7 +47,7 @@ class DefaultValue:
 
 
 def _copier(value: Any) -> Callable[[], object]:
-    """The fastest function that does for this value what `deepcopy` does."""
+    """Return the fastest function that does for this value what `deepcopy` does."""
     cls = value.__class__
     if _is_flat(value):
         return value.copy
@@ -60,7 +60,8 @@ def _copier(value: Any) -> Callable[[], object]:
 
 
 def _is_flat(value: Any) -> bool:
-    """Whether it is a list or a dict of atoms, or an empty set."""
+    """Return whether a value is a list or a dict of ATOMS, or an empty set. A shallow copy of it is
+    complete."""
     if value.__class__ is set:
         return not value
     if value.__class__ is dict:
@@ -96,6 +97,7 @@ def _is_tree(value: Any, seen: dict[int, object]) -> bool:
 
 
 def _copy_tree(value: Any) -> Any:
+    """Copy a value for which `_is_tree` is true, faster than `deepcopy` does."""
     cls = value.__class__
     if cls is list or cls is dict:
         copy = value.copy()
@@ -125,6 +127,7 @@ def with_own_defaults(_: type, fields: list[attrs.Attribute[Any]]) -> list[attrs
 
 
 def _from_dataclass_field(field: attrs.Attribute[Any]) -> attrs.Attribute[Any]:
+    """Translate a default of `dataclasses.field(...)` in an attrs class to attrs' own options."""
     given: Any = field.default
     if given.__class__ is not dataclasses.Field or not Definitions.rules.dataclass_defaults_read:
         return field
@@ -137,8 +140,8 @@ def _from_dataclass_field(field: attrs.Attribute[Any]) -> attrs.Attribute[Any]:
 
 
 def _with_own_name(field: attrs.Attribute[Any]) -> attrs.Attribute[Any]:
-    """Keep a leading underscore in a field's argument, as a dataclass does. attrs would call the
-    argument for `_count` `count`."""
+    """Keep a leading underscore in a field's argument, as a dataclass does. attrs would name the
+    argument of the field `_count` just `count`."""
     return field.evolve(alias=field.name) if field.name.startswith("_") else field
 
 
@@ -147,7 +150,7 @@ def _is_int_for_float(field: attrs.Attribute[Any]) -> bool:
 
 
 def can_change(value: object) -> bool:
-    """Whether this value, or anything inside it, is mutable."""
+    """Return whether this value, or anything inside it, is mutable."""
     if value is attrs.NOTHING or type(value) in (int, str, bool):  # Most defaults are one of these.
         return False
     if isinstance(value, tuple):

@@ -1,4 +1,5 @@
-"""Where a field is declared, for a refusal or a warning."""
+"""Finds the file and the line that declare a field, so that an error or a warning can point
+there."""
 
 import inspect
 
@@ -7,12 +8,13 @@ from ..checks.notices.app_warnings import Place, place_of
 
 
 def declaring_class(cls: type, field: str) -> type:
-    """The nearest class that annotates a field."""
+    """Return the nearest class that annotates a field."""
     return next((base for base in cls.__mro__ if field in own_annotations(base)), cls)
 
 
 def place_of_field(cls: type, field: str) -> Place:
-    """The line that declares a field; without a source, that of its class."""
+    """Return the line that declares a field, or that of its class if the source is not
+    available."""
     owner = declaring_class(cls, field)
     place = place_of(owner)
     try:

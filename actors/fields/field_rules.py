@@ -1,7 +1,11 @@
-"""Which fields messages and actors may have; checked when the class is defined.
+"""Checks the fields of a message or an actor, when its class is defined.
 
-What msgspec would not give back as it was is refused here, with a remedy, before anything is written.
-A class with forward references is checked again when the App is created.
+A type whose values msgspec would not decode as they were is refused here, with a remedy, before
+anything is written. A class with forward references is checked again when the App is created.
+
+The checks pass along a set, `seen`, of the classes that they have visited. It also holds markers.
+`Undeclared` and `_Sent` go in at the start, and allow undeclared values or pydantic models. `Table`
+and `Untyped` are added when the check finds a Table, or `Any` in a message.
 """
 
 import dataclasses
@@ -128,14 +132,14 @@ def _check_no_field_is_overridden(cls: type) -> None:
 
 
 def _is_code(cls: type, name: str) -> bool:
-    """Whether a member is a property or a method, and not the default of a field."""
+    """Return whether a member is a property or a method, and not the default of a field."""
     member = vars(cls)[name]
     return name not in own_annotations(cls) and (callable(member) or hasattr(member, "__get__"))
 
 
 def _is_constant(cls: type, name: str) -> bool:
-    """Whether an attribute without an annotation is meant for the class: a base declares it as a
-    ClassVar, or none declares it and its name is in capitals."""
+    """Return whether an attribute without an annotation is meant for the class: a base declares it
+    as a ClassVar, or none declares it and its name is in capitals."""
     inherited = (own_annotations(base) for base in cls.__mro__[1:])
     hint = next((hints[name] for hints in inherited if name in hints), None)
     return name.isupper() if hint is None else "ClassVar" in str(hint)
@@ -218,7 +222,8 @@ def _check_dataclass(cls: Any) -> None:
 
 @going_on()
 def check_types(cls: type, *, is_last_try: bool = False, is_state: bool = False) -> None:
-    """Check the types of all fields, recursively. Until the last try, some may be undefined."""
+    """Check the types of all fields, recursively. Unless `is_last_try`, a type that is not defined
+    yet ends the check without an error."""
     is_flat_message = "__message_id__" in vars(cls) and has_only_scalars(cls)
     if is_flat_message and is_last_try:
         return  # All its types were checked when it was defined.
@@ -260,7 +265,8 @@ def _remedy_for(error: TypeError) -> str:
 
 
 def _refuse_by_field(cls: type, seen: set[type]) -> bool:
-    """Check each field alone, since msgspec rejects the class. Returns whether it rejects one of them."""
+    """Check each field of a class that msgspec has rejected, so that the error can name the field.
+    Returns whether msgspec rejects any field alone."""
     try:
         hints = get_type_hints(cls, include_extras=True)
     except NameError, TypeError:
@@ -297,8 +303,11 @@ def _admits_any(info: msgspec.inspect.Type, seen: set[type]) -> bool:
 
 
 def _check_type(info: msgspec.inspect.Type, where: str, seen: set[type]) -> None:
+    """Raise DefinitionError if a type, or any type inside it, is not allowed. `where` names the
+    field."""
     is_custom = isinstance(getattr(info, "type", info), msgspec.inspect.CustomType)
-    is_sent_enum = is_custom and _Sent in seen  # Only tuple_enums.py notes a custom type.
+    # Only tuple_enums.py puts such a note on a custom type.
+    is_sent_enum = is_custom and _Sent in seen
     if (note := note_on(info)) and Undeclared not in seen and not is_sent_enum:
         raise DefinitionError(f"{where}: only the state can hold a {note.text}: {MESSAGE_REMEDY}")
     info = expanded(info)
@@ -332,7 +341,8 @@ def _check_type(info: msgspec.inspect.Type, where: str, seen: set[type]) -> None
     if isinstance(info, msgspec.inspect.DictType) and (problem := _merged_keys(info.key_type)):
         if isinstance(info, MappingType):
             raise DefinitionError(f"{where}: {problem}. {MERGED_KEYS_REMEDY}")
-        refuse_new_code(f"{where}: {problem}", MERGED_KEYS_REMEDY)  # A log may hold such a dict.
+        # Older code in a log may have such a dict.
+        refuse_new_code(f"{where}: {problem}", MERGED_KEYS_REMEDY)
     if is_custom and not table_hint(info):
         _check_plain_keys(info, where, set())
     if hint := table_hint(info):
@@ -404,7 +414,7 @@ def _is_actor_with_open_places(info: msgspec.inspect.DataclassType) -> bool:
 
 
 def _holds(info: msgspec.inspect.Type, cls: type, above: tuple[object, ...] = ()) -> bool:
-    """Whether this class is inside a type, other than within a record or a TypedDict."""
+    """Return whether this class is inside a type, other than within a record or a TypedDict."""
     for part in map(expanded, _parts(info)):
         own = part.cls if isinstance(part, NamedTupleType) else None
         if own is cls or (own not in above and _holds(part, cls, (*above, own) if own else above)):
@@ -448,7 +458,8 @@ def _is_key(info: msgspec.inspect.Type) -> bool:
 
 
 def _merged_keys(key: msgspec.inspect.Type) -> str | None:
-    """Which two keys of this type, if any, become one when they are decoded without types."""
+    """Describe two keys of this type that would become one when they are decoded without types, or
+    return None. For example, an enum member with the value 1 becomes equal to True."""
     parts = [expanded(part) for part in _parts(expanded(key))]
     members = parts if isinstance(expanded(key), msgspec.inspect.UnionType) else []
     kinds = set(map(type, members))
@@ -494,7 +505,7 @@ def _makes_dict(factory: Any) -> bool:
 
 
 def _parts(info: msgspec.inspect.Type) -> Iterator[msgspec.inspect.Type]:
-    """The types inside a container type; nothing for a type that is refused."""
+    """Yield the types inside a container type, and nothing for a type that is refused."""
     if isinstance(info, msgspec.inspect.UnionType):
         yield from info.types
     elif isinstance(info, (msgspec.inspect.ListType, msgspec.inspect.VarTupleType, *SETS)):

@@ -89,7 +89,7 @@ def decoding_from(source: DataOrigin, decode: Callable[[Any], Any], body: Any) -
 
 
 def state_decoder(hint: Any) -> Callable[[Any], Any]:
-    """Reads values of this type as they were stored."""
+    """Return a function that decodes values of this type exactly as they were stored."""
     return partial(decoding_from, DataOrigin.SNAPSHOT, decoder(hint))
 
 
@@ -127,7 +127,7 @@ class Hook:
         return state_decoder(self.cls)
 
     def values(self, instance: object) -> dict[str, Any]:
-        """The fields of an instance."""
+        """Return the values of an instance's fields, with UNSET for those that are missing."""
         return {name: getattr(instance, name, UNSET) for name in self.names}
 
     def run(self, instance: object, is_kept: Callable[[str], bool]) -> dict[str, Any]:
@@ -159,6 +159,8 @@ class Hook:
         return changed
 
     def _initializes(self, instance: object, name: str) -> bool:
+        """Return whether the hook assigns a field without reading it. To find out, run the hook
+        with an unreadable value in that field, and then restore all fields."""
         before, unreadable = self.values(instance), _Unreadable()
         object.__setattr__(instance, name, unreadable)
         try:
@@ -177,6 +179,8 @@ class Hook:
         source, rules = Decoding.source, RUNNING_ENTRY.rules
         if source is _SNAPSHOT and rules.hooks_keep_writes and not self.is_needed:
             return
+        # These are the sources in the file's docstring. A message is only checked. Otherwise the
+        # hook may change the object, except for the fields with `init=False` that were stored.
         if rules.values_unchanged and source in (DataOrigin.CLIENT, DataOrigin.OTHER):
             _native.unlogged(self._check_decoded, instance)
         elif not self.computed or not rules.hooks_keep_writes:
@@ -217,18 +221,20 @@ class Hook:
         return defaults
 
     def _is_open(self, instance: object, name: str, value: object) -> bool:
-        """Whether the hook may fill in a field, since the sender's build may lack it."""
+        """Return whether the hook may fill in a field, because the sender's build may lack that
+        field."""
         if value is UNSET:
             return True
         if name not in self._defaults or value != self._defaults[name]:
             return False
         if name not in self.computed or not self._initializes(instance, name):
             return True
-        # A handler may have counted such a field down to its default.
+        # A handler may have counted such a field down to its default. So the field counts as
+        # missing only if its name is nowhere in a client's request.
         return Decoding.source is DataOrigin.CLIENT and name.encode() not in bytes(Decoding.body)
 
     def _is_stored(self, name: str) -> bool:
-        """Whether the build that wrote the object had this field, under any name."""
+        """Return whether the build that wrote the object had this field, under any name."""
         stored = Decoding.stored.get(self.cls.__name__)
         if stored is None or name in stored:
             return True
@@ -239,7 +245,7 @@ class Hook:
 
 
 def hook_of(cls: type) -> Hook | None:
-    """The hook of a record class, if it has one."""
+    """Return the hook of a record class, if it has one."""
     if hook := cls.__dict__.get("__hook__"):
         return hook
     name = next((name for name in HOOKS if hasattr(cls, name)), None)
@@ -251,8 +257,9 @@ def hook_of(cls: type) -> Hook | None:
 
 
 class _HookMethod(staticmethod):  # pyright: ignore[reportMissingTypeArgument]
-    """Replaces a hook in its class. `__init__` gets it from the instance, and msgspec from the class.
-    It is a `staticmethod` so that whatever reads the app's code finds the function."""
+    """The descriptor that replaces a hook in its class. It can tell construction from decoding,
+    since `__init__` gets the hook from the instance, and msgspec gets it from the class. It is a
+    `staticmethod` so that whatever reads the app's code still finds the function."""
 
     def __get__(self, instance: object, owner: Any = None) -> Any:
         function: Any = cast(Any, self).__func__
@@ -279,7 +286,8 @@ def _on_decoding(function: Any, owner: type, instance: object, *arguments: Any) 
 
 
 def divert_hooks(classes: Iterable[type]) -> bool:
-    """Have decoding go through `Hook.on_decoding`. Returns whether a class has computed fields."""
+    """Make the decoding of these classes go through `Hook.on_decoding`. Returns whether any class
+    with a hook has fields with `init=False`."""
     has_computed = False
     for cls in classes:
         name = HOOKS[0] if attrs.has(cls) else HOOKS[1]

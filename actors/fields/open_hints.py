@@ -4,8 +4,9 @@ No encoder can follow an annotation such as a Protocol, a plain class or `object
 stored with its own class instead (undeclared/). annotations.py replaces the hint with `Any`, and with a
 note of the classes that the value must have.
 
-A record is open as a whole if its fields do not say all that it holds. It is then a plain class:
-its annotations are not checked, and its `__post_init__` runs only once.
+A record (a dataclass or an attrs class) is open as a whole if its fields do not say all that it
+holds. It is then a plain class: its annotations are not checked, and its `__post_init__` runs only
+once.
 """
 
 # pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
@@ -56,7 +57,8 @@ class Undeclared:
     """The annotation, for errors."""
 
     def __call__(self, value: object, _is_whole: bool) -> None:
-        """Raise TypeError for a value of another class. A shape calls this as its constraint."""
+        """Raise TypeError for a value of another class. The checks of writes to the state call this
+        like a constraint."""
         if not isinstance(value, self.classes):
             raise TypeError(f"a {value.__class__.__qualname__} is no {self.text}")
 
@@ -206,7 +208,8 @@ def _may_be_stored(cls: type) -> bool:
 
 
 def _is_declared_member(hint: Any, hints_of: HintsOf) -> bool:
-    """Whether a set of this type can be kept sorted (field_rules.py refuses what this overlooks)."""
+    """Return whether a set of this type can be kept sorted as a declared set. Where this says yes
+    wrongly, field_rules.py refuses the field."""
     cls = get_origin(hint) or hint
     if cls is Annotated:
         return _is_declared_member(get_args(hint)[0], hints_of)
@@ -239,6 +242,8 @@ def _is_structure(cls: type) -> bool:
 
 
 def _has_own_reason(cls: type, hints_of: HintsOf) -> bool:
+    """Return whether a record is open because of its own class: it is a model, it keeps more than
+    its fields, or it has a hook or a validator and leads to an undeclared value."""
     if _is_structure(cls):
         return False
     if is_model(cls) or _keeps_more_than_fields(cls):
@@ -250,6 +255,8 @@ def _has_own_reason(cls: type, hints_of: HintsOf) -> bool:
 
 
 def _keeps_more_than_fields(cls: Any) -> bool:
+    """Return whether a record depends on more than its declared fields: a cached property, a field
+    without a type, an InitVar, or another attribute that its construction assigns."""
     members = [member for base in cls.__mro__ for member in vars(base).values()]
     if any(isinstance(member, cached_property) for member in members):
         return True
@@ -281,7 +288,7 @@ def other_attributes(cls: type) -> set[str]:
 
 
 def runs_checks(cls: type) -> bool:
-    """Whether a record has a hook or a validator, which a commit runs again."""
+    """Return whether a record has a hook or a validator, which a commit runs again."""
     has_validator = attrs.has(cls) and any(field.validator for field in attrs.fields(cls))
     return has_validator or any(hasattr(cls, hook) for hook in HOOKS)
 
@@ -296,7 +303,7 @@ def _is_open_without_records(hint: Any) -> bool:
 
 
 def _records_from(cls: type, hints_of: HintsOf) -> Iterator[type]:
-    """The class, and the other classes with fields that its fields lead to."""
+    """Yield a class, and the other classes with fields that its fields lead to."""
     found = [cls]
     for each in found:  # The list grows during the loop.
         yield each
@@ -315,7 +322,7 @@ def _classes_in(hint: Any) -> Iterator[type]:
 
 
 def _parts_of(hint: Any, aliases: tuple[Any, ...] = ()) -> Iterator[Any]:
-    """The hint and those inside it."""
+    """Yield the hint and those inside it."""
     yield hint
     parts = get_args(hint)
     if get_origin(hint) is Annotated:

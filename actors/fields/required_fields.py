@@ -1,4 +1,5 @@
-"""Actors with fields that have no default, which their `@command(creates=True)` has to set.
+"""Supports actors with fields that have no default, which their `@command(creates=True)` has to
+set.
 
 Until it does, such a field holds `UNSET`. That value fits no type, so it never outlives the command.
 """
@@ -45,7 +46,7 @@ UNSET = Unset()
 
 
 def required_fields(cls: type) -> list[str]:
-    """The fields of an actor class that have no default."""
+    """Return the fields of an actor class that have no default."""
     return [field.name for field in attrs.fields(cls) if field.default is attrs.NOTHING]
 
 
@@ -53,8 +54,9 @@ def required_fields(cls: type) -> list[str]:
 def without_unset_fields(
     actor: object, callers: Callable[[], Container[object]]
 ) -> Generator[None]:
-    """Make reading a new actor's fields without a default raise AttributeError, since no placeholder
-    could refuse a comparison with `is`.
+    """Make a new actor's fields without a default raise AttributeError when they are read, while
+    its guard (the `allow=` rule) runs. A placeholder value would not do, since it cannot refuse a
+    comparison with `is`.
 
     A field stays readable if the guard returns it among its `callers`, as in
     `[doc.owner, "admin"]`. The placeholder matches no caller, and "admin" must still be able to
@@ -91,12 +93,13 @@ def check_fields_get_values(cls: type, is_created_explicitly: bool) -> None:
 
 
 def blank_actor(cls: type) -> Any:
-    """An actor that a snapshot can hold, in place of a quarantined one whose state is lost."""
+    """Make an actor that a snapshot can hold, to replace a quarantined actor whose state is
+    lost."""
     return _blank(inspect.type_info(cls)) if required_fields(cls) else cls()
 
 
 def _blank(info: inspect.Type) -> Any:
-    """The simplest value of a type."""
+    """Return the simplest value of a type."""
     info = expanded(info)
     least: int = getattr(info, "min_length", None) or 0
     match info:
@@ -130,6 +133,7 @@ def _blank(info: inspect.Type) -> Any:
 
 
 def _number(info: inspect.IntType | inspect.FloatType) -> float:
+    """Return the number nearest to zero that a type's limits allow."""
     lows = [bound + step for bound, step in ((info.ge, 0), (info.gt, 1)) if bound is not None]
     highs = [bound - step for bound, step in ((info.le, 0), (info.lt, 1)) if bound is not None]
     number = min([max([0, *lows]), *highs])

@@ -13,7 +13,7 @@ def is_declared_subclass(cls: type) -> bool:
     is a plain class.
 
     This raises no error, since the app may never store an instance. The answer is the same for new
-    code and for that of a log.
+    code and for code that is replayed from a log.
     """
     try:
         with code_of_a_log(GRAPHS_KEPT), on_trial():

@@ -1,4 +1,4 @@
-"""Actors whose keys are tuples, or members of an enum of strings.
+"""Supports actors whose keys are tuples, or members of an enum of strings.
 
 Such a key is a string everywhere but in Python: an enum's value, or a tuple's items as compact JSON,
 such as `["EURUSD",3]`. So the log, the protocols and the tools need no further type of key.
@@ -26,7 +26,7 @@ PARTS = (str, int, UUID, date)
 
 
 def text_of_key(key: Any) -> Any:
-    """The string for a tuple or an enum's member. Any other key is returned as it is."""
+    """Return the string for a tuple or an enum's member. Any other key is returned as it is."""
     if isinstance(key, Enum):
         return key.value if type(key.value) is str else key
     return msgspec.json.encode(key).decode() if isinstance(key, tuple) else key
@@ -51,7 +51,8 @@ class TextKey:
 
     @property
     def plain_parts(self) -> tuple[type, ...]:
-        """The classes of a tuple's parts, if any instances of exactly those make a key; else empty."""
+        """The classes of a tuple's parts, if all instances of exactly those classes make valid
+        keys. Otherwise it is empty."""
         parts = get_args(self.hint) if get_origin(self.hint) is tuple else ()
         return parts if all(part in PARTS for part in parts) else ()
 
@@ -78,7 +79,8 @@ class TextKey:
         return self.decode(encoded.decode())
 
     def text(self, key: Any) -> str:
-        """The string for a key, which may be that string. Raises TypeError for another type."""
+        """Return the string for a key, which may already be that string. Raises TypeError for a key
+        of another type."""
         text = text_of_key(key)
         try:
             self.decode(text if isinstance(text, str) else repr(text))
@@ -106,13 +108,14 @@ def text_key_for(hint: Any, actor: str) -> TextKey | None:
 
 
 def text_key_of(actor: object) -> TextKey | None:
-    """An actor class's type of keys, if that is a tuple or an enum."""
+    """Return the `TextKey` of an actor class whose keys are tuples or enums, and otherwise None."""
     key = getattr(actor, "__key_type__", None)
     return key if isinstance(key, TextKey) else None
 
 
 def key_as_sent(message: type, key: Any) -> Any:
-    """A key for this class of messages, as a str, an int, bytes or a UUID if it stands for one."""
+    """Convert a key for this class of messages to what a client sends: a tuple or an enum's member
+    becomes its string."""
     if text_key := text_key_of(getattr(message, "__method__", [None])[0]):
         return text_key.text(key)
     return text_of_key(key) if isinstance(key, Enum) and isinstance(key, str) else key

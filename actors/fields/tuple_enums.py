@@ -47,7 +47,8 @@ def value_text(value: object) -> str:
 
 
 def forget_decoders(classes: Iterable[type]) -> None:
-    """Drop what msgspec has cached on these classes, perhaps while only the state held the enum."""
+    """Drop the decoders that msgspec has cached on these classes. They may date from a time when
+    only the state held the enum, and its annotation was another."""
     for cls in classes:
         if "__msgspec_cache__" in vars(cls):
             delattr(cls, "__msgspec_cache__")

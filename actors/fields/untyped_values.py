@@ -1,4 +1,5 @@
-"""What a message may hold where it declares `Any`, a bare container or an alias for JSON.
+"""Checks and converts what a message holds where it declares `Any`, a bare container or an alias
+for JSON.
 
 Guarantees: such a value arrives equal to what was sent, or is refused. It never holds a record, an actor or
 a secret, since no declared type would cut those down before a page sees them. The one exception to
@@ -35,7 +36,8 @@ JSON_SCALARS = frozenset((str, int, float, bool, NoneType, None))
 
 
 def is_json_alias(hint: Any) -> bool:
-    """Whether it is a union of all that JSON has, whose lists and dicts hold that union again."""
+    """Return whether a hint describes any JSON: a union of JSON's scalars, and of a list and a dict
+    that hold the same union again."""
     alias = alias_in(hint)
     union = _bare(alias.__value__ if alias else hint)
     members = [*map(_bare, get_args(union))] if get_origin(union) is UnionType else []
@@ -71,8 +73,8 @@ def lowered(message: object) -> object:
 
 @lru_cache(CLASSES_MAX)
 def _untyped_fields(cls: Any) -> dict[str, inspect.Type]:
-    """The fields of a record or a TypedDict that hold `Any` at any depth, under each name by which a
-    decoder would take them."""
+    """Return the fields of a record or a TypedDict that hold `Any` at any depth, under each name by
+    which a decoder would take them."""
     (record,) = cast(list[inspect.DataclassType], alternatives(type_info(cls)))
     former = former_names_of(get_origin(cls) or cls)
     return {
@@ -90,7 +92,10 @@ def declares_any(info: inspect.Type) -> bool:
 
 @frozen
 class _Lowering:
+    """The lowering of one message."""
+
     takes_enums: bool
+    """Whether any enum's member may be sent as its value, as in a reply or an event."""
 
     def declared(self, value: Any, info: inspect.Type) -> Any:
         """Lower a value of a declared type. A value that does not fit is left for a decoder to
@@ -142,6 +147,7 @@ class _Lowering:
         return value if record is None else self._fields(dict(value.items()), record)
 
     def _untyped(self, value: Any, depth: int) -> Any:
+        """Lower a value under `Any`, or raise TypeError if it would not arrive equal."""
         cls = value.__class__
         if cls in UNTOUCHED:
             return value

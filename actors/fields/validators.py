@@ -8,6 +8,9 @@ A class's own validator cannot read the forms that leftfold writes where JSON ha
 base64 and arrays of pairs. So this file builds a second validator from a copy of the class's core schema,
 in which a small function reads each form. Those functions come after the app's before validators.
 Translating the request in advance would hide the JSON from these validators.
+
+A *before validator* is one with `mode="before"`, which gets the raw input. The *core schema* is the
+tree of dicts, or *nodes*, from which pydantic compiles a validator.
 """
 
 from collections.abc import Callable
@@ -61,12 +64,14 @@ class Request:
     build: Callable[[object, Any], object]
     """Makes an instance of a record class that pydantic does not know."""
     uses_aliases: bool = False
+    """Whether a key that is both an alias and the name of another field means the alias."""
     is_strict: bool = True
     is_typed: bool = False
     """This and `is_strict` are the options of `from_plain`."""
     allows_unknown: bool = False
     keys: set[object] = Factory(set[object])
-    """The keys of all its objects. A validator may add others, which are no mistakes of the sender."""
+    """The keys of all objects in the request. A validator may add other keys, which must not be
+    blamed on the sender."""
     numbers: dict[int, tuple[float, str]] = Factory(dict[int, tuple[float, str]])
     """Each float and its exact text, by the float's `id`."""
 
@@ -121,7 +126,7 @@ class _Context:
 
 @define(slots=False)
 class _Adapter:
-    """Copies one core schema, and adds the functions."""
+    """Copies one core schema, and adds the functions that read leftfold's forms."""
 
     definitions: dict[str, Schema]
 
@@ -135,10 +140,12 @@ class _Adapter:
         return [*map(self.adapted, self.definitions.values())]
 
     def adapted(self, schema: Schema, context: _Context = _Context()) -> Schema:
-        """Return the copy of a node. The outermost node of a class has the `ref`."""
+        """Return the adapted copy of a node."""
         node = {name: part for name, part in schema.items() if name != "ref"}
         owner = _unwrapped(node)
         is_outermost = "ref" in schema or owner is node
+        # A class's node may be wrapped in those of its validators, and the outermost has the `ref`.
+        # Rename the keys there, once, so that every validator sees the new keys.
         is_entry = owner["type"] in CLASSES and is_outermost and not context.is_entered
         inner = _Context(
             owner=node if node["type"] in CLASSES else context.owner,
@@ -173,6 +180,8 @@ class _Adapter:
         return {name: self._each(item, context) for name, item in part.items()}
 
     def _with_functions(self, node: Schema, copy: Schema, context: _Context) -> Schema:
+        """Wrap `copy`, the copy of `node`, in the function that reads leftfold's form of that kind
+        of node."""
         kind = node["type"]
         if kind in NOT_IN_JSON:
             copy["strict"] = False
@@ -411,8 +420,9 @@ def _hashable(key: Any) -> object:
 
 
 def _with_scalar_forms(node: Schema, context: _Context) -> Schema:
-    """Where pydantic refuses a scalar, try what it means to leftfold: a datetime may name its zone,
-    an integer may be hexadecimal, and a strict field has nothing but JSON to take."""
+    """Make a scalar's node fall back on leftfold's reading where pydantic refuses the value. A
+    datetime may then name its zone, and an integer may be hexadecimal. A strict field also accepts
+    its JSON form, since a request can hold nothing else."""
     kind = node["type"]
     if kind == "bytes":
         has_own_encoding = context.owner.get("config", {}).get("val_json_bytes", "utf8") != "utf8"
@@ -452,13 +462,14 @@ def _from_base64(value: object) -> object:
 
 
 def _exact_text(value: object) -> object:
-    """Replace a float with the digits that were sent, some of which it may lack."""
+    """Replace a float with the text that was sent for it, since the float may have lost digits."""
     _, text = _request.get().numbers.get(id(value), (None, value))
     return text
 
 
 def _refuse_mask(value: object) -> object:
-    """Refuse the mask before a validator can hash it."""
+    """Refuse the mask that JSON shows in place of a secret, before a validator can hash it as a
+    password."""
     if value == MASK:
         raise _refusal(MASK_REFUSED)
     return value

@@ -1,7 +1,9 @@
-"""Notes the constraints inside a NewType, which annotations.py does not unwrap.
+"""Finds the constraints inside a NewType, which annotations.py does not unwrap, and adds the
+`Annotated` notes that make constraints.py check them.
 
-Stored builds rely on how msgspec reads what is in such a wrapper, so this adds notes and changes
-nothing else. The notes are *nested* ones, which count from cluster version 12 on (constraints.py).
+The builds in existing logs rely on how msgspec reads what is in such a wrapper, so this adds notes
+and changes nothing else. The notes are *nested* ones, which count from cluster version 12 on
+(constraints.py).
 """
 
 from collections.abc import Callable
@@ -22,7 +24,8 @@ class WrappedConstraints:
     rewrite_fields: Callable[[Any, Callable[[Any], Any]], None]
     """Applies a function to the annotations of a class, if it has fields."""
     _open: list[object] = Factory(list[object])
-    """The classes so far, and the aliases that are being expanded. Either may hold itself."""
+    """The classes met so far, and the aliases that are being expanded. They are skipped, since
+    either may hold itself."""
 
     def noted(self, hint: Any) -> Any:
         """Return the type with notes of its constraints, or the same object if it needs none."""

@@ -1,4 +1,9 @@
-"""What the rules of access for events need of the actors that emit them."""
+"""Checks the rules that say who may receive an actor's events.
+
+A *guard* is the `allow=` of an event or of its actor's class. A *page* is a web client. An actor
+*names* an event if its own code mentions the class, and otherwise *borrows* it
+(plain/shared_events.py).
+"""
 
 from ..access import Admits, guard_of
 from ..access.private_events import event_guard, readers_of
@@ -9,7 +14,7 @@ GUARDS = '"owner", "users", a function, or "anyone" if it is public'
 
 
 def has_rule_for_event(actor: ActorType, event: type) -> bool:
-    """Whether the event, or a class that names and emits it, says who may receive it."""
+    """Return whether the event, or a class that names and emits it, says who may receive it."""
     is_declared = actor.audience_of(actor.emits[event]).admits is not Admits.UNDECLARED
     return is_declared and not actor.needs_receivers(event)
 
@@ -30,7 +35,8 @@ def check_event_guard(event: type, actor: str, key: type | None) -> None:
 
 
 def objection_of_pages(actor: type, event: type) -> Objection | None:
-    """What pages would get from this class's event, although no guard has offered it."""
+    """Return the objection to an event of this actor class, if pages would learn something that no
+    guard has offered them. Otherwise return None."""
     name, readers = event.__qualname__, readers_of(actor, event)
     if readers is Admits.UNDECLARED:
         return Objection(

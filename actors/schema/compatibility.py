@@ -1,4 +1,4 @@
-"""How a schema change affects the data that was written before it.
+"""Finds how a change of the schema (schema.py) affects the data that was written before the change.
 
 `compare(old, new)` names every message and actor type whose old bytes the new classes would reject
 or misread (`breaks`). It also warns about data that is dropped, or replies that change, without an
@@ -38,7 +38,7 @@ class Incompatibility:
     lost_member: str = ""
 
     def to_dict(self) -> dict[str, object]:
-        """The finding as the tools print it with --json."""
+        """Return the finding as the tools print it with --json."""
         return {"kind": self.kind, "id": self.id, "breaks": self.breaks, "sentence": self.sentence}
 
 
@@ -85,7 +85,7 @@ def compare(
 
 
 def about(subject: str, problem: str) -> str:
-    """A problem of a class, as a clause that names the class once."""
+    """Word a problem of a class as a clause that names the class only once."""
     if problem.startswith("it "):
         return f"{subject} {problem.removeprefix('it ')}"
     if problem.startswith((f"{subject}.", f"{subject} ")):
@@ -94,14 +94,15 @@ def about(subject: str, problem: str) -> str:
 
 
 def _of_reply(problem: str, box: str) -> str:
-    """The problem without the name of the box in which a reply travels."""
+    """Remove from a problem's text the name of the box, the generated message in which a reply
+    travels."""
     field = f"{box}.value"
     problem = problem.removeprefix(f"{field}: ")
     return problem.replace(f"{field} ", "it ").replace(field, "reply")
 
 
 def is_named(schema: Schema, kind: str, id: str) -> bool:
-    """Whether programs know this actor type or message by its name, and not by its id."""
+    """Return whether programs know this actor type or message by its name, and not by its id."""
     name = schema[f"{kind}s"][id]["name"]
     return schema.get("ids", {}).get(ACTOR + name if kind == "actor" else name) == int(id)
 
@@ -113,7 +114,8 @@ def of_stored(
     messages: Collection[int],
     guesses_renames: bool = True,
 ) -> list[Incompatibility]:
-    """The incompatibilities of the new schema with these types, which occur in stored data.
+    """Return the incompatibilities of the new schema with the schema `written`, for the ids of the
+    actor types and messages that occur in stored data.
 
     It compares the types, not the values, because a value may decode and yet mean something else.
     """
@@ -135,13 +137,13 @@ def _revived(old: Schema, new: Schema, kind: str, table: str) -> Iterator[Incomp
 
 
 def retired(schema: Schema) -> dict[str, dict[str, str]]:
-    """The ids and names of removed classes, as a saved schema lists them."""
+    """Return the ids and names of removed classes, as a saved schema lists them."""
     listed = schema.get("retired", {})
     return {table: dict(listed.get(table, {})) for table in ("messages", "actors")}
 
 
 def kept(old: Schema | None, new: Schema) -> Schema:
-    """The new schema in the form to save, which lists the ids of removed classes."""
+    """Return the new schema in the form to save, which lists the ids of removed classes."""
     if old is None:
         return new
     if "ids" in old:  # As in a log, a name keeps its id.
@@ -154,6 +156,8 @@ def kept(old: Schema | None, new: Schema) -> Schema:
 
 
 def _message(comparison: FieldComparison, was: Schema, now: Schema | None) -> Iterator[Fault]:
+    """Yield the faults of a changed message. `was` and `now` are its entries in the two schemas,
+    and `now` is None if it is gone. `taken` describes the method that handles it."""
     taken = was.get("taken")
     if now is None:
         yield _message_gone(was, taken)
@@ -223,7 +227,8 @@ def _message_gone(was: Schema, taken: Schema | None) -> Fault:
 
 
 def _keep(was: Schema, remedy: str) -> str:
-    """The remedy for a removed message; a plain method's message gets a different one."""
+    """Return the remedy for a removed message. A message that was generated from a method gets
+    advice about that method instead."""
     name: str = was["name"]
     if name != was["taken"]["method"]:
         return remedy
@@ -279,6 +284,8 @@ def _versions_and_fields(comparison: FieldComparison, was: Schema, now: Schema) 
             advice = "leave this method unchanged and add one with a new name"
         for fault in faults:
             remedy = f"{fault.remedy} {advice}" if fault.remedy else advice
+            # A mere warning without a remedy is about a new hook or validator, which a new version
+            # would not help.
             hooked = not fault.breaks and not fault.remedy
             yield evolve(fault, remedy="" if hooked else remedy)
     elif now["version"] < version:
@@ -307,7 +314,8 @@ def decode_schema(text: bytes, *, only: Selection | None = None) -> Schema:
     schema: Schema = {}
     try:
         schema = msgspec.json.decode(text, type=Schema)
-        # The comparisons read every part of the schema that is of interest.
+        # Comparing the schema with itself reads every part of interest, and so raises if one is
+        # malformed.
         is_valid = kept(schema, schema) == schema and not compare(schema, schema, only=only)
     except KeyError, TypeError, ValueError, AttributeError, msgspec.MsgspecError:
         is_valid = False

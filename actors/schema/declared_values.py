@@ -4,7 +4,8 @@ Decoding drops the fields that a class lacks. But it also runs hooks and fills i
 may put anything in a field, such as an instance of a subclass with a secret.
 
 Guarantees: the value itself is never changed, and no hook runs again. Events, timers, effects and
-posts are stored in this form, so a change to it needs a rule.
+posts are stored in this form, so changing the result needs a new cluster version
+(protocol/rules.py).
 """
 
 from collections import deque
@@ -28,8 +29,8 @@ from ..protocol.entry_rules import RUNNING_ENTRY
 
 
 def as_declared(value: object, message: type) -> Any:
-    """Reduce a message of this class, or the value that this box carries, to what its type
-    declares. Raises if a record does not fit."""
+    """Reduce a message of this class, or the value in it if the class is a box (a wrapper with one
+    field), to what its type declares. Raises if a record does not fit."""
     if not may_gain_fields(message):
         return value
     info: Any = type_info(message)
@@ -55,7 +56,7 @@ def without_subclasses(message: object) -> object:
 
 @lru_cache(CLASSES_MAX)
 def may_gain_fields(message: type) -> bool:
-    """Whether decoding a message of this class may put something undeclared into it."""
+    """Return whether decoding a message of this class may put something undeclared into it."""
     if runs_code_when_decoded(message):
         return True
     return not has_only_scalars(message) and any(
@@ -67,6 +68,7 @@ def may_gain_fields(message: type) -> bool:
 
 
 def _has_nested_default(field: inspect.Field) -> bool:
+    """Return whether a field's default may hold a record, which could be of a subclass."""
     if field.default_factory not in (msgspec.NODEFAULT, *EMPTY_FACTORIES):
         return True
     cls = field.default.__class__
@@ -111,7 +113,7 @@ def _reduced_dict(value: Any, info: inspect.DictType) -> Any:
 
 
 def _record_for(cls: type, members: list[inspect.Type]) -> inspect.DataclassType:
-    """The only class that a field declares, or else the nearest base among them."""
+    """Return the only class that a field declares, or else the nearest base among them."""
     records = [member for member in members if isinstance(member, inspect.DataclassType)]
     if len(records) > 1:
         by_class = {get_origin(record.cls) or record.cls: record for record in records}

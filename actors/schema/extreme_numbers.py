@@ -1,11 +1,13 @@
 """Finds the numbers that no request may hold: NaN, infinities and absurd Decimals.
 
 NaN fails every comparison, so it passes a handler's checks, and arithmetic on 1E+999999 can stall a
-replica. A field accepts them if its annotation has `Unbounded`, or if the value is its default.
-A correction may also replace a value that has one, since a handler may store such numbers.
+replica. A field accepts them if its annotation has `Unbounded`, or if the value is its default. A
+*correction*, which is an operator's direct change to the state, may also replace a value that has
+one, since a handler may store such numbers.
 
-A replica applies this to every request and correction, so its verdicts and words are replicated state.
-The codec in C leaves such numbers to Python. A web server asks too, to keep them out of the log.
+A replica applies this to every request and correction, so its verdicts and error texts must not
+change within a cluster version. The codec in C leaves such numbers to Python. A web server asks
+too, to keep them out of the log.
 """
 
 import dataclasses
@@ -41,7 +43,7 @@ KEY_QUALIFIERS = ("Required", "NotRequired", "ReadOnly")
 
 @lru_cache(CLASSES_MAX)
 def may_be_extreme(cls: type) -> bool:
-    """Whether messages of this class must be checked for extreme numbers."""
+    """Return whether messages of this class must be checked for extreme numbers."""
     if has_only_scalars(cls):  # msgspec takes long to describe a class.
         return any(field.type in FRACTIONAL for field in attrs.fields(cls))
     if holds_any(cls):
@@ -63,24 +65,25 @@ def usual_numbers_only(decode: Callable[[bytes], Any]) -> Callable[[bytes], Any]
 
 
 def is_extreme_for(value: object, fields: Sequence[tuple[type, str]]) -> bool:
-    """Whether a value may not be written inside these fields, each with its class, outermost first."""
+    """Return whether a value has an extreme number that its location does not accept. `fields` lead
+    to that location, each with its class, outermost first."""
     if any(name not in _checked_fields(cls) for cls, name in fields):
         return False
     return holds_extreme(value) and not _is_same(value, _default(*fields[-1]))
 
 
 def holds_extreme(value: object) -> bool:
-    """Whether a value holds an extreme number, outside of any field that accepts one."""
+    """Return whether a value holds an extreme number, outside of any field that accepts one."""
     return _find(value) is not None
 
 
 def is_unbounded(hint: Any) -> bool:
-    """Whether a field with this annotation is exempt from the check."""
+    """Return whether a field with this annotation is exempt from the check."""
     return any(leaf is Unbounded for leaf in _leaves(hint))
 
 
 def extreme_number(message: object) -> str | None:
-    """The reason for refusing a decoded message, if there is one."""
+    """Return the reason for refusing a decoded message, if there is one."""
     found = _find(message)
     if found is None:
         return None
@@ -91,8 +94,8 @@ def extreme_number(message: object) -> str | None:
 
 
 def _find(value: Any, hint: Any = None) -> tuple[str, float | Decimal] | None:
-    """The first extreme number in a value, and the names of the fields that lead to it. Only the
-    hint can tell that a dict is a TypedDict."""
+    """Return the first extreme number in a value, and the names of the fields that lead to it. Only
+    the hint can tell that a dict is a TypedDict."""
     cls = cast("type[Any]", type(value))
     if cls in PLAIN or issubclass(cls, Flag):  # A flag is a collection that contains itself.
         return None
@@ -132,7 +135,7 @@ def _container_in(hint: Any, is_mapping: bool) -> Any:
 
 
 def _alternatives(hint: Any) -> Iterable[Any]:
-    """The members of a union, without wrappers such as `Annotated` and `NotRequired`."""
+    """Return the members of a union, without wrappers such as `Annotated` and `NotRequired`."""
     origin, parts = get_origin(hint), _parts(hint)
     if origin is Annotated or getattr(origin, "_name", None) in KEY_QUALIFIERS:
         return _alternatives(parts[0])
@@ -170,7 +173,8 @@ def _default(cls: type, name: str) -> object:
 
 @lru_cache(CLASSES_MAX)
 def _checked_fields(cls: Any) -> dict[str, Any]:
-    """The annotations that have anything besides integers and text, and not `Unbounded`."""
+    """Return the annotations of the fields to check, by name: those that are not `Unbounded`, and
+    may hold more than the types in PLAIN."""
     hints = get_type_hints(cls, include_extras=True)
     names: Iterable[str] = field_names(cls) if is_record(cls) else getattr(cls, "_fields", hints)
     return {

@@ -1,11 +1,11 @@
-"""Whether the fields of a class can read what the fields of an older one wrote.
+"""Decides whether the fields of a class can read what the fields of an older class wrote.
 
-Both classes are given in schema form. A value is readable if msgspec decodes its bytes to an equal
-value: more members of an enum or a union, wider limits, a fixed tuple as tuple[T, ...], a literal
-as its type, int as Decimal, int within 53 bits as float, a set as a frozenset or a list. The
-classes of a union are matched by name, which is their tag. A new field needs a default. A removed
-field is skipped, with a warning that its data is lost; but if a new field has its type, it was
-probably renamed, which is a fault. Any other change is a fault too.
+Both classes are given as entries of a schema (schema.py). A value is readable if msgspec decodes
+its bytes to an equal value: more members of an enum or a union, wider limits, a fixed tuple as
+tuple[T, ...], a literal as its type, int as Decimal, int within 53 bits as float, a set as a
+frozenset or a list. The classes of a union are matched by name, which is their tag. A new field
+needs a default. A removed field is skipped, with a warning that its data is lost; but if a new
+field has its type, it was probably renamed, which is a fault. Any other change is a fault too.
 
 The check cannot see what a validator or a hook rejects, what values mean, or the defaults of fields
 that old bytes lack. A changed pattern counts as narrower.
@@ -33,7 +33,8 @@ FLOAT_EXACT_MAX = 1 << 53
 
 @frozen
 class Fault:
-    """A field, or a part of one, that cannot read old bytes, or not all of them."""
+    """A reason why a field, or a part of one, cannot read some old bytes. Unless `breaks`, it is
+    only a warning."""
 
     problem: str
     breaks: bool = True
@@ -64,7 +65,8 @@ class FieldComparison:
     # Fields
 
     def fields(self, was: Schema, now: Schema, name: str, path: str = "") -> Iterator[Fault]:
-        """What differs between the fields of a class, or of a class inside it."""
+        """Yield the faults of a class's fields, and of the classes inside them. `was` and `now` are
+        the class's entries in the old and the new schema."""
         before = {field["name"]: field for field in was["fields"]}
         after = heirs_of(was, now)
         inherited = {heir["name"] for heir in after.values()}
@@ -106,7 +108,7 @@ class FieldComparison:
                 yield Fault(f"{path}{name} {problem}", False)
 
     def _may_be(self, removed: Schema, new: Schema) -> bool:
-        """Whether a new field's type could decode the data of a removed field."""
+        """Return whether a new field's type could decode the data of a removed field."""
         comparison = evolve(self, seen=set(self.seen), compares_names=False)
         return not any(fault.breaks for fault in comparison.types(removed["type"], new["type"], ""))
 
@@ -123,7 +125,7 @@ class FieldComparison:
     # Types
 
     def types(self, old: Type, new: Type, where: str) -> Iterator[Fault]:
-        """The values of the old type that the new type rejects or misreads."""
+        """Yield a fault wherever the new type rejects or misreads values of the old type."""
         olds, news = alternatives(self.old, old), alternatives(self.new, new)
         if len(olds) == len(news) == 1:
             yield from self._alternative(olds[0], news[0], where)
@@ -144,7 +146,8 @@ class FieldComparison:
             yield from self._alternative(old_type, other, where)
 
     def pairs(self, old: Type, new: Type) -> Iterator[tuple[Type, Type]]:
-        """Each alternative of the old type that the new one has a reader for, with that reader."""
+        """Yield each alternative of the old type, with the alternative of the new type that would
+        read its bytes, if there is one."""
         olds, news = alternatives(self.old, old), alternatives(self.new, new)
         old_classes, new_classes = _classes(olds), _classes(news)
         for old_type in olds:
@@ -156,7 +159,7 @@ class FieldComparison:
                 yield old_type, other
 
     def _reader_of(self, old_type: Type, news: list[Type]) -> Type | None:
-        """The alternative that would read the bytes of this one."""
+        """Return the alternative among `news` that would read the bytes of an old type, or None."""
         groups = {group_of(self.new, other): other for other in news}
         group = group_of(self.old, old_type)
         reader = groups.get(group)
@@ -167,6 +170,7 @@ class FieldComparison:
         return reader
 
     def _alternative(self, old: Type, new: Type, where: str) -> Iterator[Fault]:
+        """Yield the faults between two types that are not unions."""
         kind, inner, limits = split_type(old)
         other, others, wider = split_type(new)
         changed = _changed(where, old, new)
@@ -255,12 +259,13 @@ class FieldComparison:
 
 
 def names_of(field: Schema) -> list[str]:
-    """The current name of a field, and then its former ones."""
+    """Return the current name of a field, and then its former ones."""
     return [field["name"], *field.get("was", ())]
 
 
 def heirs_of(was: Schema, now: Schema) -> dict[str, Schema]:
-    """The fields of the new class that take the old fields' values, by the old fields' names."""
+    """Return the fields of the new class that take the old fields' values, by the old fields'
+    names."""
     unclaimed = {field["name"]: field for field in now["fields"]}
     old_names = [field["name"] for field in was["fields"]]
     heirs = {name: unclaimed.pop(name) for name in old_names if name in unclaimed}
@@ -277,7 +282,8 @@ def _changed(where: str, old: Type, new: Type) -> Fault:
 
 
 def _tag(cls: Type) -> str:
-    """The schema numbers classes of the same name; their tags have no number."""
+    """Return the tag of a class in a union. That is its name without the "~2" by which the schema
+    tells classes of one name apart."""
     return split_type(cls)[1].partition("~")[0]
 
 
@@ -286,7 +292,7 @@ def _classes(types: list[Type]) -> dict[str, Type]:
 
 
 def alternatives(schema: Schema, type_: Type) -> list[Type]:
-    """The members of a union. A literal with both numbers and strings counts as two."""
+    """Return the members of a union. A literal with both numbers and strings counts as two."""
     kind, inner, _ = split_type(type_)
     if kind == "union":
         return [alternative for member in inner for alternative in alternatives(schema, member)]
@@ -300,7 +306,8 @@ def alternatives(schema: Schema, type_: Type) -> list[Type]:
 
 
 def group_of(schema: Schema, type_: Type) -> str:
-    """The group of a type: a union can only tell types of different groups apart by their bytes."""
+    """Return the group of a type: a union can only tell types of different groups apart by their
+    bytes."""
     kind, inner, _ = split_type(type_)
     values = inner if kind == "literal" else ()
     if kind == "enum":
@@ -315,7 +322,7 @@ def _is_among(value: Any, values: Iterable[Any]) -> bool:
 
 
 def _fits(value: Any, kind: str, limits: Limits) -> bool:
-    """Whether a literal value belongs to this type."""
+    """Return whether a literal value belongs to this type."""
     if kind == "int":
         own = {"ge": value, "le": value, "multiple_of": value}
         return type(value) is int and within(own, limits, kind)
@@ -325,9 +332,9 @@ def _fits(value: Any, kind: str, limits: Limits) -> bool:
 
 
 def within(old: Limits, new: Limits, kind: str, other: str = "") -> bool:
-    """Whether the new limits allow every value that the old ones did. `other` is the new kind, if
-    it changed.
-    """
+    """Return whether the new limits allow every value that the old ones did. `other` is the new
+    kind, if it changed."""
+    # For integers, an exclusive limit becomes an inclusive one by a step of 1.
     step, others = int(kind == "int"), int((other or kind) == "int")
     return (
         _lower(old, step) >= _lower(new, others)
@@ -340,14 +347,14 @@ def within(old: Limits, new: Limits, kind: str, other: str = "") -> bool:
 
 
 def _lower(limits: Limits, step: int) -> tuple[float, bool]:
-    """The lower limit, and whether it is itself excluded."""
+    """Return the lower limit, and whether it is itself excluded."""
     if "gt" in limits:
         return (limits["gt"] + step, not step)
     return (limits.get("ge", -inf), False)
 
 
 def _upper(limits: Limits, step: int) -> tuple[float, bool]:
-    """The upper limit, and whether it is itself included."""
+    """Return the upper limit, and whether it is itself included."""
     if "lt" in limits:
         return (limits["lt"] - step, bool(step))
     return (limits.get("le", inf), True)

@@ -65,9 +65,10 @@ def _holds_records(message: type) -> bool:
 
 
 def _dropped_fields(message: object, body: bytes) -> Iterator[UnknownField]:
-    """The fields that the caller has passed, and that the decoded message lacks."""
+    """Yield the fields that the caller has passed, and that the decoded message lacks."""
     body = bytes(body)  # A memoryview cannot be searched.
-    # The search is far slower than these comparisons, which most requests pass.
+    # If the message encodes to what was sent, nothing was dropped. Most requests pass these
+    # comparisons, which are far faster than the search below.
     kept = _encoded_again(message)
     if RUNNING_ENTRY.rules.carried_fields_ignored and kept == body:
         return

@@ -1,4 +1,5 @@
-"""The names in `removed=`, by which a build consents to the loss of stored values.
+"""Reads and checks the names in `removed=`, by which a new version of an app consents to the loss
+of stored values.
 
 A full name is that of an actor class ("Order"), or of a part of any class: a field ("Parcel.grams"),
 a method ("Order.remind"), an argument ("Order.remind.note") or a member of an enum ("Status.LOST").
@@ -12,7 +13,7 @@ from .field_compatibility import Schema, names_of
 
 
 def listed_names(names: str | Iterable[str], option: str) -> tuple[str, ...]:
-    """The value of an option that takes one name or several."""
+    """Return the value of an option that takes one name or several."""
     given: object = names
     listed = tuple(names) if _is_collection(given) else (given,)
     for name in listed:
@@ -33,7 +34,8 @@ def removed_from(actor: type) -> Iterator[str]:
 
 
 def check_are_gone(removed: Collection[str], schema: Schema) -> None:
-    """Refuse a name that is in use. A cluster that has skipped its removal would find old values."""
+    """Refuse a removed name that the app still uses. A cluster that has skipped the release which
+    removed it would find the old values under that name."""
     for name in sorted(set(removed).intersection(_names_in_use(schema))):
         raise DefinitionError(
             f"{name} is listed in `removed`, but the app still has it: give it another name, or take "

@@ -57,7 +57,7 @@ class RespCommand:
 def resp_commands_of(
     messages: Mapping[str, type], route_for: Callable[[type], Route]
 ) -> dict[str, RespCommand]:
-    """The RESP commands of an App, by upper-case name."""
+    """Return the RESP commands of an App, by upper-case name."""
     verbs: dict[str, RespCommand] = {}
     for written, message in messages.items():
         verb = _resp_command(written, message, route_for)
@@ -108,6 +108,7 @@ def _resp_command(written: str, message: type, route_for: Callable[[type], Route
 
 
 def _kind(hint: Any) -> Value | None:
+    """Return the kind of Redis argument that a type takes, or None if it has no single kind."""
     if hint in KINDS:
         return KINDS[hint]
     origin, parts = get_origin(hint), get_args(hint)

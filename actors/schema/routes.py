@@ -42,6 +42,7 @@ lazy from ..undeclared.serializing.codec import (
 )
 
 Decode = Callable[[bytes], Any]
+"""A function that decodes a message's msgpack."""
 
 encode_body: Callable[[object], bytes] = integers.encode
 
@@ -61,7 +62,8 @@ def key_and_message(first: Any, second: Any) -> tuple[Key, Any]:
 
 
 def encode_key(kind: type, key: Key) -> bytes:
-    """The canonical bytes of a key: UTF-8, 8 bytes little-endian signed, the bytes, or a UUID's 16."""
+    """Return the canonical bytes of a key: UTF-8, 8 bytes little-endian signed, the bytes, or a
+    UUID's 16."""
     if type(key) is not kind:
         raise TypeError(f"the key must be {kind.__name__}, not {type(key).__name__}")
     if isinstance(key, str):
@@ -119,7 +121,10 @@ class ActorType:
     cls: type
     key: type
     emits: dict[type, int]
+    """The id of each event class that the actor may emit."""
     _decode_tree: Decode
+    """The decoder of an actor without shared or undeclared objects. `graph_codec` reads the
+    others."""
     versions: Versions
     _decode_many: Callable[[bytes], list[Any]]
     graph_codec: GraphCodec = attrs.field(repr=False)
@@ -167,7 +172,8 @@ class ActorType:
         return {cls: id for cls, id in self.emits.items() if cls not in self.shared.borrowed}
 
     def needs_receivers(self, event: type) -> bool:
-        """Whether an event of `emits` reaches pages only with `to=`, because it is borrowed."""
+        """Return whether an event of `emits` reaches pages only with `to=`, because it is
+        borrowed."""
         return event in self.shared.borrowed and event_guard(event) is None
 
     def audience_of(self, message_id: int) -> AudienceRule:
@@ -176,7 +182,7 @@ class ActorType:
         return self.event_audiences.get(message_id, self.audience)
 
     def encode_key(self, key: Any, *, takes_enums: bool = True) -> bytes:
-        """The bytes of a key as Python code gives it. Raises TypeError for another type."""
+        """Return the bytes of a key as Python code gives it. Raises TypeError for another type."""
         if type(key) is not self.key:
             if text_key := text_key_of(self.cls):
                 key = text_key.text(key)
@@ -185,24 +191,25 @@ class ActorType:
         return encode_key(self.key, cast(Any, key))
 
     def decode_key(self, encoded: bytes) -> Any:
-        """A key as its actor sees it. Raises ValueError if the bytes are not one."""
+        """Decode a key to what its actor sees. Raises ValueError if the bytes are no valid key."""
         text_key = text_key_of(self.cls) if self.has_text_keys else None
         return text_key.from_bytes(encoded) if text_key else decode_key(self.key, encoded)
 
     def blank(self) -> Any:
-        """An actor in place of one whose state is lost."""
+        """Make an actor to replace one whose state is lost."""
         return blank_actor(self.cls)
 
     def encode(self, instance: object) -> bytes:
-        """The bytes of an actor, which also tell its shared objects from equal ones."""
+        """Encode an actor. The bytes also tell which of its objects are shared, and which are only
+        equal."""
         return self.graph_codec.encode(instance)
 
     def decode(self, body: bytes) -> Any:
-        """The inverse of `encode`."""
+        """Decode the result of `encode`."""
         return self.graph_codec.read(body) if is_graph(body) else self._decode_tree(body)
 
     def encode_state(self, instance: object) -> bytes:
-        """What `decode_states` reads as this one actor."""
+        """Encode one actor as an array, which `decode_states` reads."""
         return array_of([self.encode(instance)])
 
     def decode_states(self, version: int, payload: bytes | memoryview) -> list[Any]:
@@ -225,7 +232,7 @@ class ActorType:
 
 
 def unnamed_events(actors: Collection[ActorType]) -> set[type]:
-    """The events that some of an app's actors borrow, and that none of them names."""
+    """Return the events that some of an app's actors borrow, and that none of them names."""
     emitted = {event for actor in actors for event in actor.emits}
     return emitted.difference(*(actor.named_events for actor in actors))
 
@@ -255,7 +262,8 @@ class Route:
         return None if guard is None or guard.allow == ANYONE else guard
 
     def decoder(self, version: int) -> Decode:
-        """A decoder for this version of the message, which upcasts to the current version."""
+        """Return a decoder for this version of the message, which upcasts to the current
+        version."""
         decode, versions = self.decode, self.versions
         if version == versions.current:
             return decode
@@ -279,8 +287,12 @@ class Route:
 
 
 def reply_types(message: type) -> tuple[type, ...]:
-    """The classes in `Command[...]` or `Effect[...]` of this class; without one, None. A plain method
-    or an effect without an id may declare any type, which then travels in a box (message.py)."""
+    """Return the classes of a message's replies, as its `Command[...]` or `Effect[...]` lists them.
+    Without such a base, that is NoneType.
+
+    A method without message classes, or an effect without an id, may declare any type. Its value
+    then travels in a *box*, a generated message with one field (message.py).
+    """
     if "__box__" in vars(message):
         return (vars(message)["__box__"],)
     declared = [
@@ -293,7 +305,8 @@ def reply_types(message: type) -> tuple[type, ...]:
     module = getattr(sys.modules.get(message.__module__), "__dict__", {})
     try:
         hint = referent(hint, module | type_parameters(message))
-        # Logs hold the replies of plain methods that are declared by an alias in boxes.
+        # Do not look through an alias if a box is possible: existing logs have such replies in
+        # boxes.
         parts = _alternatives(hint, through_aliases=not can_box)
     except NameError as error:
         name = getattr(hint, "__forward_arg__", hint)
@@ -342,8 +355,9 @@ _decode_names = msgspec.msgpack.Decoder(dict[str, msgspec.Raw]).decode
 
 
 def known_fields_only(message: type, decode: Decode) -> Decode:
-    """Wrap `decode` for clients' commands: refuse a field that the class lacks, since ignoring it
-    would drop something that the sender intended. One that its caller has omitted is ignored."""
+    """Wrap `decode` for clients' commands, so that it refuses a field that the class lacks.
+    Ignoring the field would drop something that the sender intended. The exception is an argument
+    that its caller has omitted, and that only holds its default."""
     fields = attrs.fields(message)
     names = frozenset(field.name for field in fields)
     # If each field is required, a map of that length has no room for another.

@@ -69,8 +69,8 @@ def schema_of(
     results: Iterable[tuple[int, int]] = (),
     ids: Mapping[str, int] | None = None,
 ) -> dict[str, Any]:
-    """The schema of the App of this name. Messages, actor types and routes are given by id, and
-    `results` as (actor type, message)."""
+    """Return the schema of the App of this name. Messages, actor types and routes are given by id,
+    and `results` as (actor type, message)."""
     classes = [*message_classes.values(), *(actor.cls for actor in actor_types.values())]
     infos = _type_infos(tuple(classes))
     described = Description()
@@ -120,6 +120,7 @@ def _head(cls: type, versions: Versions) -> dict[str, Any]:
 
 
 def _taken(route: Route) -> dict[str, Any]:
+    """Describe the method that handles a message, and its replies."""
     taken = {
         "actor": route.actor.id,
         "kind": route.method.kind,
@@ -131,13 +132,14 @@ def _taken(route: Route) -> dict[str, Any]:
 
 @define(eq=False)
 class Description:
-    """Describes many classes, each once."""
+    """The descriptions of the nested classes and enums of one schema, each of which is described
+    once."""
 
     classes: dict[str, Any] = Factory(dict[str, Any])
     enums: dict[str, Any] = Factory(dict[str, Any])
     named_tuples: list[type] = Factory(list[type])
-    """The NamedTuples that were met. The schema cannot gain their classes or former names, since it
-    is part of a build's name."""
+    """The NamedTuples that were met. Their classes and former names cannot be added to the schema,
+    since a build's name is derived from the schema."""
     # The names assigned so far, by class.
     _names: dict[object, str] = Factory(dict[object, str])
 
@@ -153,7 +155,7 @@ class Description:
         return {name: cls for name, cls in named if not isinstance(cls, EnumType)}
 
     def body(self, info: msgspec.inspect.Type) -> dict[str, Any]:
-        """The fields of a class, and the hooks that run when an instance is created."""
+        """Return the fields of a class, and the hooks that run when an instance is created."""
         info = expanded(info)  # A model has one more field for msgspec.
         assert isinstance(info, msgspec.inspect.DataclassType)
         # The class itself, if this is a generic class with arguments.
@@ -240,7 +242,8 @@ class Description:
         return name
 
     def _name(self, cls: Any, name: str, taken: dict[str, Any]) -> tuple[str, bool]:
-        """The class's name, numbered if another class has the same one, and whether it is new."""
+        """Return the class's name, numbered if another class has the same one, and whether it is
+        new."""
         if getattr(cls, "__module__", None) in WITH_TABLES:
             cls = cls.__base__
         known = self._names.get(cls)
@@ -268,12 +271,12 @@ def split_type(type_: Type) -> tuple[str, Any, dict[str, Any]]:
 
 
 def reply_text(message: Mapping[str, Any]) -> str:
-    """A reply as its method declares it."""
+    """Return the type of a reply as its method declares it."""
     return text_of(message["fields"][0]["type"]) if "boxed" in message else message["name"]
 
 
 def text_of(type_: Type) -> str:
-    """A type in Python's notation."""
+    """Write a type in Python's notation."""
     kind, inner, limits = split_type(type_)
     match kind:
         case "list" | "set" | "frozenset":
