@@ -312,7 +312,11 @@ class Loading:
             if stored in layout.attributes and names.count(name) > 1:
                 raise Unreadable(f"a {cls.__name__} has both {stored} and {name}, its new name")
         adaptation = Adaptation(cls, former, names, layout.attributes, is_declared, new_names)
-        if former and not is_declared and RUNNING_ENTRY.rules.unnamed_attributes_kept:
+        # A rollback must be able to drop what the release has added, such as an object of a new class.
+        is_release = (
+            RUNNING_ENTRY.rules.unnamed_attributes_kept and not self.shapes.names.is_restored
+        )
+        if former and not is_declared and is_release:
             adaptation.unnamed = unnamed_attributes(
                 cls, former, new_names, self.shapes.names.renames
             )

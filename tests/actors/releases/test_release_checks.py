@@ -126,9 +126,29 @@ def test_an_attribute_is_kept_however_the_constructor_sets_it(plant, spelling, i
     fold = started(old)
     fold.upgrade(new.app)
     fold.at(new.Site, "a").add()
-    fold.roll_back()
-    stored = fold.actor(old.Site, "a").plant
+    if is_reversed:  # The older class does not name the attribute.
+        with pytest.raises(UpgradeRefused, match=r"Sensor\.unit is gone"):
+            fold.roll_back()
+    else:
+        fold.roll_back()
+    stored = fold.actor((new if is_reversed else old).Site, "a").plant
     assert [each.unit for each in (stored, *stored.sensors)] == ["C"] * 3
+    fold.check_replay()
+
+
+@pytest.mark.parametrize("value", ["5", "Sensor.Probe()"])
+def test_a_rollback_drops_a_new_attribute_only_on_request(plant, value):
+    old = plant()
+    new = plant(sensor_body="class Probe: ...", sensor=f"self.extra = {value}")
+    fold = Folded(old.app)
+    fold.upgrade(new.app)
+    fold.at(new.Site, "a").add()
+    with pytest.raises(UpgradeRefused, match=r"Sensor\.extra is gone"):
+        fold.roll_back()
+
+    with pytest.warns(ReleaseWarning, match=r"drops values: Sensor\.extra"):
+        fold.roll_back(drop_values=True)
+    assert [vars(each) for each in fold.actor(old.Site, "a").plant.sensors] == [{}]
     fold.check_replay()
 
 
