@@ -1,5 +1,10 @@
 """Builds the components of consensus around a recovered Raft, and wires them together.
 
+*Consensus* is the process that runs Raft. *Logic* is the process that applies committed log entries
+to the actors. The *journal* is the process that writes the log to disk. A *ring* is a queue in
+shared memory between two of the replica's processes. process.py runs the components, and each has a
+file of its own that explains it.
+
 Each step uses only what the earlier ones have made. startup.py decides when this happens.
 """
 
@@ -143,6 +148,8 @@ class Assembly:
         )
 
     def _add_log(self) -> None:
+        """Build the components that write the log, feed it to logic, exchange it with peers and
+        compact it."""
         self.journal_counters = Counters.attach(self.config.directory / "counters", JOURNAL)
         logic_counters = Counters.attach(self.config.directory / "counters", LOGIC)
         snapshot = self.recovered.snapshot_index
@@ -166,6 +173,8 @@ class Assembly:
         self.upgrades = self._upgrades(self.raft, self.offered, self.peers)
         self.floor = VersionFloor(self.upgrades, self.report)
         self.admin_replies = AdminReplies(self.send)
+        # For each skipped command, `Skips` needs an upper bound on the index of its SKIP entry. A
+        # skip from the command line has no entry yet, and gets 0.
         known = dict.fromkeys(self.recovered.skips, self.recovered.last)
         known |= dict.fromkeys(self.config.skip, 0)
         self.skips = Skips(
@@ -200,6 +209,7 @@ class Assembly:
         )
 
     def _add_leadership(self) -> None:
+        """Build the components that decide when to hold an election, and who should lead."""
         self.election_timeout = ElectionTimeout(
             self.raft, self.peers.network, self.config, self.tick_ns, self.report
         )
@@ -241,6 +251,7 @@ class Assembly:
         )
 
     def _add_admission(self) -> None:
+        """Build the components that take clients' requests from the gateway, or hold them back."""
         ring_bytes = sum(ring.capacity_bytes(self.config.limits) for ring in RINGS)
         gauge = MemoryGauge(self.config.memory_bytes_max, ring_bytes)
         self.memory = MemoryRoom(
@@ -290,6 +301,7 @@ class Assembly:
             )
 
     def _add_proposing(self) -> None:
+        """Build the components through which a leader adds entries to the log."""
         self.lifecycle = Lifecycle(self.raft)
         self.proposer = Proposer(
             self.raft,
@@ -441,8 +453,8 @@ class Assembly:
         return Admission(costs, feed, headroom, self.startup.producers["send"], self.counters)
 
     def _initial_members(self) -> Mapping[int, str]:
-        """The peer addresses of the initial members. A replica that started alone is the only
-        one."""
+        """The peer addresses of the initial members. A replica that started alone is its cluster's
+        only member."""
         if (
             self.startup.identity.founders
             or self.startup.identity.joining

@@ -1,5 +1,8 @@
 """Ends a graceful stop, once the gateway takes no more commands.
 
+The *gateway* is the process that owns the replica's sockets. *Logic* is the process that applies
+committed log entries to the actors. The *supervisor* starts and monitors the replica's processes.
+
 Consensus sends the logic process a DRAIN message after every command and query that was accepted,
 and logic passes DRAIN on to the gateway. So when DRAIN reaches the gateway, all of those requests
 have been answered. Before sending it, a leader hands over to another replica, if there is one that
@@ -32,11 +35,17 @@ class Drain:
     is_sent: bool = field(default=False, init=False)
     """Whether logic has been given DRAIN, after which it gets no more entries."""
     is_settled: bool = field(default=False, init=False)
+    """Whether the supervisor has been told that nothing is left to write."""
     _hand_over_until_ns: int = field(default=0, init=False)
+    """When to stop waiting for the handover: 0 before it has begun, and 1, a time long past, if
+    this replica has since stepped down."""
 
     def send(self, now_ns: int, *, leads_others: bool) -> int:
-        """Give logic DRAIN, unless a transfer of leadership is under way. Logic must have been
-        given everything else."""
+        """Give logic DRAIN, unless a transfer of leadership is under way. Return 0 while waiting
+        for that transfer, and otherwise 1.
+
+        Logic must already have been given all accepted commands and queries.
+        """
         if leads_others and not self._has_handed_over(now_ns):
             return 0
         self.is_sent = self.feed.ring.write(slots.pack_drain())
@@ -56,6 +65,8 @@ class Drain:
         self._hand_over_until_ns = min(self._hand_over_until_ns, 1)
 
     def _has_handed_over(self, now_ns: int) -> bool:
+        """Begin the handover at the first call, and return whether there is no more reason to
+        wait."""
         if not self._hand_over_until_ns:
             self._hand_over_until_ns = now_ns + HAND_OVER_NS
             target = self.placement.successor()

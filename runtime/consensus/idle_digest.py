@@ -6,6 +6,8 @@ earlier entry, so the newest commands are not covered until another entry follow
 fills that gap for every copy of the log: backups, and replicas that catch up later. The TIME entry
 emits nothing unless a timer is due, so it need not be covered in turn. No TIME entry is needed
 after a client closes its session, because the entry that closes it records the digest.
+
+A *TIME entry* is an entry without commands, which advances the time and fires due timers.
 """
 
 from attrs import define, field
@@ -41,14 +43,18 @@ class IdleDigest:
         return digest != 0 and self._has_unrecorded_outputs(digest, covered)
 
     def _has_unrecorded_outputs(self, digest: int, covered: int) -> bool:
+        """Return whether an entry after `covered` may have outputs that no recorded digest covers,
+        by searching back from the end of the log."""
         log = self.raft.log
         index = log.last
         while index > covered:
             entries = log.entries(index, index) if index >= log.first else None
             if entries is None:
-                # Assume so, since reading the entry from disk would cost more than adding a new
-                # one.
+                # The entry is no longer in memory. Assume that it has unrecorded outputs, since
+                # reading it from disk would cost more than adding a new entry.
                 return True
+            # This entry records the digest as of the entry `distance` before it. A distance of 0
+            # means that it records none.
             distance, recorded = slots.read_outputs_note(entries[0].note)
             if distance and recorded == digest:
                 return False

@@ -2,12 +2,14 @@
 
 A *job* visits many actors, a batch at a time. The logic process chooses the next batch and sends it
 to consensus as an *offer* (runtime/logic/jobs.py). The batch runs once it is in the log, as the
-body of a TIME entry.
+body of a TIME entry, which is an entry without commands. A batch is *in flight* from its proposal
+until the logic process (*logic*) has applied it.
 
 A client's command waits for every batch that is ahead of it in the log. So among nearby replicas,
-one batch is in flight at a time. Over a distance that would leave logic idle for most of each round
-trip. There the leader repeats the offer at a steady pace, with as many copies in flight as one
-round trip needs. The copies are spaced so that each reaches logic after the previous one has ended.
+one batch is in flight at a time. Between distant replicas, that rule would leave logic idle for
+most of each round trip. There the leader repeats the offer at a steady pace, with as many copies in
+flight as one round trip needs. The copies are spaced so that each reaches logic after the previous
+one has ended.
 
 Among nearby replicas, fast_path/leader_loop.c proposes most batches, by the same rules.
 
@@ -41,6 +43,7 @@ class JobBatches:
     """The latest offer, and the batches of this leader that logic has not applied."""
 
     is_offered: bool = field(default=False, init=False)
+    """Whether logic's latest offer has a batch, so that there is work to propose."""
     wake_ns: int | None = field(default=None, init=False)
     """When the next batch is due, if it waits for nothing but that time."""
     allowance_ns: int = field(default=0, init=False)
@@ -73,6 +76,7 @@ class JobBatches:
             self._term = term
             self._in_flight.clear()
         if not self._in_flight:
+            # While commands are refused for lack of memory, run only the jobs that free some.
             return self._offer.freeing_batch if memory.refusal else self._offer.batch
         # Near the end of memory, what each batch has used is measured before the next is sent.
         if round_trip_ns < NEARBY_NS or memory.refusal or memory.is_paced:

@@ -1,5 +1,9 @@
 """Sends Raft's writes to the journal, and tracks which of them are durable.
 
+The *journal* is the process that writes the log to disk. *Consensus* is the process that runs Raft.
+A *slot* is one message in a ring, the shared-memory queue between two processes. A *run* is several
+consecutive slots. A *piece* is a part of a run that is small enough for the ring.
+
 Raft must know which write is durable, and (term, index) does not identify it: a vote changes no
 index, and an index can be written, truncated and written again. So consensus and the journal
 process both count the bytes that have passed through the ring `persist`. The journal's
@@ -39,7 +43,8 @@ class JournalWrites:
     has no peers. In a cluster, each write repeats it. A damaged record therefore loses no vote, and
     the peers can repair the log (runtime/journal/salvage.py)."""
     writes: deque[tuple[int, int]] = field(factory=deque[tuple[int, int]], init=False)
-    """(bytes handed over, sequence) of the writes that the journal has not confirmed."""
+    """The writes that the journal has not confirmed, each as (the value of `handed_bytes` at its
+    end, the sequence number that Raft gave it)."""
     repair_end_bytes: int = field(default=0, init=False)
     """The bytes handed over up to the end of a repair, until the journal confirms them; else 0."""
 
@@ -140,8 +145,8 @@ class JournalWrites:
             self.write(unwritten)
 
     def durable(self, through_bytes: int) -> int:
-        """Note that the journal has made this many bytes durable. Returns the last write that they
-        cover, or 0."""
+        """Note that the journal has made this many bytes durable. Return the sequence number of the
+        last write that this newly confirms, or 0 if there is none."""
         if self.repair_end_bytes <= through_bytes:
             self.repair_end_bytes = 0
         sequence = 0

@@ -4,6 +4,10 @@ The follower's own commit index does not show that: a heartbeat commits only wha
 and no entry arrives during a snapshot's transfer. So the follower asks the leader, which answers as
 it would a query, once a quorum has confirmed that it still leads. Any message may be lost, so the
 request is repeated.
+
+The answer tells readiness.py when the follower has caught up. A request carries Raft's random seed
+as a *token*, which the reply repeats. The seed is new at each start, so the follower ignores
+replies to requests from before its restart.
 """
 
 from collections.abc import Callable, Mapping
@@ -24,8 +28,11 @@ class LeaderCommit:
 
     raft: Raft
     offers: Mapping[int, BuildOffer]
+    """The build of the app that each connected peer offers. Only the keys matter here: they show
+    whether the leader can be reached."""
     send: Callable[[ReadIndex], None]
     _answer: int = field(default=0, init=False)
+    """The commit index that the leader has reported, or 0 until it has answered."""
     _asked_ns: int = field(default=-RETRY_NS, init=False)
     _asked_term: int = field(default=0, init=False)
     _requests: dict[int, ReadIndex] = field(factory=dict[int, ReadIndex], init=False)
@@ -50,12 +57,14 @@ class LeaderCommit:
     def received(self, message: ReadIndex) -> None:
         """Take a request or a reply."""
         raft, waiting = self.raft, self._requests.get(message.source)
+        # Only a reply has an index.
         if message.index:
             if message.token == raft.config.seed:
                 self._answer = self._answer or message.index
             return
         is_new = waiting is None or waiting.term != raft.term
-        # A negative context marks a follower's request, since those of queries are positive.
+        # Raft hands back the number (*context*) that it is given here, once it has confirmed the
+        # leadership. Queries use positive numbers, so a follower's request uses its negated id.
         if is_new and raft.read_index(-message.source):
             self._requests[message.source] = evolve(message, term=raft.term)
 

@@ -18,7 +18,7 @@ class Lifecycle:
     leader: bool = field(default=False, init=False)
     """Whether this replica leads, and has started its term."""
     serving: bool = field(default=False, init=False)
-    """Whether logic has applied and checked the log (readiness.py)."""
+    """Whether the logic process has applied and checked the log (readiness.py)."""
     draining: bool = field(default=False, init=False)
     """Whether the gateway takes no more commands: this replica stops once everything is
     answered."""

@@ -1,8 +1,9 @@
 """Keeps a leader's log time in step with the wall clock, and reports when they differ.
 
 *Log time* is the time that the leader records in each entry, and the only time that handlers see.
-replica/clock.py defines how it is adjusted. A forward jump of more than LEAP_NS is logged like the
-start of a term, as time that did not elapse, so that it expires no sessions.
+replica/clock.py defines how it is adjusted. A forward jump of more than LEAP_NS is a *leap*. The
+log records a leap as time that did not elapse, as it does the gap before a new term, so that the
+leap expires no client's session.
 """
 
 from collections.abc import Callable
@@ -17,6 +18,8 @@ LEAP_NS = 1_000_000_000
 """The smallest forward jump of the clock that counts as a leap. It is also the smallest skew
 between log time and the clock that is reported."""
 LONG_GAP_NS = 30 * 86_400 * 1_000_000_000
+"""If a term starts this long after the log's last entry, the operator is asked to check the
+clock."""
 
 
 @define(eq=False)

@@ -1,5 +1,10 @@
 """Feeds the logic process through the ring `apply`.
 
+*Logic* is the process that applies committed log entries to the actors. The *journal* is the
+process that writes the log to disk. A *slot* is one message in a ring, the shared-memory queue
+between two processes. A *run* is several consecutive slots. The entries that were in the log at the
+start are *replayed*.
+
 Logic gets the committed entries in index order, each exactly once. Between them, it gets queries,
 and snapshots to restore.
 
@@ -46,6 +51,8 @@ class LogicFeed:
     digest: int = field(default=0, init=False)
     """The digest of the logic process's outputs up to `applied_index`."""
     asked_through: int = field(init=False)
+    """The last entry that was requested from the journal. It equals `fed` while no request is
+    outstanding."""
     unfed_bytes: int = field(default=0, init=False)
     """The room that entries proposed by this replica still need in `apply`."""
     readable: deque[tuple[int, bytes]] = field(factory=deque[tuple[int, bytes]], init=False)
@@ -123,6 +130,8 @@ class LogicFeed:
         return done
 
     def _give_entries(self, tag: int) -> int:
+        """Give logic entries from memory, or else request them from the journal. `tag` holds flags
+        for their slots. Return the number of entries given or requests sent."""
         if self.asked_through > self.fed:
             return self._ask_journal(tag)  # The entries requested from the journal come first.
         log, last, done = self.raft.log, min(self.feedable, self.fed + ENTRIES_MAX), 0
@@ -149,8 +158,11 @@ class LogicFeed:
         self.snapshots.log_given(entry_bytes)
 
     def _ask_journal(self, tag: int) -> int:
+        """Request the next entries that are not in memory, and return 1 if a request was sent."""
         requested = max(self.asked_through, self.fed)
         last = min(self.feedable, requested + READ_AHEAD_ENTRIES, self.raft.log.recent_first - 1)
+        # All entries of one request get the same tag, so a request must not pass the end of the
+        # replay.
         if requested < self.replay_through:
             last = min(last, self.replay_through)
             tag |= slots.REPLAY
@@ -194,6 +206,7 @@ class LogicFeed:
         start = done = 0
         index = self.fed
         for kind, tag, slot in slots.slots_of(run):
+            # Entries with these high tags were read for a peer (peer_messages.py), not for logic.
             if kind != slots.ENTRY or tag >= slots.SINGLE_BATCH_TAG_MIN:
                 break
             length = slots.padded(len(slot))

@@ -1,5 +1,8 @@
 """Keeps the membership's addresses current when members return at new ones, and tells clients.
 
+The *gateway* is the process that owns the replica's sockets. A peer is *linked* while this replica
+has a connection to it.
+
 Each replica tells its linked peers where it listens (runtime/gateway/peers/handshake.py). If that
 differs from the membership in the log, the leader proposes the new address, so that everyone learns
 it.
@@ -66,6 +69,7 @@ class MemberAddresses:
         send.write(frame + bytes(-len(frame) % 8))
 
     def _leader(self) -> int:
+        """Return the leader's id for the roster, or 0 if clients should not rely on any."""
         raft, config = self.raft, self.raft.config
         if raft.role is not Role.LEADER:
             # Name the leader only while there is a link to it. A learner that is cut off never

@@ -1,5 +1,8 @@
 """Compares the members' clocks, so that a single wrong clock is detected and does no harm.
 
+*Log time* is the leader's clock as the entries record it, and the only time that handlers see. A
+peer is *linked* while this replica has a connection to it.
+
 Once per ASK_NS, each replica asks its peers for their wall clocks (protocol/condition.py) and
 computes their offsets from its own. The median is taken as the true time, so a leader with a wrong
 clock follows the others, and every replica can tell which clock is wrong. If only two clocks are
@@ -9,7 +12,7 @@ uses its own clock.
 
 After its clock is stepped or the machine wakes from sleep, a replica asks again before trusting it.
 
-The same replies carry the peers' disk health (disk_handover.py).
+The same replies carry the peers' disk health (leadership/disk_handover.py).
 """
 
 from collections.abc import Callable, Mapping
@@ -50,6 +53,7 @@ class MemberClocks:
     send: Callable[[Condition], None]
     report: Callable[[dict[str, Any]], None]
     sync_ns: int = field(default=0, init=False)
+    """How long this replica's disk has lately taken to sync."""
     full: bool = field(default=False, init=False)
     """Whether this replica's disk is full. This field and `sync_ns` go into its replies."""
     known: dict[int, Condition] = field(factory=dict[int, Condition], init=False)
@@ -61,7 +65,10 @@ class MemberClocks:
     _settled_ns: int = field(default=0, init=False)
     """Until when the local clock is distrusted, after being stepped."""
     _base_ns: int | None = field(default=None, init=False)
+    """The wall clock minus the monotonic clock at the last poll. A change means that the wall clock
+    was stepped."""
     _reported: str = field(default="", init=False)
+    """The subject of the last warning, so that it is not repeated; empty if there is none."""
 
     # Requests and replies
 
@@ -117,12 +124,16 @@ class MemberClocks:
     # Conclusions from the replies
 
     def wall(self) -> WallTime:
-        """The wall-clock time according to all voters whose clocks are known."""
+        """Return the range in which the true time lies, according to all voters whose clocks are
+        known. Usually the range is a single instant."""
         own_ns = self.clock.wall_ns()
+        # If the local clock has just been stepped, and the peers have not answered yet, any time is
+        # possible.
         if self.clock.monotonic_ns() < self._settled_ns and self.raft.log.last_time_ns:
             return WallTime(0, FOREVER_NS)
         known = self._others() & self.ahead_ns.keys()
         clocks = sorted([0, *(self.ahead_ns[id] for id in known)])
+        # These are the two middle offsets, which coincide for an odd number of clocks.
         lower, upper = clocks[(len(clocks) - 1) // 2], clocks[len(clocks) // 2]
         if upper - lower <= WRONG_NS:  # The local clock is the most precise, if it is right.
             lower = upper = 0 if abs(lower) <= WRONG_NS else lower
@@ -164,6 +175,8 @@ class MemberClocks:
     def _report_wrong_clocks(self) -> None:
         """The leader reports every wrong clock; other replicas report only their own."""
         message = self.warning()
+        # The subject names the wrong clocks but not their offsets, which vary from poll to poll. If
+        # nobody can tell which clock is wrong, the message's first letter stands in.
         subject = ",".join(map(str, sorted(self.wrong()))) or message[:1]
         if message and self.raft.role is not Role.LEADER and self.raft.id not in self.wrong():
             return

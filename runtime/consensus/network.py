@@ -1,5 +1,8 @@
 """Measures the round trip to each member, from the messages that compare their clocks. No I/O.
 
+A *link* is the connection to another replica. The measurements size the election timeout and the
+data in flight (network_fit.py).
+
 A link's round trip is the shortest of its last few samples, because a busy process or a lost packet
 can only lengthen a sample. So the estimate falls at once, and rises within SAMPLES requests. None
 of this is replicated, and Raft's safety depends on none of it.
@@ -44,6 +47,7 @@ class Network:
         sample_ns = now_ns - reply.asked_ns
         if samples is None or sample_ns <= 0:
             return
+        # The reply may have queued behind bulk data, so do not let this sample raise the estimate.
         if self._is_loaded(reply.source):
             sample_ns = min([sample_ns, *samples])
         samples.append(sample_ns)

@@ -1,5 +1,10 @@
 """Adapts timeouts and limits on data in flight to the measured round trips, and publishes those
-measurements as metrics."""
+measurements as metrics.
+
+network.py measures the round trips. This file passes them on to the components that depend on them,
+several times a second. A *window* is how much a leader may send to a peer without an
+acknowledgement.
+"""
 
 from attrs import define
 
@@ -31,8 +36,9 @@ class NetworkFit:
     counters: Counters
 
     def poll(self, now_ns: int, *, paces_job: bool) -> None:
-        """Measure and adjust. `paces_job` says whether this replica proposes the batches of a
-        job."""
+        """Take new measurements, and adjust everything that depends on them. `paces_job` says
+        whether this replica is proposing a job's batches, which are spaced by the round trip
+        (job_batches.py)."""
         self.network.poll(paces_job=paces_job)
         self.election_timeout.poll(now_ns)
         self.lag_handover.fit(self.election_timeout.current_ms * NS_PER_MS)

@@ -1,12 +1,18 @@
 """Sends and receives Raft's messages: consensus's side of the gateway's links
 (runtime/gateway/peers/links.py).
 
+The *gateway* is the process that owns the replica's sockets. The *journal* is the process that
+writes the log to disk. A *link* is the connection to another replica. A *slot* is one message in a
+ring, the shared-memory queue between two processes. Besides Raft's messages, replicas exchange some
+of leftfold's own, such as clock readings and checksums of their outputs. `_take_message` passes
+each to its component.
+
 A message that does not fit its ring is dropped, so that consensus never blocks. Raft sends it
 again. Only bulk transfers (snapshots and catch-up entries) have a queue, because they may have more
 in flight than the ring holds. An AppendEntries larger than a slot is sent as several. Entries that
-are no longer in memory, and snapshot chunks, are requested from the journal, which answers on
-`read`; Raft is given the answer. Whenever the members change, the gateway is told to which replicas
-it must connect; that message waits for room and is never dropped.
+are no longer in memory, and snapshot chunks, are requested from the journal, which answers on the
+ring `read`, and Raft is given the answer. Whenever the members change, the gateway is told to which
+replicas it must connect; that message waits for room and is never dropped.
 """
 
 from __future__ import annotations
@@ -54,8 +60,10 @@ lazy from .leadership.leader_placement import LeaderPlacement
 lazy from .state_repair import StateRepair
 
 FOR_REPAIR = 1 << 63
-"""Added to a peer's id in a request to the journal: the chunk is for a repair, not for Raft."""
+"""A flag that is added to a peer's id in a request to the journal. It means that the snapshot chunk
+is for state_repair.py, not for Raft."""
 MESSAGE_FIXED_BYTES = 128
+"""The room that a slot reserves for a message's fields other than its entries."""
 TAKE_BYTES = 1024 * 1024
 UNSENT_BULK_MAX = 64
 """The most bulk messages that may wait. This many messages of the maximum size fill the largest
@@ -74,7 +82,9 @@ class PeerMessages:
     bulk_send: Producer
     journal: JournalWrites
     initial_members: Mapping[int, str]
+    """The peer address of each member that the cluster started with, by id."""
     any_build: bool
+    """Whether to link to peers even if they run different code of the app."""
     report: Callable[[dict[str, Any]], None]
     output_checks: OutputChecks
     state_checks: StateChecks
@@ -100,6 +110,7 @@ class PeerMessages:
     listens: dict[int, str] = field(factory=dict[int, str], init=False)
     """The addresses at which linked replicas listen for peers, as they report them."""
     dropped: int = field(default=0, init=False)
+    """The number of messages that were dropped for lack of room."""
     announced: slots.Peers | None = field(default=None, init=False)
     """The peers that the gateway was last told to connect to."""
     unsent_peers: bytes = field(default=b"", init=False)
@@ -114,7 +125,10 @@ class PeerMessages:
     offer: BuildOffer = field(factory=BuildOffer, init=False)
     """The build that this replica offers."""
     _fetches: dict[int, Fetch] = field(factory=dict[int, Fetch], init=False)
+    """Raft's requests for entries that the journal is reading, by the tag that the answer will
+    carry."""
     _fetched: list[Entry] = field(factory=list[Entry], init=False)
+    """The entries that have arrived so far for the request that the journal is answering."""
     _next_tag: int = field(default=slots.SINGLE_BATCH_TAG_MIN, init=False)
     _report_again_ns: int = field(default=0, init=False)
     _decline_again_ns: int = field(default=0, init=False)
@@ -210,6 +224,8 @@ class PeerMessages:
 
     @staticmethod
     def _pieces(message: Message, slot_bytes_max: int) -> Iterator[bytes]:
+        """Encode a message, as several slots if it is an AppendEntries that is too large for
+        one."""
         if not isinstance(message, AppendEntries) or not message.entries:
             yield raft_messages.encode(message)
             return
@@ -229,7 +245,8 @@ class PeerMessages:
         yield _append(message, previous, run)
 
     def send_own(self, message: raft_messages.PeerMessage) -> None:
-        """Send a message that is not Raft's. It may be lost too."""
+        """Send one of leftfold's own messages to a peer. Like Raft's, it is dropped if there is no
+        room."""
         self.dropped += not self.send.write(raft_messages.encode(message))
 
     def ask_journal(self, fetches: tuple[Fetch, ...], chunks: tuple[FetchChunk, ...]) -> None:
@@ -250,6 +267,7 @@ class PeerMessages:
         done = 0
         for kind, tag, slot in slots.slots_of(run):
             if kind == slots.ENTRY:
+                # Entries with lower tags were read for the logic process (logic_feed.py).
                 if tag < slots.SINGLE_BATCH_TAG_MIN:
                     break
                 self._fetched.append(entry_in(slot))
@@ -295,6 +313,8 @@ class PeerMessages:
                 assert kind == slots.RAFT_MESSAGE, f"a link carried a slot of type {kind}"
                 self._take_message(raft_messages.decode(slot), now_ns)
         ring.release(len(run))
+        # `serves` has exactly the linked replicas, so any further offer is from a replica that is
+        # not linked.
         if len(self.offers) > len(self.serves):
             self._forget_offers()
         return 1
@@ -362,6 +382,7 @@ class PeerMessages:
         self._had_link = True
 
     def _step(self, message: Message, now_ns: int) -> None:
+        """Give Raft a message, without its entries if the journal cannot take them."""
         if (
             isinstance(message, AppendEntries)
             and message.entries
@@ -373,8 +394,8 @@ class PeerMessages:
                     # missing.
                     return
                 self._decline_again_ns = now_ns + DECLINE_NS
-            # Drop the entries. Without `bulk`, an empty message would mean that the leader's log
-            # ends here.
+            # Drop the entries, and mark the message as `bulk`. Otherwise Raft would take a message
+            # without entries to mean that the leader's log ends here.
             message = evolve(message, entries=(), bulk=True)
         bytes_before = self.windows.bulk_bytes_in_flight(message.source)
         try:

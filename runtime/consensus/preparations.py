@@ -4,14 +4,17 @@ A *build* is one version of the app's code. To *prepare* is to convert a copy of
 build in the background, which each replica's logic process does. A *rollout* is the automatic
 switch to a build that all voters were restarted with.
 
-While the leader wants to activate a build, it asks its own logic and its peers several times a
-second how far they are. The first such request starts the preparation. The leader proposes the
-build once it is ready itself, and so is a majority. None of this is replicated: a replica that is
-not ready reaches the same state, only later. A replica without memory for a second copy counts as
-ready.
+A *goal* says why a preparation is wanted: for a rollout, or for an operator's `--back` or `--now`.
 
-If the new build cannot read the leader's state, the leader puts the reason into the log, and the build
-waits for `leftfold upgrade --now`. A replica that is no longer asked frees its copy.
+While the leader wants to activate a build, it asks its own logic process (*logic*) and its peers
+several times a second how far they are. The first such request starts the preparation. The leader
+proposes the build once it is ready itself, and so is a majority. None of this is replicated: a
+replica that is not ready reaches the same state, only later. A replica without memory for a second
+copy counts as ready.
+
+If the new build cannot read the leader's state, the leader puts the reason into the log, and the
+build waits for `leftfold upgrade --now`. A replica that the leader no longer asks frees its copy of
+the state.
 
 For `leftfold upgrade --back` and `--now`, the leader asks the replicas only when that command polls
 the leader, and proposes nothing until the command requests the switch. So a new leader has nothing
@@ -202,6 +205,7 @@ class Preparations:
         raft = self.raft
         if message.term != raft.term or message.goal > max(Goal):
             return
+        # A request names a cluster version, and a reply has 0 there.
         is_request = message.rules != 0
         if is_request and message.source == raft.leader_id:
             self._ask_logic(min(message.rules, RULES_MAX), Goal(message.goal), now_ns)
@@ -227,6 +231,7 @@ class Preparations:
             self._free_copy(CopyState.TOO_LARGE)
 
     def _free_copy(self, next_state: CopyState) -> None:
+        """Ask logic to free its copy, by a request with the cluster version 0."""
         if self.apply.write(pack_request(0)):  # If the ring is full, the next poll tries again.
             self._copy = next_state
             self._reported.clear()

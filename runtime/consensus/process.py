@@ -10,6 +10,11 @@ Three other processes are named here. The *gateway* owns the sockets, and delive
 through the ring `ingress`. The *journal* writes the log to disk. *Logic* applies committed entries
 to the actors.
 
+A *ring* is a queue in shared memory between two processes, a *slot* is one message in it, and a
+*run* is several consecutive slots. *Housekeeping* is the set of checks that the main loop runs
+several times a second. The steps of the loop return how much work they did, and 0 if there was
+none.
+
 At a start, the journal sends logic the state in the newest snapshot, and consensus then feeds logic
 the entries after it. The common case runs in C (fast_path/), and everything else in Python.
 """
@@ -146,8 +151,9 @@ class Consensus:
     def work(self) -> int:
         """Run one iteration: read the rings, and execute the resulting work.
 
-        A single command takes three iterations, so it pays for every call here three times.
-        Components with only occasional work are therefore guarded by a cheap check.
+        A single command takes three iterations: one when it arrives, one when it is durable and one
+        when it is applied. So it pays for every call here three times. Components with only
+        occasional work are therefore guarded by a cheap check.
         """
         rings, lifecycle, time_entries = self.rings, self.lifecycle, self.time_entries
         rings.no_room = False
@@ -167,6 +173,8 @@ class Consensus:
         if now_ns >= self.next_tick_ns:
             self.raft.tick()
             self.next_tick_ns = now_ns + self.tick_ns
+        # If the leader has found that this replica's results differ, respond without waiting for
+        # the next housekeeping.
         housekeeping = now_ns >= self.next_housekeeping_ns or (
             self.peers.is_asked and lifecycle.serving and not lifecycle.is_alone
         )
@@ -179,6 +187,7 @@ class Consensus:
         # requests otherwise wait for the disk to fall idle, which a stream of batches never allows.
         job_batch = time_entries.due_job_batch(now_ns) if time_entries.jobs.is_offered else b""
         takes_all = housekeeping or self.skips.is_stalled or bool(job_batch)
+        # Set how many bytes `ingress` must hold before it counts as ready, and wakes this process.
         self.ingress.ring.want(self.ingress.wanted_bytes(now_ns, takes_all=takes_all))
         if self.ingress.admission.is_queueing:
             has_requests = self.ingress.is_queue_due(now_ns)
@@ -210,6 +219,7 @@ class Consensus:
         return done
 
     def _housekeeping(self, now_ns: int) -> None:
+        """Run the periodic checks, and schedule the next run."""
         lifecycle = self.lifecycle
         self.term.keep_time(now_ns)
         self.watchdog.check_logic(now_ns, is_serving=lifecycle.serving)
@@ -270,6 +280,8 @@ class Consensus:
 
     @property
     def _takes_clients(self) -> bool:
+        """Whether to read clients' requests from `ingress`. A lone replica leaves them there until
+        it serves, while a member of a cluster takes them at once, if only to refuse them."""
         lifecycle = self.lifecycle
         ready = lifecycle.serving or not lifecycle.is_alone
         return ready and not lifecycle.draining and not self.divergence.suspect
@@ -277,6 +289,8 @@ class Consensus:
     # Inputs
 
     def _take_persisted(self, now_ns: int) -> int:
+        """Take the journal's reports: what is durable, how snapshots have ended, and the free
+        space."""
         ring = self.rings.consumers["persisted"]
         run = ring.peek()
         if not run:
@@ -305,6 +319,8 @@ class Consensus:
         sequence = self.journal.durable(durable_bytes)
         if sequence:
             self.raft.persisted(sequence)
+            # If the disk has nothing left to write, tell `Ingress` about the last batch of
+            # commands, from which it decides how long to gather the next one.
             if not self.journal.writes and (
                 newest := self.proposer.proposals.newest(self.raft.log.last)
             ):
@@ -313,6 +329,7 @@ class Consensus:
         return 1
 
     def _take_applied(self, now_ns: int) -> int:
+        """Take logic's reports, and pass each to the component that it concerns."""
         ring = self.rings.consumers["applied"]
         run = ring.peek()
         if not run:
@@ -355,6 +372,8 @@ class Consensus:
         return 1
 
     def _take_build(self, tag: int, slot: memoryview) -> None:
+        """Take logic's report on a build of the app: the progress of its preparation, the build
+        that is active, or a part of the record of a build whose cluster version is too old."""
         if tag == BUILD_PREPARATION:
             self.build_entries.preparations.answered(unpack_progress(slot))
         elif tag == BUILD_ACTIVE:
@@ -399,6 +418,7 @@ class Consensus:
             self.timers_first.poll(now_ns)
         is_stalled = self.skips.is_stalled or self.watchdog.lag_handover.lag.is_stalled
         count_max = None
+        # Near the memory limit, only a limited number of commands may be unapplied at a time.
         if self.memory.is_paced and self.lifecycle.leader:
             self.proposer.measure_memory(now_ns)
             if self.memory.is_paced:
@@ -476,6 +496,7 @@ class Consensus:
     # Raft's decisions
 
     def _process_ready(self) -> int:
+        """Carry out all that Raft has decided, in the order that raft/ready.py requires."""
         done = 0
         while (ready := self.raft.ready()) is not NOTHING:
             done += 1
@@ -508,10 +529,12 @@ class Consensus:
         return done
 
     def _end_repair(self) -> None:
+        """Record on disk that the log lacks no entry that this replica may have acknowledged."""
         self.journal.write(slots.pack_repaired())
         if self.had_damage:
             self.report({"notice": REPAIRED_NOTICE})
-        # After a crash, a founder's vote proves that it has lost nothing (raft/repair.py).
+        # A founder of a new cluster need not wait for the journal's confirmation: after a crash,
+        # its vote proves that it has lost nothing (raft/repair.py).
         is_founder = not self.had_damage and self.raft.voted_for != 0
         if not is_founder:
             self.journal.confirm_repair()
@@ -581,6 +604,8 @@ class Consensus:
         return self.feed.fed == through and not self.feed.readable and not self.queries.waiting
 
     def _take_snapshot(self, now_ns: int) -> int:
+        """Start a snapshot if one is due. In a cluster, first have the replicas compare their
+        states."""
         if not self.lifecycle.is_alone and self.compaction.due() is not None:
             propose = partial(self.proposer.propose, EntryKind.CHECK, b"", now_ns)
             check = propose if self.proposer.may_propose(0) else None
@@ -593,6 +618,7 @@ class Consensus:
         return self.compaction.take_snapshot(now_ns, allows_interim=allows_interim)
 
     def _make_room(self, now_ns: int) -> int:
+        """Try to free space on a full disk, once logic has finished all that it was given."""
         if (
             self.lifecycle.draining
             or not self._is_quiet()
@@ -606,12 +632,15 @@ class Consensus:
     # Reports to the supervisor
 
     def _announce(self, now_ns: int) -> None:
+        """Advance a replica that is starting or stopping, and tell the supervisor how far it is."""
         self.drain.settle()
         readiness, applied = self.readiness, self.feed.applied_index
         if readiness.is_ready or self.feed.restoring:
             return
         serve_from = self.term.serve_from if self.lifecycle.leader else None
         if not self.lifecycle.serving and readiness.may_serve(now_ns, applied, serve_from):
+            # If the replay gave other results than clients once received, this state must not be
+            # served.
             if self.repair.verdict.is_wrong:
                 self.queries.leads = False
                 self.repair.begin(now_ns)

@@ -1,4 +1,5 @@
-"""The entries with clients' commands that a leader has proposed and logic has not applied.
+"""Tracks the entries with clients' commands that a leader has proposed, until the logic process
+(*logic*) has applied them.
 
 A leader that steps down refuses these commands. Clients send them again to the next leader under
 the same numbers, and a command that was committed after all is answered with its cached reply, so
@@ -61,7 +62,8 @@ class Proposals:
         return sum(count for _, _, _, count in self._unapplied)
 
     def all_after(self, applied: int) -> bool:
-        """Whether all of these entries come after the last one that logic has applied."""
+        """Return whether all of these entries come after `applied`, the last entry that logic has
+        applied."""
         undurable, unapplied = self._undurable, self._unapplied
         first = min(undurable[0][0] if undurable else applied + 1, applied + 1)
         return first > applied and (not unapplied or unapplied[0][0] > applied)

@@ -1,5 +1,9 @@
 """Handles queries and subscriptions, which bypass the log, and sends the refusals for all requests.
 
+*Logic* is the process that applies committed log entries to the actors. A *slot* is one message in
+a ring, the shared-memory queue between two processes. A *run* is several consecutive slots.
+`ingress` is the ring from the gateway, which owns the sockets, and `send` is the ring to it.
+
 A leader passes a run of queries to Raft, which tells when they may be answered and which entries
 the answers must reflect (§6.4 of Ongaro's Raft thesis). Then the logic process is given them
 (logic_feed.py). A replica that does not lead refuses queries and commands with the leader's
@@ -62,6 +66,7 @@ class Queries:
 
     def confirmed(self, context: int, index: int) -> None:
         """Queue a run that Raft has confirmed, to be given to logic after the entry `index`."""
+        # A negative context stands for a follower's request for the commit index.
         if context < 0:
             self.peers.leader_commit.confirmed(context, index)
         else:
@@ -110,7 +115,8 @@ class Queries:
             self.counters.counters["refused"].add(count)
 
     def refuse_logged(self, body: bytes, count: int) -> None:
-        """Give up on an entry's requests, since this replica has stepped down."""
+        """Refuse the requests of an entry that this replica proposed before it stepped down. The
+        entry may still be committed, so the refusal has a reason of its own."""
         hint = self.peers.leader_serves
         self.refuse(Refusal.of(slots.REFUSED_DEPOSED, hint, self.send.slot_bytes_max), body, count)
 

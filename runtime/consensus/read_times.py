@@ -1,14 +1,15 @@
 """Keeps the time that queries and subscriptions (*reads*) see from becoming stale.
 
 A read sees the time of the log's last entry, which falls behind in an idle cluster. This file tells
-the logic process when that time is too old for the reads that arrive. Only logic can find out
-whether a read uses the time (runtime/logic/reads.py). If one does, logic holds it back, and asks
-for a new entry.
+the logic process (*logic*), which answers the reads, when that time is too old for the reads that
+arrive. Only logic can find out whether a read uses the time (runtime/logic/reads.py). If one does,
+logic holds it back, and asks for a new entry.
 
 Guarantees: unless logic is told that a newer time is needed, a read has arrived within READ_LAG_NS
-of the last entry, which it will see. That is measured by the monotonic clock, so it also holds
-while log time runs at half speed. Any later entry satisfies all reads that wait. Reads that do not
-use the time never wait for such an entry, so a lone replica whose disk hangs still answers them.
+of the last entry, which it will see. That age is measured by the monotonic clock, so the guarantee
+also holds while the entries' time (*log time*) runs at half speed to let a corrected clock catch
+up. Any later entry satisfies all reads that wait. Reads that do not use the time never wait for
+such an entry, so a lone replica whose disk hangs still answers them.
 """
 
 from attrs import define, field
@@ -36,7 +37,9 @@ class ReadTimes:
     peers: PeerMessages
     compaction: LogCompaction
     announced: NeededTime = field(default=NeededTime(), init=False)
+    """What logic was last told that reads need."""
     awaited_ns: int = field(default=0, init=False)
+    """The log time that logic's held reads need an entry to reach, or 0 if no read waits."""
     _own_entry: tuple[int, int] = field(default=(0, 0), init=False)
     """The term and the index of the last entry that only reads have asked for."""
 
@@ -83,6 +86,8 @@ class ReadTimes:
         self.feed.readable.append((0, needed.pack()))
 
     def _needed(self, now_ns: int) -> NeededTime:
+        """Return the time that a read arriving now needs, and the refusal to send if no entry can
+        provide it."""
         log_time, last_ns = self.log_clock.time, self.raft.log.last_time_ns
         if log_time is None:  # Only the leader knows the log time.
             reason, bytes_max = slots.REFUSED_NOT_LEADER, self.feed.ring.slot_bytes_max

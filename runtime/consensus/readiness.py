@@ -3,12 +3,14 @@
 Ready means that the logic process has applied and checked everything that was committed when the
 replica started, so that an operator who restarts the replicas in turn may stop the next replica. A
 leader is ready once it has applied the entries that start its term. A follower has to ask the
-leader for the commit index (leader_commit.py). The digests that check those entries are in later
-entries, so the follower then also applies what has been committed in the meantime. It does that
-only once, because a member with a slower disk might never draw level while clients write.
+leader for the commit index (leader_commit.py). The checksums (*digests*) against which the logic
+process (*logic*) checks those entries are in later entries, so the follower then also applies what
+has been committed in the meantime. It does that only once, because a member with a slower disk
+might never draw level while clients write.
 
-A follower that had lost entries also waits until its disk records the end of the repair. Otherwise a
-crash would put it under repair again, when the operator may already have wiped the next disk.
+A follower that had lost entries also waits until its disk records the end of the repair. Otherwise
+a crash would put it under repair again, and so out of the quorum. By then, an operator who is
+replacing the disks in turn may already have wiped the next one.
 
 A follower whose disk is full cannot catch up before snapshots have made room, and only a replica that
 serves takes them. So it serves what it has, but is not ready until it has caught up.
@@ -59,6 +61,7 @@ class Readiness:
     """The logic process's status in shared memory, or None if there is no such process, as in
     tests."""
     objection_to_founding: str = ""
+    """Why this replica must not start a new cluster; empty if it may."""
     is_ready: bool = field(default=False, init=False)
     _checked_at: int = field(default=0, init=False)
     """The commit index when logic had applied all that preceded the start; 0 until then."""
@@ -68,8 +71,10 @@ class Readiness:
     """When logic fell behind the commit index."""
 
     def may_serve(self, now_ns: int, applied: int, serve_from: int | None) -> bool:
-        """Whether logic has applied all that it can. `serve_from` is None unless this replica leads."""
+        """Return whether logic has applied all that it can. `serve_from` is the entry that a leader
+        must apply before it serves, and None on a follower."""
         raft = self.raft
+        # If logic has halted its replay, `applied` will not advance, so go by the commit index.
         is_halted = self.repair.verdict.finding is Finding.HALTED
         reached = raft.commit if is_halted else applied
         if serve_from is None and self.peers.disk_low:
@@ -90,6 +95,8 @@ class Readiness:
         return applied >= self._checked_at
 
     def _follows(self) -> bool:
+        """Return whether this replica is a member with an intact log, and follows a known
+        leader."""
         raft = self.raft
         is_added = not self.identity.joining or raft.id in raft.membership.members
         is_intact = not raft.is_damaged and not self.journal.repair_end_bytes
@@ -121,6 +128,7 @@ class Readiness:
                     self.report({"notice": f"{objection} {BARRED_NOTICE}"})
                 else:
                     self.report({"notice": BOOTSTRAP_NOTICE.format(members)})
+            # The first call only schedules the notice, and the second gives it, once.
             self._next_notice_ns = (
                 NEVER_NS if self._next_notice_ns else now_ns + BOOTSTRAP_NOTICE_NS
             )

@@ -1,5 +1,8 @@
 """The ends of the rings that consensus holds, and which of them wake it.
 
+*Consensus* is the process that runs Raft. A *ring* is a queue in shared memory between two of the
+replica's processes. Each ring has a producing and a consuming *end*.
+
 Consensus never waits for room in a ring, so that it cannot deadlock. If an output is full, it
 leaves the input that would need the room where it is, and stops watching that input's ring until an
 output has room again.
@@ -28,6 +31,8 @@ class Rings:
         self.inputs = Inputs(inputs)
         self.no_room = False
         """Whether this iteration left input in a ring for lack of room for its output."""
+        # The ends to watch while an output is full (all but `read` and `ingress`), before clients
+        # are taken (all but `ingress`), and while serving.
         self.watched_full: Ends = (*inputs[1:-1], *outputs)
         self.watched_replay: Ends = (*inputs[:-1], *outputs)
         self.watched_serving: Ends = (*inputs, *outputs)

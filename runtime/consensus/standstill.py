@@ -2,8 +2,11 @@
 replicas are missing and what to do.
 
 Raft waits silently for as long as a majority of the voters are unreachable or have lost their
-disks. After STANDSTILL_NS, each replica that notices reports it once per stall. process.py reports
-what a new cluster is waiting for.
+disks. After STANDSTILL_NS, each replica that notices reports the standstill, once. readiness.py
+reports what a new cluster is waiting for.
+
+The *electors* are the voters, including the outgoing ones during a change of membership. A peer is
+*linked* while this replica has a connection to it.
 """
 
 from collections.abc import Callable, Collection
@@ -51,7 +54,8 @@ def _best_survivor(raft: Raft, linked: Collection[int]) -> str:
     """Say which replica has the most up-to-date log, among this one and its linked peers that have
     no leader either.
 
-    A peer that may not campaign shows an empty log, whatever it has.
+    A peer that may not campaign reports an empty log, whatever it really has, so such peers are
+    left out.
     """
     ends = {id: end for id, end in raft.log_ends.items() if id in linked and end.index}
     if raft.leader_id or not ends:

@@ -1,6 +1,10 @@
 """Starts the consensus process: builds Raft from the first messages of the journal and logic
 processes. assembly.py adds the other components.
 
+The *journal* is the process that writes the log to disk. *Logic* is the process that applies
+committed log entries to the actors. A *build* is one version of the app's code. A *slot* is one
+message in a ring, the shared-memory queue between two processes.
+
 The journal reports what was on disk (RECOVERED), and logic the build of the app that the replica was
 started with (BUILD). No term is started, and nothing is replayed, before both are known. Raft starts
 with the state that was last synced, and with the newest snapshot.
@@ -80,6 +84,7 @@ class Startup:
     build: BuildRecord | None = field(default=None, init=False)
     consensus: Consensus | None = field(default=None, init=False)
     more: bool = field(default=True, init=False)
+    """Whether the main loop should call `work` again without waiting for a ring."""
     _parts: bytes = field(default=b"", init=False)
     """The part of the build's record that has arrived."""
     _summary: bytearray = field(factory=bytearray, init=False)
@@ -90,6 +95,7 @@ class Startup:
         were."""
         done = 0
         while self.recovered is None and (slot := self._first("read", slots.RECOVERED)):
+            # A summary that is too large for one slot arrives in parts, which the slots' tags mark.
             tag = slots.HEADER.unpack_from(slot)[2]
             is_part = tag in (slots.RECOVERED_PART, slots.RECOVERED_LAST)
             self._summary += slot[slots.HEADER_BYTES :] if is_part else slot
@@ -131,6 +137,7 @@ class Startup:
         return first
 
     def _make(self, recovered: slots.Recovered, offered: BuildRecord) -> Consensus:
+        # A replica without peers needs no heartbeats, so it can tick rarely.
         tick_ns = TICK_NS if self.config.peer_address else HOUSEKEEPING_NS
         raft = self._raft(recovered, tick_ns)
         return Assembly(self, recovered, offered, raft, tick_ns).consensus()
@@ -177,7 +184,9 @@ def raft_config(
 
 
 def log_of(recovered: slots.Recovered) -> Log:
-    """The log, with the term of the entry before its first one."""
+    """Return Raft's view of the recovered log, including the term of the entry before its first
+    one."""
+    # Each boundary is the (first index, term) of a term.
     boundaries = list(recovered.boundaries)
     if recovered.first > 1:
         if boundaries and boundaries[0][1] == recovered.origin_term:

@@ -1,5 +1,9 @@
 """Replaces state that failed the replay check with a peer's snapshot, or stops the replica.
 
+The *journal* is the process that writes the log to disk. The *supervisor* starts and monitors the
+replica's processes. The *replay check* compares the replies and events of a replay with the
+checksums that the log has recorded, and its outcome is the *verdict*.
+
 A repair begins when the logic process reports that replaying the log gives other replies and events
 than clients originally received (runtime/logic/replay_digests.py). The log is intact, so the
 replica still votes and acknowledges entries, but serves no clients. Once it has caught up, it asks
@@ -60,10 +64,12 @@ class StateRepair:
     through: int = field(default=0, init=False)
     """The entry that the snapshot must include; 0 until the repair has begun."""
     _answered_ns: int = field(default=0, init=False)
+    """When a peer last answered, or when the repair began."""
     _part: SnapshotPart | None = field(default=None, init=False)
     """The last part that was stored."""
     _stored_ns: int = field(default=0, init=False)
     _transfer_ns: int = field(default=0, init=False)
+    """The earliest time for the next attempt to hand over the leadership."""
     _asked_bytes: int = field(default=0, init=False)
     """The offset up to which parts have been requested."""
     _window: BulkWindow = field(init=False)
@@ -100,7 +106,8 @@ class StateRepair:
         self.report({"warning": f"{self.verdict.message} {action}"})
 
     def poll(self, now_ns: int) -> None:
-        """Ask again. Raises OperatorError if no peer can help."""
+        """Repeat the request for the snapshot, or for its missing parts. Raise OperatorError if no
+        peer has answered for too long."""
         if not self.through or self._is_complete:
             return
         if now_ns - self._answered_ns >= PEER_TIMEOUT_NS:
@@ -154,9 +161,12 @@ class StateRepair:
             self._asked_bytes = offset + part_bytes
 
     def _take(self, part: SnapshotPart, now_ns: int) -> None:
+        """Store a part if it is the next one. A part without data only shows that the peer is
+        alive."""
         if not self.through or self._is_complete:
             return
         self._answered_ns = now_ns
+        # If this replica leads, hand over to the peer that has answered.
         if now_ns >= self._transfer_ns and self.raft.transfer(part.source):
             self._transfer_ns = now_ns + TRANSFER_RETRY_NS
         last = self._part
@@ -175,6 +185,7 @@ class StateRepair:
             self._ask()
 
     def _remedy(self) -> str:
+        """Return the error with which the replica stops if it cannot be repaired."""
         verdict = self.verdict
         if verdict.finding is Finding.HALTED:
             return verdict.message
@@ -196,12 +207,14 @@ class StateRepair:
         if isinstance(message, SnapshotPart):
             self._take(message, now_ns)
         elif not self.verdict.is_wrong and self._reads < READS_MAX:
-            # Postpone the next interim snapshot, since a newer snapshot would make the peer start
-            # over.
+            # Postpone the next interim snapshot (an extra one that shortens a restart), since a
+            # newer snapshot would make the peer start over.
             self.snapshots.hold_interim(now_ns)
             self._provide_snapshot(message)
 
     def _provide_snapshot(self, request: AskSnapshot) -> None:
+        """Have the journal read the requested part. Without a suitable snapshot, request one if
+        possible, and send an empty part so that the peer keeps waiting."""
         raft, snapshots = self.raft, self.snapshots
         if self.is_verified and snapshots.taken >= request.through:
             self._reads += 1

@@ -66,6 +66,8 @@ class Stragglers:
 
     def _compare_lag(self, id: int, trend: Trend) -> None:
         lag = self.raft.commit - self.applied[id]
+        # A follower that is receiving a snapshot (`outgoing`) applies nothing, so its lag is
+        # expected to grow.
         is_growing = lag > trend.lag and self.raft.progress[id].outgoing is None
         trend.growing_checks = trend.growing_checks + 1 if is_growing else 0
         trend.silent_checks = 0
@@ -88,7 +90,8 @@ class SnapshotProgress:
     _reported_bytes: int = field(default=0, init=False)
 
     def poll(self, now_ns: int, received_bytes: int, size_bytes: int) -> None:
-        """Publish the progress, and report it every few seconds. Both are 0 without a transfer."""
+        """Publish the progress, and report it every few seconds. Both byte counts are 0 while there
+        is no transfer."""
         self.counters.counters["snapshot_received_bytes"].set(received_bytes)
         self.counters.counters["snapshot_incoming_bytes"].set(size_bytes)
         has_news = received_bytes not in (self._reported_bytes, size_bytes)

@@ -1,5 +1,8 @@
 """Decides when a new build of the application takes effect.
 
+A *build* is one version of the app's code. *Logic* is the process that applies committed log
+entries to the actors.
+
 Each replica *offers* the build that it was started with. The *active* build applies the entries on
 all replicas, and is recorded in the log (actors/protocol/build_record.py). Once all voters offer
 the same build, the leader proposes an UPGRADE entry for it. New code therefore takes effect at the
@@ -14,7 +17,8 @@ The logic process examines the offered build's code (*screening*), and may objec
 then logs a refusal instead of the build. Screening needs the active build, so at the start of a
 term, a build that has to be screened waits until the log is applied.
 
-In this file, `rules` is a cluster version.
+In this file, `rules` is a *cluster version*: the number that fixes leftfold's own replicated
+behavior. Each build is activated under one.
 """
 
 import os
@@ -53,7 +57,8 @@ class Upgrades:
     """The random id that this replica proposes for the log's history. It counts only if the log has
     no id yet."""
     is_restored: bool = field(default=False, kw_only=True)
-    """Whether this is the first start of a restored directory, at which logic objects to other code."""
+    """Whether this is the first start of a directory that was restored from a backup. At that
+    start, logic objects to code other than the log's."""
     active: ActiveBuild = field(factory=ActiveBuild, init=False)
     """The active build, as last reported by logic."""
     proposed: int = field(default=0, init=False)
@@ -93,7 +98,8 @@ class Upgrades:
         return self.proposed <= self.raft.applied_index
 
     def at_term_start(self, *, is_alone: bool) -> bytes | None:
-        """The body of the entry that starts a term, if that activates the offered build."""
+        """Return the body for the first entry of a term if that entry should activate the offered
+        build, and otherwise None."""
         rules = self.common_version()
         if rules is None:
             return None
@@ -174,7 +180,8 @@ class Upgrades:
         return self.record(self.common_version() or self.offered.rules)
 
     def common_version(self) -> int | None:
-        """The newest cluster version that all voters support, if they offer the same build."""
+        """Return the newest cluster version that all voters support, or None unless they all offer
+        the same build."""
         offers, own = self.offers_of_voters(), Build.read(self.offered.names)
         if not all(offer.build.strictly_matches(own) for offer in offers.values()):
             return None

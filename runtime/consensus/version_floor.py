@@ -6,10 +6,11 @@ supported only for replaying old logs.
 Guarantee: until the logic process reports a version at or above the floor, the leader admits no
 request, and proposes no entry for timers or jobs. Operators' requests are still answered.
 
-Normally the entry that starts a term reaches the floor at once, since it activates the offered
-build (upgrades.py). If the voters offer different builds, or theirs is refused or withdrawn, the
-leader logs the active build again, with its version raised to the floor. If the log names no build,
-as in a new cluster, there is nothing to log until the voters agree.
+Normally the entry that starts a term reaches the floor at once, since it activates the *offered*
+build, the version of the app that the voters were started with (upgrades.py). If the voters offer
+different builds, or theirs is refused or withdrawn, the leader logs the active build again, with
+its version raised to the floor. If the log names no build, as in a new cluster, there is nothing to
+log until the voters agree.
 """
 
 from collections.abc import Callable
@@ -34,7 +35,9 @@ class VersionFloor:
     _outdated: BuildRecord | None = field(default=None, init=False)
     """The active build, while its version is below the floor."""
     _tried: BuildRecord | None = field(default=None, init=False)
+    """The build whose version this term has already tried to raise."""
     _parts: bytes = field(default=b"", init=False)
+    """The parts of the active build's record that have arrived so far."""
 
     @property
     def is_reached(self) -> bool:

@@ -1,6 +1,9 @@
 """Looks for whatever has stopped or fallen behind: the logic process, the disk, a member or the
 whole cluster.
 
+*Logic* is the process that applies committed log entries to the actors. *Housekeeping* is the set
+of checks that the main loop runs several times a second.
+
 Its checks warn the operator, or have a leader hand over to a member that would do better.
 """
 
@@ -30,6 +33,7 @@ class Watchdog:
     stragglers: Stragglers
     counters: Counters
     _durable: int = field(default=0, init=False)
+    """The last durable entry, as of the previous check."""
     _disk_checked_ns: int = field(default=0, init=False)
     _disk_waited_ns: int = field(default=0, init=False)
 
@@ -52,6 +56,7 @@ class Watchdog:
         raft = self.feed.raft
         # Limit the step, since a pause of the whole machine is not the disk's fault.
         step_ns = min(now_ns - self._disk_checked_ns, STEP_NS_MAX)
+        # Entries wait to be written, and none has become durable since the previous check.
         is_waiting = self._durable == raft.durable < raft.log.last
         self._disk_waited_ns = self._disk_waited_ns + step_ns if is_waiting else 0
         self._durable, self._disk_checked_ns = raft.durable, now_ns

@@ -1,4 +1,6 @@
-/* answer_parts: sends large answers, which arrive in parts (runtime/protocol/answer_parts.py). See connections.h.
+/* answer_parts: sends large answers, which arrive in parts (runtime/protocol/answer_parts.py). They are answers to
+ * queries, which the gateway (the process that owns the sockets) passes on to clients. connections.h declares the
+ * functions.
  *
  * The parts wait in a queue beside the connection's output, and enter it only as fast as the client reads. So other
  * replies and events overtake them. While the queue is long, a further answer is dropped, and its query is refused: the
@@ -49,7 +51,7 @@ void connection_send_parts(struct gateway *gateway, struct connection *connectio
 static void enqueue(struct gateway *gateway, struct connection *connection, const uint8_t *frame)
 {
     uint32_t length = wire_length(frame);
-    /* Only refusals can take the queue this far. */
+    /* A full queue accepts no new answer, so only the refusals that are added to it can take it this far. */
     if (connection->parts_bytes > full_bytes(gateway) + ANSWER_BYTES_MAX) {
         connection_fail(gateway, connection, WIRE_SLOW_READER);
         return;
@@ -68,7 +70,8 @@ static void enqueue(struct gateway *gateway, struct connection *connection, cons
     connection_send_parts(gateway, connection);
 }
 
-/* The refusal waits behind the parts, so that the queue has room when the client asks again. */
+/* Refuse the query, so that the client asks again. The refusal waits behind the queued parts, so the queue has room by
+ * then. */
 static void refuse_for_now(struct gateway *gateway, struct connection *connection, const uint8_t *answer)
 {
     uint8_t refusal[WIRE_REFUSED_BYTES];
@@ -77,7 +80,8 @@ static void refuse_for_now(struct gateway *gateway, struct connection *connectio
     enqueue(gateway, connection, refusal);
 }
 
-/* A part is as long as the longest answer that is sent whole. */
+/* Send an error in place of the answer, for a protocol that cannot join parts. The error states the limit, which is the
+ * size of the first part. */
 static void refuse_as_too_large(struct gateway *gateway, struct connection *connection, const uint8_t *answer)
 {
     uint8_t error[WIRE_REPLY_BYTES + ERROR_BYTES_MAX];

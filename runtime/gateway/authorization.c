@@ -1,4 +1,5 @@
-/* authorization: see authorization.h. */
+/* authorization: checks each request of a client against the role of its token. authorization.h has the terms and the
+ * rules. */
 #include "authorization.h"
 
 static int is_space(uint8_t byte)
@@ -43,7 +44,8 @@ void gateway_set_tokens(struct gateway *gateway, const struct gateway_limits *li
         if (!connection->token)
             connection_fail(gateway, connection, WIRE_BAD_TOKEN);
         else if (limits->tokens[connection->token - 1].lacks & ~presented->lacks)
-            connection_hang_up(gateway, connection); /* Its subscriptions and queued commands passed the old role. */
+            /* Its subscriptions and queued commands were checked under the old role. */
+            connection_hang_up(gateway, connection);
     }
     gateway->limits.tokens_count = limits->tokens_count;
     memcpy(gateway->limits.tokens, limits->tokens, sizeof limits->tokens);
@@ -60,12 +62,14 @@ static int is_read_only(const uint8_t *frame)
     return operation == CONTROL_STATUS || (operation == CONTROL_MEMBERS && is_empty);
 }
 
+/* Return the rights that one of leftfold's own requests needs. Its number is in the frame's version field. */
 static uint32_t system_needs(const uint8_t needs[256], const uint8_t *frame)
 {
     uint16_t number = wire_u16(frame + WIRE_VERSION_AT);
     return number < 256 ? needs[number] : RIGHT_OPERATE;
 }
 
+/* Return the rights (`enum right`) that a request needs. The message id 0 marks one of leftfold's own requests. */
 static uint32_t needs_of(const struct gateway_limits *limits, const uint8_t *frame)
 {
     uint16_t message_id = wire_u16(frame + WIRE_TAG_AT);
@@ -111,6 +115,7 @@ static void audit(struct gateway_report *report, const struct connection *connec
     memcpy(noted->frame, frame, noted->length);
 }
 
+/* Send the client a reply that says that its role forbids this request. */
 static void answer(struct gateway *gateway, struct connection *connection, const uint8_t *frame,
                    const struct client_token *token)
 {

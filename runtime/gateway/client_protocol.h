@@ -1,5 +1,8 @@
 /* client_protocol: the functions that a protocol for clients must provide.
  *
+ * The *gateway* is the process that owns the replica's sockets. A *slot* is one message in a ring,
+ * the shared-memory queue between two processes.
+ *
  * Each connection points to the table of its protocol. The gateway owns the socket, the buffers,
  * the limits and the timeouts. The protocol turns received bytes into slots for the replica, and
  * slots from the replica into bytes to send.

@@ -1,5 +1,11 @@
-/* connections: see connections.h. This file does no I/O itself. Before it closes a client as a slow
- * reader, it calls sockets.c to send once more.
+/* connections: opens and closes the connections of the gateway's clients, buffers their input and output, and enforces
+ * their timeouts. connections.h has the states and the guarantees.
+ *
+ * Connections live in one table, and are known by their *number*, the index there. A connection is *ready* if it has
+ * input to process, and *dirty* if it has output to send or must be closed. Input passes through one shared buffer,
+ * `scratch`. What the protocol does not take from it is kept as the connection's *leftover*.
+ *
+ * This file does no I/O itself. Before it closes a client as a slow reader, it calls sockets.c to send once more.
  */
 #include "connections.h"
 #include "frame_connection.h"
@@ -166,7 +172,7 @@ int64_t gateway_open(struct gateway *gateway, int fd, int protocol, uint64_t now
         .in_ready = connection->in_ready,
         .in_dirty = connection->in_dirty,
         .in_handshakes = connection->in_handshakes,
-        /* 31 bits: see SPECIAL in sockets.c */
+        /* Only 31 bits, since the top bit of epoll's data is the flag SPECIAL (sockets.c). */
         .generation = (connection->generation + 1) & 0x7fffffff,
     };
     *connection = fresh;
@@ -244,6 +250,8 @@ static uint8_t *output_room(struct connection *connection, uint32_t bytes)
     return at;
 }
 
+/* Reserve `bytes` of output for the caller to fill, and count them. Without memory, end the connection and return
+ * NULL. */
 static uint8_t *output_frame(struct gateway *gateway, struct connection *connection, uint32_t bytes)
 {
     uint8_t *at = output_room(connection, bytes);
@@ -373,7 +381,8 @@ static uint64_t idle_ns_of(const struct gateway *gateway, const struct connectio
                                                         : gateway->limits.idle_ns;
 }
 
-/* If a client's socket has filled up in both directions, no further event comes for it. */
+/* Close a client that does not read its replies, if it is overdue, and otherwise read ahead. This needs polling: once a
+ * socket has filled up in both directions, epoll reports no further event for it. */
 static void check_slow_reader(struct gateway *gateway, struct connection *connection, int is_overdue)
 {
     if (is_overdue)
@@ -397,7 +406,7 @@ static void expire_client(struct gateway *gateway, struct connection *connection
     else if (wait == NOT_WAITING && connection_waits_for_reader(connection))
         check_slow_reader(gateway, connection, is_overdue);
     else if (wait == WAITING || connection->in_ready || connection->is_unanswered)
-        return; /* The replica has not answered, or the gateway has not read. */
+        return; /* the client is waiting for the replica or for the gateway, so it is not idle */
     else if (connection_has_late_frame(gateway, connection))
         connection_fail(gateway, connection, WIRE_TOO_MANY_LARGE_FRAMES);
     else if ((greeting || limit_ns) && has_elapsed(gateway->now_ns, since_ns, limit_ns) &&

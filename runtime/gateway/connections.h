@@ -1,9 +1,14 @@
 /* connections: the connections of the gateway's clients.
  *
- * Receiving: the connection's protocol (client_protocol.h) turns the received bytes into slots for
- * the replica, and writes these to a destination: the claimed part of a ring. Bytes whose slot does
- * not fit stay in the connection's leftover. The connection is not read again until they have been
- * taken, so a full ring slows the clients down.
+ * The *gateway* is the process that owns the replica's sockets. A *slot* is one message in a ring, the shared-memory
+ * queue between two processes. A *frame* is one message on a socket. A *session* is a client's numbered series of
+ * requests, which outlives its connections. *Consensus* is the process that runs Raft, and the *roster* is its list of
+ * the members and the leader. Labels such as I10 are invariants in ARCHITECTURE.md.
+ *
+ * Receiving: the connection's protocol (client_protocol.h) turns the received bytes into slots for the replica, and
+ * writes these to a destination: the claimed part of a ring. Bytes whose slot does not fit stay in a buffer of the
+ * connection, its *leftover*. The connection is not read again until they have been taken, so a full ring slows the
+ * clients down.
  *
  * Sending: each answer goes to the connection that last used its session. An event goes once to
  * every connection that has a live subscription for it. At intervals, PROGRESS tells subscribers how
@@ -38,6 +43,7 @@ struct gateway;
 /* What a request may need, besides a known token (authorization.h). tokens.py has the roles. */
 enum right { RIGHT_COMMANDS = 1, RIGHT_CALLERS = 2, RIGHT_WORK = 4, RIGHT_OPERATE = 8 };
 
+/* A secret that a client may present, and the role that it confers. */
 struct client_token {
     uint32_t length;
     uint8_t bytes[64];
@@ -234,7 +240,7 @@ struct connection {
     uint8_t in_ready, in_dirty, in_handshakes;  /* whether it is in the gateway's queue of that name */
     uint8_t is_unanswered;               /* it waits for its TLS handshake to begin */
     uint8_t stalled;                     /* the first slot of its leftover had no room */
-    uint8_t forget, shut;
+    uint8_t forget, shut; /* its sessions and subscriptions have yet to be removed; its write side is shut */
     uint8_t token;                       /* 1 + the index of the token that it presented, or 0 */
     uint8_t reads_notices;               /* it gets each new ROSTER, and PROGRESS while it has subscriptions */
     uint8_t reads_queued;                /* it gets QUEUED */
@@ -247,7 +253,8 @@ struct connection {
     uint32_t leftover_bytes;
     uint8_t *leftover;                   /* received bytes that the protocol has not taken yet */
     uint64_t queued_ns;                  /* when it was last known to wait in a queue that advances */
-    struct queued_input *first_input, *last_input;  /* read ahead; they follow the leftover */
+    /* Input that was read ahead (read_ahead.c); it follows the leftover. */
+    struct queued_input *first_input, *last_input;
     uint8_t *output;
     uint32_t output_start, output_end, output_capacity;
     uint32_t parts_bytes;
@@ -261,6 +268,7 @@ struct connection {
     void *client;                        /* the protocol's data */
 };
 
+/* A circular queue of connection numbers. */
 struct queue { uint32_t *numbers; uint32_t head, count, capacity; };
 
 /* The requests that are being timed. Pairs have the commands first, and then the queries. */
@@ -268,7 +276,7 @@ struct request_times {
     uint64_t ids[TIMED_REQUESTS_MAX];  /* 0: the place is free */
     struct timed_request { uint64_t arrived_ns; uint32_t count; } requests[TIMED_REQUESTS_MAX];
     struct timed_request *latest[2];   /* NULL once it is answered */
-    uint32_t unplaced[2];              /* their places were taken, so they share the next one's time */
+    uint32_t unplaced[2]; /* requests that found their place taken, and share the next timed request's time */
     uint32_t waiting;
 };
 
@@ -278,6 +286,7 @@ struct gateway {
     struct connection *connections;
     uint32_t capacity;        /* connections_max + SPARE_CONNECTIONS */
     uint32_t used;            /* the numbers from 0 that were ever used */
+    /* Connections that are unused; that have input; that have output or must be closed. */
     struct queue freed, ready, dirty;
     struct queue handshakes;  /* in place of `ready`, for TLS handshakes that have begun */
     struct connection *newest_unanswered;
@@ -289,8 +298,8 @@ struct gateway {
     uint8_t *scratch;         /* the leftover of a connection, and the bytes read after it */
     uint64_t scratch_bytes;   /* its capacity */
     uint64_t read_ahead_bytes;  /* of all connections */
-    uint64_t reserved_bytes;    /* likewise */
-    uint64_t event_serial;
+    uint64_t reserved_bytes;    /* for large frames, of all connections */
+    uint64_t event_serial;           /* counts the events, so that a connection gets each only once */
     struct event_position progress;  /* all events up to here have been delivered */
     uint64_t progress_ns;     /* when the subscribers were last told */
     uint64_t progress_bytes;  /* of the events since then */
@@ -394,7 +403,7 @@ void connection_drop_ahead(struct gateway *gateway, struct connection *connectio
 
 /* large_frames.c */
 
-/* The limit that clients are told. */
+/* Frames beyond SMALL_FRAME_BYTES_MAX share a budget of memory. */
 /* Reserve room for the frame that begins the leftover, if it is large. Returns a wire_error. */
 int connection_reserve_frame(struct gateway *gateway, struct connection *connection, uint32_t length);
 void connection_end_reservation(struct gateway *gateway, struct connection *connection);

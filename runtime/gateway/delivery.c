@@ -1,5 +1,14 @@
 /* delivery: takes the slots that the replica wrote to `egress` and `send`, and gives each answer to
  * the connection of its session, and each event to its subscribers. See connections.h.
+ *
+ * A new subscriber may ask for past events, which the cluster *retains*. They directly follow the answer SUBSCRIBED,
+ * which states their total size. While `retained_bytes` is not 0, events therefore go only to that subscriber, or are
+ * dropped if `retained_number` is UINT32_MAX.
+ *
+ * A *slot* is one message in a ring, the shared-memory queue between two processes. A *session* is a client's numbered
+ * series of requests, which outlives its connections. `egress` is the ring from *logic*, the process that runs the
+ * actors, and `send` the ring from *consensus*, the process that runs Raft. The *roster* is consensus's list of the
+ * members and the leader. PROGRESS tells subscribers the position up to which they have all events.
  */
 #include "connections.h"
 
@@ -34,23 +43,25 @@ static void route_answer(struct gateway *gateway, const uint8_t *slot)
             &gateway->subscriptions, route->connection, slot + WIRE_SESSION_OFFSET, request);
         if (!subscription)
             return;
-        /* partial: the client will subscribe again after the last event that it now gets */
+        /* This bit marks a partial answer: the client will subscribe again after the last event that it now gets. */
         if (wire_u16(slot + WIRE_TAG_AT) & 1)
             subscriptions_remove(&gateway->subscriptions, subscription);
         else
             subscriptions_start(&gateway->subscriptions, subscription);
         gateway->retained_number = route->connection;
         gateway->retained_generation = connection->generation;
-        /* This replica may have published no event since it started. */
+        /* Take the position from the answer, since this replica may have published no event since it started. */
         uint64_t index = wire_u64(slot + SUBSCRIBED_INDEX_AT);
         gateway->progress = (struct event_position){index, UINT32_MAX, UINT32_MAX};
         connection->progress = (struct event_position){0};
     }
     connection->protocol->deliver(gateway, connection, slot);
+    /* A reply to request 0 after a CLOSE ends the session. */
     if (type == WIRE_REPLY && route->closing && request == 0)
         routes_unbind(&gateway->routes, route);
 }
 
+/* Pass on the leader's notice that a session's requests wait in its queue. */
 static void route_queued(struct gateway *gateway, const uint8_t *slot)
 {
     const struct route *route = routes_find(&gateway->routes, slot + WIRE_SESSION_OFFSET);
@@ -64,6 +75,7 @@ static void route_queued(struct gateway *gateway, const uint8_t *slot)
         connection_send(gateway, connection, slot, WIRE_QUEUED_BYTES);
 }
 
+/* One event on its way to all matching subscriptions. */
 struct fan { struct gateway *gateway; const uint8_t *slot; };
 
 static void fan_to(void *context, uint32_t number)
@@ -106,7 +118,7 @@ static int deliver_event(struct gateway *gateway, const uint8_t *slot, uint64_t 
 void gateway_send_progress(struct gateway *gateway)
 {
     if (gateway->retained_bytes)
-        return; /* It would overtake them. */
+        return; /* PROGRESS would overtake the retained events that are still to come */
     gateway->progress_ns = gateway->now_ns;
     gateway->progress_bytes = 0;
     uint8_t frame[WIRE_HEADER_BYTES + sizeof gateway->progress];
@@ -142,7 +154,8 @@ static void hang_up_subscribers(struct gateway *gateway)
     }
 }
 
-/* A client without subscriptions is told too, since its SUBSCRIBE may be on the way. */
+/* Tell the clients that have asked for it that another build of the app is active. A client without subscriptions is
+ * told too, since its SUBSCRIBE may be on the way. */
 static void publish_activation(struct gateway *gateway, const uint8_t *slot)
 {
     for (uint32_t number = 0; number < gateway->used; number++) {
@@ -173,8 +186,8 @@ static void dismiss_clients(struct gateway *gateway)
     }
 }
 
-/* Dismiss the clients once this replica has a successor. Some reconnect at once, and a proxy sends
- * them here again, so they are dismissed a second time. */
+/* Dismiss the clients once another replica has taken over the lead from this one. Some clients reconnect at once, and a
+ * proxy that has not noticed the change sends them here again, so clients are dismissed a second time later. */
 static void note_leader(struct gateway *gateway, uint64_t leader)
 {
     if (!leader)

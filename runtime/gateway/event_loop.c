@@ -1,4 +1,12 @@
-/* event_loop: see event_loop.h. */
+/* event_loop: the gateway's main loop, which moves bytes between sockets and rings. event_loop.h
+ * has the terms and the guarantees.
+ *
+ * `turn` is one iteration. Its steps return *reasons*, the bits of `enum loop_reason`, and 0 if
+ * they need nothing from Python. The loop runs until some step has a reason.
+ *
+ * A ring's `peek_upto` returns an offset in its upper 32 bits and a length in the lower ones, which
+ * is UINT32_MAX on an error. `claim_upto` returns an address, 0 if there is no room, or an error
+ * code below 16. */
 #include "event_loop.h"
 
 #include <errno.h>
@@ -27,6 +35,8 @@ static int sleep_ms(const struct loop *loop)
     return wait_ms < SLEEP_MS_MAX ? (int)wait_ms : SLEEP_MS_MAX;
 }
 
+/* Record work of `bytes`. After a small amount the loop may spin, since more may follow at once.
+ * After a large amount it sleeps. */
 static void note_busy(struct loop *loop, uint64_t bytes, int is_reply)
 {
     int may_spin = bytes <= loop->spin_bytes_max && (is_reply || !loop->spins_only_after_replies);
@@ -52,7 +62,8 @@ static int64_t wait_for_work(struct gateway *gateway, struct loop *loop)
             return LOOP_BROKEN;
     }
     int seen = gateway_wait(gateway, armed ? sleep_ms(loop) : 0);
-    /* Each ring of the doorbell is an edge, so its eventfd never needs to be read. */
+    /* The doorbell's eventfd is edge-triggered, and each write to it is a new edge, so it never
+     * needs to be read. */
     if (armed && calls->disarm(loop->doorbell, 0) < 0)
         return LOOP_BROKEN;
     if (seen < 0)
@@ -79,6 +90,8 @@ static int64_t deliver_egress(struct gateway *gateway, struct loop *loop)
     return calls->release(ring, bytes) < 0 ? LOOP_BROKEN : 0;
 }
 
+/* Send the Raft messages at the start of `run` through their peer's forwarder. Returns the bytes
+ * sent, or 0 if Python must send them. */
 static uint64_t forward(struct loop *loop, const uint8_t *run, uint64_t bytes)
 {
     if (wire_type(run) != WIRE_RAFT_MESSAGE || wire_length(run) < 16)
@@ -136,6 +149,7 @@ static int64_t receive_from_links(struct gateway *gateway, struct loop *loop)
     return reasons;
 }
 
+/* Read clients' requests straight into `ingress`, or pause reading if it has no room. */
 static int64_t receive(struct gateway *gateway, struct loop *loop)
 {
     const struct shm_calls *calls = loop->calls;

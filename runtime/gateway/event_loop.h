@@ -1,5 +1,10 @@
 /* event_loop: the gateway's event loop, in C.
  *
+ * The *gateway* is the process that owns the replica's sockets. It talks to the replica's other processes through
+ * *rings*, queues in shared memory. `ingress` takes clients' requests, `egress` brings replies and events, and `send`
+ * brings Raft's messages and refusals. The *doorbell* wakes this process when a ring has changed. A *link* is a
+ * connection to another replica. Labels such as I12 are invariants in ARCHITECTURE.md.
+ *
  * Each iteration waits until a socket or a ring is ready, delivers the contents of `egress` and
  * `send`, receives from clients into `ingress`, and sends. It returns to Python only for links to
  * other replicas that have no forwarder (runtime/gateway/peers/forwarding.h), new connections and
@@ -49,7 +54,7 @@ struct loop {
     uint64_t now_ns;         /* the time of the last iteration */
     uint64_t busy_ns;        /* the time of the last work of at most `spin_bytes_max` */
     uint64_t turns, pauses;  /* totals */
-    uint64_t futile_turns;   /* those in which a request did not fit a whole claim: a bug of ours */
+    uint64_t futile_turns;   /* turns in which a request did not fit all the room claimed in `ingress`: a bug */
 };
 
 /* Why loop_run has returned: the sum of these, or a negative errno of the system. */

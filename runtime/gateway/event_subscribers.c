@@ -1,4 +1,8 @@
-/* event_subscribers: see event_subscribers.h. */
+/* event_subscribers: finds the connections that have subscribed to an event. event_subscribers.h has the rules.
+ *
+ * Each subscription is in three lists: a hash chain by its filter (actor type and key), for matching events; a hash
+ * chain by its *name* (connection and request number), for answers and UNSUBSCRIBE; and the list of its connection, for
+ * closing that connection. */
 #ifndef _GNU_SOURCE
 #define _GNU_SOURCE /* memmem */
 #endif
@@ -153,6 +157,8 @@ void subscriptions_drop(struct subscriptions *set, uint32_t connection)
         subscriptions_remove(set, set->first[connection]);
 }
 
+/* Whether an event is public, or its audience names this subscription's caller. The caller is stored between two
+ * separators, so a substring search matches only a whole name. */
 static int may_receive(const struct subscription *subscription, const uint8_t *event)
 {
     uint16_t audience_bytes = wire_u16(event + WIRE_EVENT_AUDIENCE_LENGTH_AT);

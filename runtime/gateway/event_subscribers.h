@@ -1,5 +1,9 @@
 /* event_subscribers: which connections have subscribed to which events.
  *
+ * The *gateway* is the process that owns the replica's sockets. *Logic* is the process that applies
+ * committed log entries to the actors. A *caller* is the end user for whom a subscription is made, and
+ * a private event's *audience* lists the callers who may see it.
+ *
  * A subscription belongs to a connection, and is identified by its session and request. SUBSCRIBE
  * adds it, and it receives events once logic has sent SUBSCRIBED (`live`). Its filter has an actor
  * type id (0: all) and a key (empty: all). An event can therefore match at most four filters, each

@@ -1,4 +1,9 @@
-/* frame_connection: see frame_connection.h. */
+/* frame_connection: reads and answers the frames (messages) of leftfold's own clients, in the
+ * gateway. It implements client_protocol.h, as frame_connection.h describes.
+ *
+ * A connection begins with the client's HELLO and the gateway's WELCOME. HELLO holds the client's
+ * token. Or it holds a *challenge*, by which the client asks the replica to prove that it is a member
+ * before it gets the token (runtime/protocol/member_proof.py). */
 #include "frame_connection.h"
 #include "authorization.h"
 
@@ -34,7 +39,8 @@ void gateway_prove(struct gateway *gateway, uint32_t index, const uint8_t *frame
         connection_fail(gateway, connection, WIRE_BAD_TOKEN);
 }
 
-/* A client sends a PING right after its challenge, in case that is welcomed. It is ignored. */
+/* Whether a frame of this type is allowed before WELCOME. A client sends a PING right after its
+ * challenge, in case a replica without tokens welcomes it at once. Here that PING is ignored. */
 static int may_precede_welcome(const struct connection *connection, uint16_t type)
 {
     return type == WIRE_HELLO || (type == WIRE_PING && connection->has_challenged);
@@ -93,11 +99,13 @@ static int pong(struct gateway *gateway, struct connection *connection, const ui
     return WIRE_FINE;
 }
 
+/* End a subscription. With the tag WIRE_DETACH, also stop routing the session to this connection. */
 static void unsubscribe(struct gateway *gateway, uint32_t number, const uint8_t *frame)
 {
     if (wire_u16(frame + WIRE_TAG_AT) == WIRE_DETACH) {
         struct route *route = routes_find(&gateway->routes, frame + WIRE_SESSION_OFFSET);
-        if (route && route->connection == number) /* The page may have moved to another web server. */
+        /* Unless the session has moved to another connection. */
+        if (route && route->connection == number)
             routes_unbind(&gateway->routes, route);
     }
     struct subscription *subscription = subscriptions_find(&gateway->subscriptions, number,
@@ -192,6 +200,8 @@ static uint64_t take(struct gateway *gateway, struct connection *connection, uin
     }
     gateway->report.sessions = gateway->routes.count;
     gateway->report.subscriptions = gateway->subscriptions.count;
+    /* From here on, a negative `error` means that the ring had no room, and a positive one is a
+     * wire_error. */
     connection->stalled = error < 0;
     if (at)
         connection_end_reservation(gateway, connection);
@@ -202,6 +212,8 @@ static uint64_t take(struct gateway *gateway, struct connection *connection, uin
     return at;
 }
 
+/* Send a slot to the client as it is, except that the refusal REFUSED_DEPOSED becomes
+ * REFUSED_NOT_LEADER. These clients react to both by sending the request to the new leader. */
 static void deliver(struct gateway *gateway, struct connection *connection, const uint8_t *slot)
 {
     uint32_t length = wire_length(slot);

@@ -1,11 +1,12 @@
-/* handshakes: decides which clients' TLS handshakes advance in a turn. See connections.h.
+/* handshakes: decides which clients' TLS handshakes advance in a *turn*, one iteration of the
+ * gateway's event loop. See connections.h.
  *
  * A handshake costs as much as hundreds of requests, so each turn takes only a few steps. However
  * many clients connect at once, heartbeats and the other clients' requests pass in between.
  *
  * A client gives up after a second, and tries again. If many clients were served in order, each
- * handshake would begin just before that, and none would end. So the handshakes that have begun go
- * first, and then the newest.
+ * handshake would begin just before its client gives up, and none would end. So the handshakes that
+ * have begun go first. The others are *unanswered*, and wait on a stack, newest first.
  */
 #include "connections.h"
 #include <errno.h>
@@ -48,7 +49,8 @@ void connection_queue_handshake(struct gateway *gateway, struct connection *conn
     }
 }
 
-/* Closing the socket at once could destroy the alert that tells the client why. */
+/* End a connection whose TLS has failed. It lingers, since closing the socket at once could destroy
+ * the alert that tells the client why. */
 void connection_fail_tls(struct gateway *gateway, struct connection *connection)
 {
     gateway->report.tls_failed++;
@@ -86,7 +88,8 @@ static struct connection *take_next(struct gateway *gateway)
     connection = gateway->newest_unanswered;
     if (connection) {
         connection_drop_handshake(gateway, connection);
-        connection->since_ns = gateway->now_ns; /* Its wait does not count against it. */
+        /* The time on the stack does not count toward its timeout. */
+        connection->since_ns = gateway->now_ns;
     }
     return connection;
 }

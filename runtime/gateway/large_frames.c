@@ -1,5 +1,7 @@
 /* large_frames: bounds the memory of frames above SMALL_FRAME_BYTES_MAX. See connections.h.
  *
+ * A *frame* is one message on a socket. This is a part of the gateway, the process that owns the sockets.
+ *
  * A large frame that has not arrived whole reserves its length in a budget that all connections share. A client that
  * finds no room is disconnected, and sends its request again. While room is scarce, a frame must arrive in time.
  */
@@ -8,8 +10,8 @@
 enum { RESERVED_BYTES_MAX = 128 << 20 };
 static const uint64_t ARRIVAL_NS_MAX = 10000000000;
 
-/* A few large replies or events would make any client a slow reader. So its output may be OUTPUT_FACTOR times as long,
- * while that of all connections is below SHARED_OUTPUT_BYTES. */
+/* A few large replies or events would get any client closed as a slow reader. So the queued output of a client that
+ * gets them may be OUTPUT_FACTOR times as long, while that of all connections is below SHARED_OUTPUT_BYTES. */
 enum { OUTPUT_FACTOR = 16, SHARED_OUTPUT_BYTES = 128 << 20 };
 
 int connection_reserve_frame(struct gateway *gateway, struct connection *connection, uint32_t length)

@@ -1,5 +1,8 @@
 """The replica's listening sockets, and the address check that runs before it starts.
 
+The *gateway* is the process that owns the replica's sockets. The *supervisor* starts and monitors
+the replica's processes.
+
 The gateway opens the sockets with `listen`. Before that, the supervisor calls `require_addresses`,
 so that a wrong address is reported before it creates files or starts processes. The check binds
 each address but does not listen on it, so no client can connect to it by accident.
@@ -31,7 +34,8 @@ LISTEN_BACKLOG = 1024
 
 
 class Ports(NamedTuple):
-    """A replica's ports for clients, with the kernel's choice in place of 0."""
+    """A replica's ports for leftfold's clients and for Redis clients, with the kernel's choice in
+    place of 0."""
 
     clients: int
     resp: int | None
@@ -60,6 +64,7 @@ def listen_address(peer_address: str) -> tuple[str, int]:
     if is_numeric(host) or is_loopback(host):
         return host, port
     try:
+        # Item 4 of getaddrinfo's result is the socket address, which begins with the host.
         resolved = str(_resolve(host, port)[4][0])
         if not is_loopback(resolved):
             _bind(resolved, 0, "--peer-address").close()

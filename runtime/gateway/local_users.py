@@ -80,6 +80,7 @@ def _user_finder() -> UserFinder:
 
 
 def _is_working(find_user: UserFinder) -> bool:
+    """Return whether `find_user` names this process's user for a connection to itself."""
     with (
         socket.create_server(("127.0.0.1", 0)) as listener,
         socket.create_connection(listener.getsockname()),

@@ -1,5 +1,11 @@
 """The gateway process: owns every socket of the replica, and moves bytes to and from the rings.
 
+A *ring* is a queue in shared memory between two of the replica's processes. A *doorbell* lets one
+process wake another that sleeps for lack of work. `ingress` takes clients' requests to *consensus*,
+the process that runs Raft. `egress` brings replies and events from *logic*, the process that runs
+the actors. `send` and `bulk_send` bring consensus's messages. Labels such as I12 are invariants in
+ARCHITECTURE.md.
+
 It has one thread, which runs an event loop in C (event_loop.h): wait, deliver what `egress` and
 `send` hold to the connections, receive from the clients into `ingress`, send. The loop returns to
 Python only when there is something for Python to do: the links to other replicas
@@ -83,6 +89,7 @@ class Identity:
     cluster_id: bytes
     replica_id: int
     window: int
+    """How many unanswered commands a session may have."""
     tokens: tuple[str, ...] = field(default=(), repr=False)
     """A client must send one of these tokens; if there are none, `Gateway.trusts` decides."""
 
@@ -122,7 +129,8 @@ class Gateway:
     """Whether the client on a descriptor may be served; None if all may."""
     warn: Callable[[str], None] = lambda _: None
     heartbeat: Callable[[int], None] = lambda _: None
-    """Tells the watchdog how many turns have served, or had nothing that they could serve."""
+    """A function that tells the supervisor's watchdog how many turns of the loop were healthy:
+    those that served, or had nothing that they could serve."""
     _half_used: set[str] = field(init=False, factory=set[str])
     """The limits in REMEDIES about which the gateway has already warned."""
     _listeners: dict[int, socket.socket] = field(init=False)
@@ -175,6 +183,7 @@ class Gateway:
             protocol.add_peer(self._native, number, hello.serves, hello.resp)
 
     def _offer_keys(self) -> None:
+        """Put the members' keys that this replica knows into its greeting to other replicas."""
         assert self.peers is not None
         self.peers.own = evolve(self.peers.own, keys=self.tokens.keys.encode())
 
@@ -233,7 +242,8 @@ class Gateway:
         loop = self._loop
         loop.reading = reading
         loop.due_ns = self._tick_ns
-        # DRAIN may wait for room in `ingress`.
+        # While DRAIN has not been written, return after each iteration, to try again for room in
+        # `ingress`.
         loop.one_turn = self._drain_requested and not self._drain_sent
         if self.peers is not None:
             loop.due_ns = min(self._tick_ns, self.peers.due_ns)

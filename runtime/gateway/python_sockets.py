@@ -1,5 +1,7 @@
 """The sockets that Python reads and writes itself: links to other replicas.
 
+The *gateway* is the process that owns the replica's sockets.
+
 They are registered in an epoll of their own. The gateway's epoll watches that one as a single
 descriptor, so the gateway sleeps in one place for all sockets and rings.
 
@@ -24,6 +26,7 @@ class PythonSockets:
         factory=dict[int, Callable[[int], None]], init=False
     )
     _fresh: set[int] = field(factory=set[int], init=False)
+    """The descriptors that were registered since the current poll."""
 
     def fileno(self) -> int:
         """The epoll's own descriptor: readable while any of the sockets is ready."""

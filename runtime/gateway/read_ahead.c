@@ -1,4 +1,5 @@
-/* read_ahead: keeps the input of a client that sends without reading. See connections.h.
+/* read_ahead: keeps the input of a client that sends without reading. It is a part of the gateway, and connections.h
+ * declares its functions.
  *
  * A protocol takes no requests from a client whose replies pile up. But many Redis clients write a whole pipeline before
  * they read anything, so each side would wait for the other. The gateway therefore goes on reading such a client, and
@@ -22,7 +23,8 @@ int connection_waits_for_reader(struct connection *connection)
     return !connection->writable && !connection_may_read(connection);
 }
 
-/* It leaves `readable` set, so that sockets.c later takes these bytes, and then finds any error or end of the stream. */
+/* Leave `readable` set, so that sockets.c later takes the bytes kept here, and only then finds any error or end of the
+ * stream. */
 void connection_read_ahead(struct gateway *gateway, struct connection *connection)
 {
     if (gateway->limits.tokens_count && !connection->token)

@@ -1,10 +1,14 @@
 /* request_times: measures the time from a request's arrival to its answer, in any order of answers.
  *
- * Every answered request counts, so those that queue behind a stall weigh as much as they do for their clients. While few
- * are waiting, each is timed. The more there are, the more of those that arrive next share the time of one: this bounds the
- * memory and the cost. Whether a request is timed never depends on how long it takes.
+ * Every answered request counts, so those that queue behind a stall weigh as much as they do for their clients. While
+ * few are waiting, each is timed. The more there are, the more of the following requests are not timed themselves, but
+ * share the measurement of the last timed one. That bounds the memory and the cost. Whether a request is timed never
+ * depends on how long it takes.
  *
  * A refused request is not counted. One that is sent again while it waits keeps its first arrival.
+ *
+ * Timed requests are in a hash table without chains. A request whose place is taken shares another's measurement
+ * too.
  */
 #include "connections.h"
 
@@ -14,7 +18,7 @@ enum { THINNING = 32 };
 /* After this long, the answer is taken to be lost, as in a change of the leader. */
 static const uint64_t LOST_NS = UINT64_C(600000000000);
 
-/* Never 0. Consecutive requests of a session get neighboring places in the table. */
+/* Return a request's id in the table, which is never 0. Consecutive requests of a session get neighboring places. */
 static uint64_t id_of(const uint8_t *slot, int is_query)
 {
     const uint64_t odd = UINT64_C(0x9e3779b97f4a7c15);
@@ -23,7 +27,8 @@ static uint64_t id_of(const uint8_t *slot, int is_query)
     return ((hash ^ hash >> 32) + wire_u64(slot + WIRE_REQUEST_OFFSET)) | UINT64_C(1) << 63;
 }
 
-/* The machine's own queries are left out, since workers and exporters ask to be kept waiting. */
+/* Whether a query is the app's, or wraps one of the app's. leftfold's own queries are not timed, since workers and
+ * exporters use them as long polls. */
 static int is_query_of_the_app(const struct gateway *gateway, const uint8_t *slot)
 {
     uint16_t number = wire_u16(slot + WIRE_COMMAND_BYTES - sizeof number);
@@ -45,6 +50,7 @@ void gateway_time_request(struct gateway *gateway, const uint8_t *slot)
     uint64_t id = id_of(slot, is_query), place = id % TIMED_REQUESTS_MAX;
     if (times->ids[place]) {
         uint32_t *count = latest ? &latest->count : &times->unplaced[is_query];
+        /* Count the request, unless it is the very one in that place, sent again. */
         *count += times->ids[place] != id;
         return;
     }

@@ -1,4 +1,8 @@
-/* session_routes: see session_routes.h. */
+/* session_routes: the gateway's hash table from a client's session id to its current connection.
+ * session_routes.h describes the layout.
+ *
+ * All links are indexes into `pool`, so the pool can move when it grows. Filling an array with 0xff
+ * sets each element to ROUTES_NONE. */
 #include "session_routes.h"
 #include <stdlib.h>
 #include <string.h>

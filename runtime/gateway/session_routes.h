@@ -1,8 +1,12 @@
 /* session_routes: finds the connection that a session's answers go to.
  *
+ * A *session* is a client's numbered series of requests, which outlives its connections. A *route*
+ * maps a session to the connection that last used it.
+ *
  * A hash table of 128-bit session ids, chained through indices into one pool that doubles up to a
- * limit (I10). Clients choose the ids, so the hash has random seeds. The routes of a connection are
- * linked, so that closing it takes time only for its own sessions.
+ * limit (invariant I10 in ARCHITECTURE.md). Clients choose the ids, so the hash has random seeds.
+ * The routes of a connection are linked, so that closing it takes time only for its own
+ * sessions.
  */
 #ifndef CFFI_CDEF
 #pragma once

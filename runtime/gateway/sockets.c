@@ -1,5 +1,10 @@
 /* sockets: epoll, accept, recv and send for the connections of connections.h.
  *
+ * The *gateway* is the process that owns the replica's sockets. A connection is *ready* if it has
+ * input to process, and *dirty* if it has output to send or must be closed. Its *leftover* is
+ * received bytes that its protocol has not taken yet, and it is *stalled* if they wait for room in
+ * the *ring*, the queue to the replica's other processes.
+ *
  * Epoll is edge-triggered, and a connection is registered only once. An event sets `readable` or
  * `writable`, which stay set until the kernel returns EAGAIN or moves fewer bytes than asked. So
  * when a ring is full and clients are not read, that takes no system call, and epoll_wait still
@@ -86,6 +91,8 @@ void gateway_free(struct gateway *gateway)
     free(gateway);
 }
 
+/* Apply an epoll event to a connection. `name` has the connection's generation in its upper half, and
+ * its number in the lower. */
 static void note_edges(struct gateway *gateway, uint64_t name, uint32_t edges)
 {
     uint32_t number = (uint32_t)name;
@@ -139,6 +146,8 @@ static int prepare_socket(int fd)
     return setsockopt(fd, SOL_SOCKET, SO_KEEPALIVE, &on, sizeof on);
 }
 
+/* Register a newly opened connection with epoll. A negative `number` means that there was no room for
+ * it. */
 static int64_t adopt(struct gateway *gateway, int fd, int64_t number)
 {
     if (number < 0) {
@@ -216,6 +225,7 @@ static uint64_t receive_some(struct gateway *gateway, struct connection *connect
     uint8_t *to = gateway->scratch + connection->leftover_bytes;
     if (connection->first_input)
         return connection_take_ahead(gateway, connection, to, room);
+    /* A closing connection's input is only discarded, so it need not be decrypted. */
     int is_discarded = connection->state == CONNECTION_CLOSING && !stream_is_shaking(connection->tls);
     int is_drained;
     int64_t got = stream_receive(connection->fd, is_discarded ? NULL : connection->tls, to, room,
@@ -239,7 +249,8 @@ static uint64_t receive_some(struct gateway *gateway, struct connection *connect
         connection_hang_up(gateway, connection);
     } else if (got == 0 && connection->protocol->may_read &&
                connection->output_start != connection->output_end) {
-        connection->readable = 0; /* Each event repeats the half-close, while replies remain. */
+        /* Each event repeats the half-close; keep the connection while replies remain. */
+        connection->readable = 0;
     } else {
         connection_done(gateway, connection);
     }
@@ -261,7 +272,8 @@ static void receive_one(struct gateway *gateway, struct connection *connection,
                         struct destination *to)
 {
     uint64_t bytes = connection->leftover_bytes;
-    /* The place in `ready` may be that of an earlier connection with this number. */
+    /* A connection in its handshake can be in `ready`, if an earlier connection with this number left
+     * it there. */
     if (!connection_may_read(connection) || stream_is_shaking(connection->tls))
         return;
     if (!connection->stalled) {
@@ -307,8 +319,8 @@ int64_t gateway_receive(struct gateway *gateway, uint8_t *destination, uint64_t 
             if (connection_waits_for_reader(connection))
                 connection_read_ahead(gateway, connection);
         } else if (connection->stalled || (connection->reserved_bytes && connection->readable)) {
-            /* This connection is the first to continue, when there is room or to finish its large
-             * frame. */
+            /* Put this connection first in the queue. It continues as soon as there is room, or
+             * finishes its large frame. */
             connection->in_ready = 1;
             queue_push_front(&gateway->ready, number);
         } else if (connection->readable && connection->state != CONNECTION_DONE) {

@@ -20,7 +20,7 @@ enum { TLS_RECORD_BYTES = 16384, TLS_ROOM_BYTES_MIN = 32768 };
 
 enum tls_state {
     TLS_NEW,       /* the handshake has not begun */
-    TLS_SHAKING,
+    TLS_SHAKING,   /* the handshake is under way */
     TLS_OPEN,
     TLS_OVER       /* it has failed, or this side has ended it */
 };
@@ -36,7 +36,7 @@ struct tls {
     int (*flush)(struct tls *tls);
     /* Tell the other side that nothing follows, if the socket has room for that. */
     void (*end)(struct tls *tls);
-    /* The socket stays open. */
+    /* Free the TLS state. The socket stays open. */
     void (*free)(struct tls *tls);
 };
 

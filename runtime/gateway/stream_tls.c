@@ -1,4 +1,5 @@
-/* stream_tls: the TLS of stream.h.
+/* stream_tls: recv and send through TLS, for the gateway's sockets. It implements `struct tls` of
+ * stream.h.
  *
  * The *engine* (TlsEngine in tls.py) is Python's `ssl`, working in memory, so leftfold links no
  * library for TLS. This file moves the encrypted bytes between the engine and the socket, and runs
@@ -75,7 +76,7 @@ static int collect_output(struct tls_stream *stream)
     return stream->unsent ? 0 : -1;
 }
 
-/* Returns 0 once nothing is left, or -1. */
+/* Send the encrypted bytes that wait. Returns 0 once nothing is left, or -1 with errno set. */
 static int send_unsent(struct tls_stream *stream)
 {
     while (stream->unsent && stream->unsent_at < PyBytes_GET_SIZE(stream->unsent)) {
@@ -121,6 +122,8 @@ static int encrypt_chunk(struct tls_stream *stream, const uint8_t *from, uint64_
     return 0;
 }
 
+/* Encrypt and send, a chunk at a time. A chunk's data is reported as sent only once the socket has
+ * taken all its encrypted bytes, which may be in a later call. */
 static int64_t send_data(struct tls_stream *stream, const uint8_t *from, uint64_t bytes)
 {
     if (stream->tls.state != TLS_OPEN)
@@ -147,7 +150,7 @@ static int64_t feed(struct tls_stream *stream, uint64_t limit)
     if (got <= 0)
         return got;
     if (!stream->has_received && bytes[0] != HANDSHAKE_RECORD && bytes[0] != ALERT_RECORD) {
-        stream->tls.state = TLS_OVER; /* It could not read an alert. */
+        stream->tls.state = TLS_OVER; /* the other side does not speak TLS, so send it no alert */
         return fail_with(EPROTO);
     }
     stream->has_received = 1;
@@ -201,7 +204,8 @@ static uint64_t decrypt_buffered(struct tls_stream *stream, uint8_t *to, uint64_
             break;
         }
         total += (uint64_t)got;
-        /* Asking is cheaper than the exception of a read without input. */
+        /* Ask whether input is left, which is cheaper than the exception that a read without input
+         * raises. */
         if (total < room)
             stream->has_buffered = count_of(PyObject_GetAttr(stream->incoming, pending_name)) > 0;
     }

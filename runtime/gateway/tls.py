@@ -120,6 +120,7 @@ class TlsEngine:
 
     context: ssl.SSLContext
     accepted: bool
+    """Whether this side has accepted the connection, and so is the TLS server."""
     host: str | None = None
     """The dialed host; the server's certificate must name it."""
     incoming: ssl.MemoryBIO = field(factory=ssl.MemoryBIO, init=False)

@@ -75,6 +75,7 @@ class Certificates:
     peers: PeerContexts = field(init=False)
     valid: Validity = field(init=False)
     _seen: tuple[tuple[int, int, int], ...] = field(init=False)
+    """The stamps of the three files when they were last read."""
     _next_ns: int = field(default=0, init=False)
     _mismatched_since_ns: int | None = field(default=None, init=False)
     _warned_s: float = field(default=0.0, init=False)

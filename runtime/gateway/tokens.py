@@ -1,5 +1,10 @@
 """Gives authorization.c the tokens and their rights, and reloads their file when it changes.
 
+The *gateway* is the process that owns the replica's sockets. The *supervisor* starts and monitors
+the replica's processes. A *token* is a client's secret. Its *role* grants rights, which
+authorization.c checks for each request. A *system request* is one of leftfold's own, as opposed to
+a message of the app.
+
 A changed file takes effect within two seconds, on open connections too: they are closed if their token
 is gone or has lost a right. A file that cannot be used changes nothing, and is reported until it is
 repaired. That includes a missing file: a lost mount must not lock out all clients and operators.
@@ -59,6 +64,7 @@ NEEDS = {
 }
 """The right that a system request needs, by the role that its class names."""
 ATTRIBUTED = operator_requests.CallAsOperator, operator_requests.Correct, job_requests.StartJob
+"""The requests that say who made them and why, which the audit log records."""
 IN_BULK = tuple(
     map(
         message_version,
@@ -125,9 +131,11 @@ class Tokens:
     is_file_unusable: bool = field(default=False, init=False)
     """Whether the file is missing or has an error, so that its earlier tokens are still valid."""
     _loaded: tuple[int, int, int] | None = field(default=None, init=False)
+    """The stamp of the file when it was last read. A stamp changes when the file does."""
     _polled: tuple[int, int, int] | None = field(default=None, init=False)
     _poll_ns: int = field(default=0, init=False)
     _repeated: dict[str, Any] = field(factory=dict[str, Any], init=False)
+    """The record of the last bulk request, which `_repeats` further requests have equaled."""
     _repeats: int = field(default=0, init=False)
     _repeats_due_ns: int = field(default=0, init=False)
 
@@ -210,6 +218,7 @@ class Tokens:
                 if record == self._repeated:
                     self._repeats += 1
                     continue
+                # The last field of a system request's header is its number.
                 if request.permitted and COMMAND.unpack_from(frame)[-1] in IN_BULK:
                     records += self._take_repeats()
                     self._repeated = record

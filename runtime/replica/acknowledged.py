@@ -1,12 +1,16 @@
-"""The file `acknowledged`: the last entry that logic applied live, and the outputs' digest there.
+"""The file `acknowledged`, which names the last entry whose replies may have left this replica.
+
+*Logic* is the process that applies committed log entries to the actors. A *digest* is a running
+checksum of all replies and events so far. The file has one 64-bit *word*, with that entry's index
+and the digest there. A replay after a restart compares its own digest with it.
 
 Each log entry records the digest of an earlier one. So the digest of the newest entries is not in
 the log until another entry follows, and an idle leader adds that one only after a delay. This file
-covers the interval. Logic stores one word in it before an entry's replies leave, and the next
-replay checks that word (runtime/logic/replay_digests.py). The file is mapped, so the word survives
-`kill -9` at once. It survives a power failure once the supervisor has synced it, about a second
-after the last command. A stale word is still correct, and a missing file only means that less is
-checked.
+covers the time until then. Logic stores one word in it before an entry's replies leave, and the
+next replay checks that word (runtime/logic/replay_digests.py). The file is mapped, so the word
+survives `kill -9` at once. It survives a power failure once the supervisor has synced it, about a
+second after the last command. A stale word is still correct, and a missing file only means that
+less is checked.
 
 An entry is applied only once it is durable. So the word also reveals if the log of a replica
 without peers has lost its end (runtime/journal/journal.py).
@@ -66,6 +70,7 @@ class Acknowledged:
 
     def reaches(self, index: int) -> bool:
         """Whether the word is for this entry or a later one."""
+        # The word has only 32 bits of the index, so compare modulo 2**32.
         return self.word != 0 and ((self.word >> 32) - index) & _LOW <= _LOW // 2
 
 

@@ -3,12 +3,12 @@
 `Clock` has the wall clock and the monotonic clock. Tests and rehearsals shift the wall clock by
 `wall_offset_ns`.
 
-The leader stamps each entry with log time, which never goes backwards. It advances with the
-leader's monotonic clock, so that setting the wall clock does not disturb it, and then tracks the
-wall clock. If log time is behind, because the clock was set forward or the machine slept, it jumps
-forward; if it is ahead, it runs at half speed until the clock has caught up. Half is a compromise:
-until then a timer for a time of day fires early, and a timer for a duration takes up to twice as
-long.
+The leader stamps each entry of the log with *log time*, the only time that handlers see, which
+never goes backwards. It advances with the leader's monotonic clock, so that setting the wall clock
+does not disturb it, and then tracks the wall clock. If log time is behind, because the clock was
+set forward or the machine slept, it jumps forward; if it is ahead, it runs at half speed until the
+clock has caught up. Half speed is a compromise: until the clock has caught up, a timer for a time
+of day fires early, and a timer for a duration takes up to twice as long.
 
 Which wall clock is right is decided elsewhere (runtime/consensus/member_clocks.py).
 """
@@ -85,6 +85,7 @@ class LogTime:
         if ahead_ns < -NEAR_NS:
             self.base_log_ns, self.base_monotonic_ns, self.halvings = log_ns - ahead_ns, now_ns, 0
             return
+        # Slow down once log time is NEAR_NS ahead, and stay slow until it is not ahead at all.
         halvings = int(ahead_ns > (0 if self.halvings else NEAR_NS))
         if halvings != self.halvings:
             self.base_log_ns, self.base_monotonic_ns, self.halvings = log_ns, now_ns, halvings

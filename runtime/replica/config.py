@@ -1,6 +1,10 @@
 """The options of a replica's start, and all limits of its rings, frames and connections (invariant
 I10 in ARCHITECTURE.md).
 
+A *ring* is a queue in shared memory between two of the replica's processes. A *frame* is one
+message on a socket. topology.py lists the rings. An *entry* is one record of the replicated log,
+and *logic* is the process that applies the entries.
+
 The limits are checked against each other. They may differ between starts and between replicas.
 Limits that affect the replicated state (windows, retention, timers) must not, and are in
 actors/limits.py.
@@ -143,9 +147,12 @@ class GatewayLimits:
     key_bytes_max: int = KEY_BYTES_MAX
     output_bytes_max: int = 4 * 1024 * 1024
     hello_ns: int = 5 * NS_PER_S
+    """The longest time from accepting a client to its greeting."""
     idle_ns: int = 300 * NS_PER_S
     linger_ns: int = 2 * NS_PER_S
+    """The longest time from sending a client an error to closing its connection."""
     flush_ns: int = 2 * NS_PER_S
+    """How long a gateway that is stopping waits for its clients to read their last output."""
 
     @classmethod
     def of(cls, limits: TransportLimits) -> GatewayLimits:
@@ -169,7 +176,9 @@ class PeerLimits:
     hello_ns: int = 1_500 * NS_PER_MS
     """The longest time from the start of connecting to the other side's HELLO."""
     alive_ns: int = 400 * NS_PER_MS
+    """After this long without sending, a link sends an empty frame to show that it is alive."""
     silent_ns: int = 2_000 * NS_PER_MS
+    """A link on which nothing has arrived for this long is closed."""
     linger_ns: int = 500 * NS_PER_MS
     retry_first_ns: int = 50 * NS_PER_MS
     retry_max_ns: int = 250 * NS_PER_MS
@@ -216,6 +225,7 @@ class ReplicaConfig:
     milliseconds, even under load."""
     drain_s: float = 10.0
     skip: tuple[tuple[int, int], ...] = ()
+    """The commands to leave out, each as (index of its entry, ordinal within the entry)."""
     retry_parked: bool = False
     accept_build: bool = False
     accept_difference: int = 0
@@ -240,7 +250,7 @@ class ReplicaConfig:
     retention_options: Mapping[str, str] = field(factory=dict[str, str])
     """The options for backups and history as they were written, for the next start."""
     objection_to_founding: str = ""
-    """Why this replica, which has no log yet, must not found its cluster."""
+    """Why this replica, which has no log yet, must not start a new cluster; empty if it may."""
     disk_bytes_max: int = 0
     """The maximum combined size of journal and snapshots; 0 means limited only by the disk."""
     disk_reserve_bytes: int | None = None

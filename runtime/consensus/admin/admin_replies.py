@@ -1,5 +1,9 @@
 """Replies to admin requests, queued until `send` has room so that consensus never blocks.
 
+The *gateway* is the process that owns the replica's sockets. A *slot* is one message in a ring, the
+shared-memory queue between two processes. `send` is the ring to the gateway. admin_requests.py
+executes the requests.
+
 Like a query, a request (CONTROL) has a number within its session and bypasses the log. Its body is
 JSON. The reply is an ANSWER slot holding either JSON or, with a rejected status, the reason.
 """
@@ -34,7 +38,8 @@ class AdminReplies:
         return len(self.waiting) < ANSWERS_WAITING_MAX
 
     def answer(self, control: slots.Control, index: int, fields: dict[str, Any]) -> None:
-        """Answer with JSON."""
+        """Queue an answer with `fields` as JSON. `index` is the log index that the reply
+        carries."""
         text = json.dumps(fields, ensure_ascii=False)
         self._put(control, index, Status.OK, text.encode(errors="backslashreplace"))
 

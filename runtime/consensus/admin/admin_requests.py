@@ -1,6 +1,11 @@
 """Executes admin requests (CONTROL): status, snapshot, leadership transfer, membership change,
 upgrade and skip.
 
+A *build* is one version of the app's code. A replica *offers* the build that it was started with,
+but runs the *active* build, which the log names. A *cluster version* (`rules` in the code) fixes
+leftfold's own replicated behavior. CONTROL is the type of the message that carries such a request
+from the `leftfold` command.
+
 Requests and replies are JSON. A follower rejects leader-only requests with a message that names the
 leader. A membership change is answered as soon as it starts; `members` with `list` shows when it is
 complete. The exception is adding a member, which is answered only on commit: a deposed leader may
@@ -244,6 +249,7 @@ class AdminRequests:
         added, raft = self.added, self.raft
         if added is None:
             return
+        # If the membership no longer has the new member, another leader has overwritten the entry.
         if raft.membership.address(added.id) != added.address:
             self._refuse(
                 added.control,

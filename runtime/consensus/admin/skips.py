@@ -1,6 +1,10 @@
 """Skips commands at an operator's request, without relying on the logic process, which may be stuck
 in the very command.
 
+*Logic* is the process that applies committed log entries to the actors. A command's *position* is
+the index of its entry and its *ordinal*, or number, within that entry. A *SKIP entry* names the
+position of an earlier command, which all replicas then leave out.
+
 Logic must know of a skip before it is given the command. So logic is told all skips in the log
 before the replay, and later skips as soon as they are appended. If logic was given the command
 already, the replica restarts once the SKIP entry is committed, and replays without it. The replica
@@ -86,6 +90,7 @@ class Skips:
     is_stalled: bool = field(default=False, init=False)
     """Whether logic has been in one command for STALLED_NS."""
     _seen: Position | None = field(default=None, init=False)
+    """The command that logic has been running since `_seen_ns`, or None."""
     _seen_ns: int = field(default=0, init=False)
     _request: Request | None = field(default=None, init=False)
     _restart: tuple[int, str] | None = field(default=None, init=False)
@@ -103,6 +108,8 @@ class Skips:
     def persisting(self, persist: Persist) -> None:
         """Track skips through a change that Raft makes to the log."""
         cut, snapshot = persist.truncate_from, self.feed.snapshots.taken
+        # The truncation may remove the SKIP entry of a command that the snapshot does not cover.
+        # Logic cannot forget a skip, so the replica then has to restart.
         if cut is not None and any(
             cut <= at and index > snapshot for (index, _), at in self.known.items()
         ):
@@ -113,6 +120,8 @@ class Skips:
                 self._add((index, ordinal), entry.index)
 
     def _add(self, position: Position, at: int) -> None:
+        """Tell logic to skip a command, or schedule a restart if that is too late or the ring is
+        full. `at` is the index of the SKIP entry."""
         if position in self.known or position[0] <= self.feed.snapshots.taken:
             return
         self.known[position] = at
@@ -189,6 +198,8 @@ class Skips:
     def _continue(
         self, request: Request, now_ns: int, propose: Callable[[bytes], int | None]
     ) -> None:
+        """Advance a request by one step: wait for logic to stop, propose the SKIP entry, and answer
+        once it is committed."""
         raft, reason = self.raft, ""
         request.stopped_ns = request.stopped_ns or now_ns
         if raft.role is not Role.LEADER or raft.term != request.term:

@@ -8,6 +8,10 @@ client that knows nothing of this simply waits.
 
 Nothing here is replicated, so the decisions may depend on clocks.
 
+*Logic* is the process that applies the log, and `ingress` is the ring (a queue in shared memory) in
+which requests arrive. A *split* is one batch from that ring, sorted into commands, queries and
+operators' requests (ingress_split.py). The *fast path* is the common case of the main loop, in C.
+
 While nothing waits, requests bypass the queue, and fast_path/leader_loop.c applies the same test.
 Otherwise Python serves the queue every few milliseconds, which is soon enough because logic has
 work for longer than that.
@@ -38,11 +42,14 @@ POLL_NS_MIN, POLL_NS_MAX = 200_000, 10 * NS_PER_MS
 """The range of intervals at which the queue is served. The interval starts short, since requests
 may be waiting only because their cost is not known yet."""
 NOTICES_NS = 25 * NS_PER_MS
+"""The interval between rounds of notices, which tell clients that their requests wait."""
 SILENT_HOLD_NS = 200 * NS_PER_MS
-"""Clients hear of a hold (work_ahead.h) only after this time, so that a short pause throttles nobody."""
+"""Admission *holds*, or stops briefly, when logic takes far longer than estimated (work_ahead.h).
+Clients hear of a hold only after this time, so that a short pause throttles nobody."""
 CALM_NS = NS_PER_S
 """An overload is over once nothing has waited for this long."""
 SUSTAINED_NS = NS_PER_S
+"""The queue must have been in use for this long before the leader counts as overloaded."""
 DRAIN_NS = NS_PER_S
 """A replica that is stopping serves its queue for this long, and then refuses the rest."""
 QUEUE_RINGS = 4
@@ -82,6 +89,7 @@ class Admission:
     """The histogram of waiting times. This reference keeps it mapped while C writes to it."""
     _output: CData = field(init=False, repr=False)
     _began_ns: int = field(default=0, init=False)
+    """When requests last began to queue."""
     _served_ns: int = field(default=0, init=False)
     _next_notices_ns: int = field(default=0, init=False)
     _drain_by_ns: int = field(default=UNLIMITED_NS, init=False)
@@ -93,7 +101,10 @@ class Admission:
     """(index, time of the proposal) of the entry whose commit is being timed."""
     _commits_ns: deque[int] = field(factory=lambda: deque([0], COMMIT_SAMPLES), init=False)
     _services_ns: deque[int] = field(factory=lambda: deque([0], SERVICE_SAMPLES), init=False)
+    """For each recent round of notices, the longest time from a batch's admission to its end."""
     _expensive_costs_ns: deque[int] = field(factory=lambda: deque([0], SERVICE_SAMPLES), init=False)
+    """For each recent round of notices, the greatest cost of the expensive requests in a running
+    batch."""
 
     def __attrs_post_init__(self) -> None:
         table = ffi.NULL if self.costs is None else self.costs.table
@@ -142,6 +153,7 @@ class Admission:
         """Return whether the queue should be served now, and if so, schedule its next turn."""
         if now_ns < self.wake_ns and not is_logic_idle:
             return False
+        # The longer requests have been queueing, the less often the queue is served.
         self.wake_ns = now_ns + min(POLL_NS_MIN + (now_ns - self._began_ns) // 2, POLL_NS_MAX)
         return True
 
@@ -164,12 +176,14 @@ class Admission:
             self._overloaded_ns = max(0, self._overloaded_ns - (now_ns - self._served_ns))
             self._began_ns = self._served_ns = now_ns
             self.wake_ns = now_ns + POLL_NS_MIN
-            # Discard the timings so far, which are unreliable: nobody was watching for the ends of
-            # batches.
+            # Discard the timings so far. While nothing queued, the end of a batch was noticed only
+            # at the next request, so they are too long.
             self.ahead.slowest_ns = self.ahead.costliest_ns = 0
         self._serve_queue(split, now_ns, refuses_all=refuses_all)
 
     def _serve_queue(self, split: CData, now_ns: int, *, refuses_all: bool) -> None:
+        """Move new requests from the ring into the queue, and fill `split` with as many queued
+        requests as logic has time for."""
         queue = self._queue
         lib.fair_queue_hold_from(queue, HOLD_NONE if refuses_all else self.held_from_ns)
         malformed = lib.fair_queue_take(queue, split, now_ns)
@@ -182,6 +196,7 @@ class Admission:
             room_ns = UNLIMITED_NS
         self._work = ffi.new("struct work *")
         is_cut = lib.fair_queue_give(queue, split, self._work, room_ns, now_ns)
+        # If there is time for more than this split could hold, serve the queue again soon.
         if is_cut:
             has_given = split.body_count or split.queries_count
             self.wake_ns = now_ns if has_given else min(self.wake_ns, now_ns + NS_PER_MS)
@@ -256,6 +271,7 @@ class Admission:
             overloaded_ms = min(self._overloaded_ns // NS_PER_MS, MILLISECONDS_MAX)
             flags = lib.QUEUE_PAUSED if is_paused else 0
             flags |= lib.QUEUE_WAITS_FOR_TIMERS if self.waits_for_timers else 0
+            # The order is that of `struct queue_notice`.
             fields = service_ms, 0 if is_paused else overloaded_ms, flags, expensive_ms
             notice, rest = ffi.new("struct queue_notice *", fields), self._output + size
             size += lib.fair_queue_notices(self._queue, notice, rest, room - size, now_ns)

@@ -1,4 +1,10 @@
-/* fair_queue: see fair_queue.h. */
+/* fair_queue: shares the logic process's time among the clients' sessions under overload. fair_queue.h has the terms
+ * and the guarantees.
+ *
+ * Each session that waits has a list of its requests, and is in one of three lists of turns: `clients`, `own` or
+ * `held`. The first session of a list spends its *credit* on the estimated costs of its requests. When the credit does
+ * not cover the next request, the session earns QUANTUM_NS more and goes to the back. So a request that costs 5 ms
+ * waits about five rounds, and in each of them a session with requests of 0.1 ms sends ten. */
 #include "fair_queue.h"
 
 #include <stdlib.h>
@@ -34,7 +40,7 @@ struct session_queue {
     uint8_t id[SESSION_BYTES];
     struct session_queue *next_in_bucket, *next_in_turn;
     struct request_list requests;
-    uint64_t queries;
+    uint64_t queries;      /* how many of its requests are queries */
     uint32_t costliest_kind; /* of its requests since it began to wait */
     uint32_t is_express;   /* its credit is borrowed from `express_ns` */
     int64_t credit_ns, next_notice_ns;
@@ -72,7 +78,7 @@ static int is_live_query(const struct queued_request *request)
            wire_u16(request->slot + WIRE_VERSION_AT) == WRAPPER_TRACK_QUERY;
 }
 
-/* The list for a session that has a request. */
+/* Return the list of turns in which a session belongs, which depends on its next request. It must have one. */
 static struct session_list *turns_of(struct fair_queue *queue, const struct session_queue *session)
 {
     const struct queued_request *next = session->requests.first;
@@ -152,7 +158,8 @@ static void free_requests(struct fair_queue *queue, struct request_list *list)
         free_request(queue, remove_request(list, NULL));
 }
 
-/* A session may have no request left after a recall, or a next one that need not wait any more. */
+/* Sort the held sessions anew. A recall may have left one without requests, or its next request may no longer have to
+ * wait. */
 static void review_held(struct fair_queue *queue)
 {
     struct session_list reviewed = queue->held;
@@ -194,7 +201,8 @@ static void refuse(struct fair_queue *queue, struct session_queue *session, stru
     append_request(&queue->refused, request);
 }
 
-/* Clients of every release ask again after this refusal, but only if somebody still waits. */
+/* Refuse the session's oldest query. Clients of every release send the query again after this refusal, but only if its
+ * caller still waits. */
 static void refuse_oldest_query(struct fair_queue *queue, struct session_queue *session)
 {
     struct queued_request *previous = NULL;
@@ -214,7 +222,8 @@ static void note_kind(const struct fair_queue *queue, struct session_queue *sess
         session->costliest_kind = kind;
 }
 
-/* What a session must have earned before this request leaves. A guess is not held against it. */
+/* Return the credit that a session needs before this request leaves. If the cost of this kind has never been measured,
+ * `cost_ns` is only a guess, and the request is charged one quantum instead. */
 static int64_t charge_ns(const struct fair_queue *queue, uint32_t kind, int64_t cost_ns)
 {
     if (!mean_ns(queue, kind))
@@ -252,7 +261,7 @@ static void make_room(struct fair_queue *queue)
     }
 }
 
-/* Returns 0 if there is no room. */
+/* Copy a request into its session's list. Returns 0 if there is no room. */
 static int enqueue(struct fair_queue *queue, const uint8_t *slot, uint64_t size, int64_t now_ns)
 {
     if (queue->bytes >= queue->bytes_max) {
@@ -261,6 +270,7 @@ static int enqueue(struct fair_queue *queue, const uint8_t *slot, uint64_t size,
     }
     struct session_queue **link = find_session(queue, slot + WIRE_SESSION_OFFSET);
     struct queued_request *request = malloc(sizeof *request + size);
+    /* Use the existing session, or allocate one unless the request's allocation has already failed. */
     struct session_queue *session = *link || !request ? *link : calloc(1, sizeof *session);
     if (!request || !session) {
         free(request);
@@ -284,6 +294,7 @@ static int enqueue(struct fair_queue *queue, const uint8_t *slot, uint64_t size,
     return 1;
 }
 
+/* Refuse the waiting requests that a RECALL slot names, by their type and a range of request numbers. */
 static void recall(struct fair_queue *queue, const uint8_t *slot)
 {
     struct session_queue *session = *find_session(queue, slot + WIRE_SESSION_OFFSET);
@@ -333,7 +344,7 @@ int fair_queue_take(struct fair_queue *queue, struct wire_split *split, int64_t 
 
 /* Giving */
 
-/* Neither side saves up time while it has nothing to do. */
+/* Account for time that `own` or `clients` has used. Neither list saves up time while it has nothing to do. */
 static void count_share(struct fair_queue *queue, const struct session_list *turns, int64_t time_ns)
 {
     if (turns == &queue->clients)
@@ -347,7 +358,7 @@ int fair_queue_give(struct fair_queue *queue, struct wire_split *split, struct w
 {
     if (queue->has_recalled_held)
         review_held(queue);
-    int joined = 0; /* how many live queries the next one follows; it then needs no turn, room or credit */
+    int joined = 0; /* the number of live queries just given out; if not 0, the next needs no turn, room or credit */
     while (queue->own.first || queue->clients.first) {
         int is_own_turn = queue->own.first && (joined || queue->own_lead_ns <= 0 || !queue->clients.first);
         struct session_list *turns = is_own_turn ? &queue->own : &queue->clients;
@@ -366,6 +377,7 @@ int fair_queue_give(struct fair_queue *queue, struct wire_split *split, struct w
             end_turn(queue, turns);
             continue;
         }
+        /* An expensive request gets a split of its own, so that it delays no other request's reply. */
         int goes_alone = cost_ns > EXPENSIVE_REQUEST_NS && cost_ns > room_ns && !joined;
         if (goes_alone && (split->body_count || split->queries_count))
             return 1;
@@ -431,6 +443,8 @@ static uint64_t tell_sessions(const struct fair_queue *queue, const struct sessi
         session->next_notice_ns = now_ns + NOTICE_EVERY_NS;
         note_kind(queue, session, session->requests.first->kind); /* It may have been measured meanwhile. */
         int64_t cost_ns = request_cost_ns(queue->costs, session->costliest_kind, now_ns);
+        /* Tell the session how long an admitted request takes, including its own expensive requests and, separately,
+         * what other sessions' expensive requests add. */
         uint32_t own_ms = cost_ns > EXPENSIVE_REQUEST_NS ? (uint32_t)(cost_ns / NS_PER_MS) : 0;
         uint32_t others_ms = notice->expensive_ms > own_ms ? notice->expensive_ms - own_ms : 0;
         uint32_t service_ms = notice->service_ms + own_ms + others_ms;

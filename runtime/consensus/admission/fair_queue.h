@@ -1,5 +1,10 @@
 /* fair_queue: where requests wait, before the log, while logic has enough to do.
  *
+ * The leader uses this queue under overload (admission.py). *Logic* is the process that applies the log. A *session* is
+ * one client's numbered series of requests. Requests arrive as *slots* (messages) in the ring `ingress`, and leave in a
+ * *split*, a batch that is sorted into commands and queries. A client may *recall* (withdraw) a request that still
+ * waits. A request's *kind* is the row that holds its estimated cost (runtime/replica/request_costs.h).
+ *
  * Guarantees:
  * - The requests of one session leave in the order in which they came.
  * - Sessions get equal shares of logic's time, by deficit round robin (Shreedhar and Varghese).
@@ -33,15 +38,16 @@ struct fair_queue {
     uint64_t count;                   /* the requests that wait, or whose refusal does */
     uint64_t recalled;                /* a running total */
     uint64_t met_drain;               /* 1 once a DRAIN slot is next in `ingress` */
-    uint64_t seed;
-    struct session_queue **buckets;
-    struct session_list clients, own; /* by each session's next request, in the order of their turns */
+    uint64_t seed;                    /* for the hash of session ids, so that clients cannot force collisions */
+    struct session_queue **buckets;   /* the hash table of the sessions */
+    /* Sessions in the order of their turns; in `own`, the next request is leftfold's. */
+    struct session_list clients, own;
     struct session_list held;         /* the sessions whose next request waits for timers */
     int64_t held_from_ns;             /* INT64_MAX unless requests wait for timers */
-    uint64_t has_recalled_held;
+    uint64_t has_recalled_held;       /* a recall may have changed a session in `held`, so review that list */
     int64_t own_lead_ns;              /* how much more time `own` has had than `clients` */
     int64_t express_ns;               /* the time that is saved up for express turns */
-    struct request_list refused;
+    struct request_list refused;      /* the requests whose refusal has yet to be sent */
     uint64_t *wait_ns;                /* a histogram of the requests that were given out, or NULL */
     const struct shm_calls *calls;
 };
@@ -50,11 +56,11 @@ struct fair_queue {
  * Here, `service_ms` leaves out the cost of expensive requests, which is `expensive_ms`. */
 struct queue_notice { uint32_t service_ms, overloaded_ms, flags, expensive_ms; };
 
-/* NULL if there is no memory. */
+/* Create an empty queue. Returns NULL if there is no memory. */
 struct fair_queue *fair_queue_new(const struct request_costs *costs, uint64_t bytes_max, uint64_t seed);
 void fair_queue_free(struct fair_queue *queue);
 
-/* Let the requests wait for timers that came at this time or later. */
+/* Make the requests that came at `from_ns` or later wait for timers. INT64_MAX holds none. */
 void fair_queue_hold_from(struct fair_queue *queue, int64_t from_ns);
 
 /* Split `ingress` as wire_split_ingress does, but queue the clients' requests and act on each
@@ -69,8 +75,8 @@ int64_t fair_queue_longest_wait_ns(const struct fair_queue *queue, int64_t now_n
 
 /* These two write slots for the gateway, as far as there is room, and return their size. */
 
-/* A REFUSED for each request that has been taken out of its turn. */
+/* Write a REFUSED slot for each request that was removed from the queue without running. */
 uint64_t fair_queue_refusals(struct fair_queue *queue, uint8_t *to, uint64_t room);
-/* A QUEUED for each session that has waited noticeably, unless it was just told. */
+/* Write a QUEUED slot for each session that has waited noticeably, unless it was just told. */
 uint64_t fair_queue_notices(struct fair_queue *queue, const struct queue_notice *notice, uint8_t *to,
                             uint64_t room, int64_t now_ns);

@@ -1,9 +1,9 @@
 """Leaves a follower time to catch up while the leader is overloaded. No I/O.
 
 A follower that is as fast as a saturated leader never draws level, so after a restart it could
-neither take over nor finish a release. While one lags, the leader gives commands only the fraction
-SHARE of its time. The time that this leaves free is the *headroom*. Queries may use the rest, since
-followers do not run them.
+neither take over nor finish a release. While a follower lags, the leader gives commands only the
+fraction SHARE of its time. The time that this leaves free is the *headroom*. Queries may use the
+rest, since followers do not run them.
 
 Headroom is rationed (RATION_NS), so a follower that is simply too slow costs only a few percent of
 the throughput in the long run.

@@ -1,17 +1,23 @@
 """Takes commands, queries and operators' requests from `ingress`.
 
+*Logic* is the process that applies committed log entries to the actors. *Housekeeping* is the set
+of checks that the main loop runs several times a second. A *ring* is a queue in shared memory
+between two processes. `ingress` comes from the gateway, which owns the sockets. `persist` leads to
+the disk, `apply` to logic, and `send` to peers and clients.
+
 A command is taken only while `persist`, `apply` and `send` have room for its entry; otherwise it
 stays in the ring. If logic has no time for a command, the command waits in the queue of
 admission.py.
 
 While the disk is syncing, commands accumulate in the ring: each entry costs every process a loop
-iteration, and one proposed now would only wait for the disk. So a leader reads the ring, queries
-included, only when the sync finishes, when it holds GATHERED_BYTES, or at the next housekeeping,
-and is not woken for less (`ring_want` in shm/ring.h). While logic lags by BEHIND_ENTRIES_MAX
-entries or BEHIND_BYTES_MAX, the leader reads nothing until housekeeping, because logic catches up
-faster with a few large entries. Both limits grow by what is on its way to a quorum (windows.py).
-After a slow sync it waits for the clients that it just answered
-(fast_path/group_commit.h). fast_path/leader_loop.c follows the same rules.
+iteration, and an entry proposed now would only wait for the disk. So a leader reads the ring,
+queries included, only when the sync finishes, when it holds GATHERED_BYTES, or at the next
+housekeeping, and is not woken for less (`ring_want` in shm/ring.h). While logic lags by
+BEHIND_ENTRIES_MAX entries or BEHIND_BYTES_MAX, the leader reads nothing until housekeeping, because
+logic catches up faster with a few large entries. Both limits grow by what is on its way to a quorum
+(windows.py). After a slow sync, the leader briefly waits for the next commands of the clients that
+it has just answered, which is called *group commit* (fast_path/group_commit.h).
+fast_path/leader_loop.c follows the same rules.
 """
 
 from functools import partial
@@ -66,7 +72,8 @@ class Ingress:
     backlog_max: Allowance = field(init=False)
     """How much may be proposed and not yet applied."""
     group: CData | None = field(default=None, init=False)
-    """The state of group commit. It is shared with the fast path, so a wait survives a handover."""
+    """The state of group commit. It is shared with the loop in C, so that a wait continues when
+    Python takes over from C or hands back."""
 
     def __attrs_post_init__(self) -> None:
         self.splitter = IngressSplitter(self.limits)
@@ -95,7 +102,8 @@ class Ingress:
         return self.admission.take_turn(now_ns, is_logic_idle=self._is_logic_idle)
 
     def wanted_bytes(self, now_ns: int, *, takes_all: bool) -> int:
-        """How many bytes the ring must hold before anything is taken from it."""
+        """Return how many bytes the ring must hold before anything is taken from it. More than its
+        capacity means that nothing is taken."""
         raft = self.raft
         limit = self.backlog_max
         unapplied = raft.log.last - raft.applied_index
@@ -120,7 +128,8 @@ class Ingress:
         return self.admission.wake_ns or (0 if self.group is None else self.group.until_ns)
 
     def synced(self, now_ns: int, since_ns: int, body: bytes, count: int) -> None:
-        """The last entry, which was proposed at `since_ns`, is durable: group commit may wait."""
+        """Note that the last entry, which was proposed at `since_ns`, is durable, so that group
+        commit may begin a wait."""
         waiting = self.ring.used()
         if self.group is not None and waiting + len(body) <= self.gathered_bytes:
             sync_ns = now_ns - since_ns
@@ -166,15 +175,17 @@ class Ingress:
             refusal = refusal or Refusal(reason, b"")
             entry_room, query_room = limits.entry_bytes_max, limits.queries_waiting_bytes_max
         elif full or (refusal is None and is_blocked):
-            # Asking makes the ring wake us when there is room.
+            # A failed request for room makes the ring wake this process once there is room.
             self.feed.ring.has_room(2 * frame_bytes_max)
             if not admission.is_queueing:
                 return None
             entry_room = query_room = 0  # Clients can still recall what waits.
+        # While memory is full, the refusal is selective: commands that free memory still pass.
         is_selective = refusal is None and bool(self.memory.refusal)
         if is_selective:
             reason, text = slots.REFUSED_MEMORY_FULL, self.memory.refusal
             refusal = Refusal.of(reason, text, self.send.slot_bytes_max)
+        # Take no more commands than there is room to refuse, in half of the free space of `send`.
         if refusal is not None:
             refusals_max = (self.send.free() // 2) // refusal.slot_bytes
             count_max = min(count_max, refusals_max) if is_selective and count_max else refusals_max

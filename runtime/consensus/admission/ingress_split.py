@@ -1,6 +1,10 @@
 """Splits the content of the ring `ingress`, which comes from the gateway, into the body of the next
 entry, queries, and operators' requests (CONTROL).
 
+A *slot* is one message in a ring, the shared-memory queue between two processes. A *run* is several
+consecutive slots. The *gateway* is the process that owns the sockets, and *logic* the one that
+applies the log.
+
 A single C call does this for the whole ring, so Python never touches individual commands. If the
 body cannot become an entry, a second call builds a rejection for each of its slots, so that no
 client is left waiting.
@@ -44,7 +48,9 @@ class IngressSplit:
     queries: bytes
     controls: bytes
     consumed: int
+    """How many bytes were taken from the ring."""
     drain: bool
+    """Whether the ring held DRAIN, by which the gateway announces a graceful stop."""
 
 
 @define

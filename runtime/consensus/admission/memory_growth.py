@@ -1,4 +1,7 @@
-"""Tells steady growth of memory from the jumps that garbage or a large answer causes."""
+"""Tells steady growth of memory from the jumps that garbage or a large answer causes.
+
+memory_room.py publishes the resulting rate as a metric.
+"""
 
 from collections import deque
 
@@ -15,6 +18,7 @@ class MemoryGrowth:
     jump does not count."""
 
     _last: tuple[int, int] | None = field(default=None, init=False)
+    """The (time, size) at which the current period began."""
     _rates: deque[int] = field(factory=lambda: deque([0] * PERIODS, PERIODS), init=False)
 
     def measure(self, now_ns: int, size_bytes: int) -> int:

@@ -1,6 +1,10 @@
 """Decides which commands a leader still takes while memory is full (memory_room.py), so that users
 can free memory again.
 
+A *build* is one version of the app's code. An *exporter* copies the cluster's events to another
+system, and an *imported* message comes from one. An *effect* is a call to the outside world, which
+a worker makes for the app.
+
 The leader takes the app's commands that are marked `frees=True`, unless an exporter has to catch up
 first, and the built-in cache's commands that delete. An imported message counts as the command that
 it contains.
@@ -33,6 +37,7 @@ DELETING = frozenset(
     b"DEL UNLINK GETDEL HDEL FLUSHDB FLUSHALL EXPIRE PEXPIRE EXPIREAT PEXPIREAT".split()
 )
 FRAMING = frozenset((b"EXEC", b"WATCH", b"UNWATCH"))
+"""The cache's commands that only delimit a transaction."""
 
 
 class _Execute(msgspec.Struct):
@@ -75,8 +80,10 @@ def _holds_post(version: int, body: bytes) -> bool:
 
 
 def _is_taken(slot: memoryview, build: ActiveBuild, *, takes_posts: bool) -> bool:
+    """Return whether a command is accepted although memory is full."""
     _, _, id, _, _, _, key_bytes, version = COMMAND.unpack_from(slot)
     body = slot[COMMAND.size + key_bytes :]
+    # In leftfold's own (system) requests, the version field holds the number of the request.
     if id == system_requests.SYSTEM:
         request = system_requests.REQUESTS.get(version)
         if request not in FOR_CLIENTS + IMPORTS:

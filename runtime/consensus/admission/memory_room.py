@@ -5,21 +5,25 @@ full memory a reason to hand over the lead, since the other replicas hold the sa
 The last tenth of the limit, up to RESERVE_BYTES_MAX, is a reserve for queries, timers and the
 commands that free memory; `Thresholds` divides it.
 
+*Logic* is the process that holds the state. An *exporter* copies events to another system, and a
+*post* is a message from another cluster's actors. Here a *refusal* is the whole period in which
+commands are refused.
+
 Memory is measured in two ways. What is *taken* is the kernel's figure. What is *in use* is that
 figure less the *holes*: memory that the logic process has freed and can reuse
 (runtime/logic/reusable_memory.py). The holes may turn out to be of the wrong size for new objects.
 
 The invariant: whatever is refused, there is room for the commands that free memory. These commands
-may archive an actor by emitting its data as events. So in an app that could do that, the room for
-retained events always counts as taken. Events beyond that room stay in memory until an exporter has
-read them. If that leaves little memory, the freeing commands are refused too.
+may archive an actor by emitting its data as events. So in an app whose freeing commands may emit
+events, the room for retained events always counts as taken. Events beyond that room stay in memory
+until an exporter has read them. If that leaves little memory, the freeing commands are refused too.
 
 Timers and posts from other clusters go on while memory is full, since they may free some. But the
 cluster never drops an event or an effect that it has yet to deliver, so timers and posts that
 create those would use up the reserve. While commands are refused, both therefore wait if an
-exporter is behind. Posts also wait once logic has grown by `Thresholds.step`, and timers
-(../proposing/time_entries.py) once they have grown it by that much themselves. A timer or a post
-that is marked `frees=True` waits only when the freeing commands do.
+exporter is behind. Posts also wait once logic has grown by `Thresholds.step` during the refusal.
+Timers (../proposing/time_entries.py) wait only once the timers themselves have caused that much
+growth. A timer or a post that is marked `frees=True` waits only when the freeing commands do.
 
 Memory may seem full only because of garbage in reference cycles (*dropped cycles*). So a refusal
 begins with a search for such garbage (runtime/logic/cycle_pacing.py). Commands wait for its end,
@@ -148,6 +152,7 @@ class MemoryRoom:
     timers_index: int = field(default=0, init=False)
     """The last entry that may fire a timer. Whoever proposes such an entry sets this field."""
     is_paced: bool = field(default=False, init=False)
+    """Whether the leader takes only as many commands as will fit until the next measurement."""
     commands_max: int = field(default=0, init=False)
     """While paced: how many commands may be unapplied."""
     work_ns_max: int = field(default=0, init=False)
@@ -162,6 +167,7 @@ class MemoryRoom:
     _has_refused: bool = field(default=False, init=False)
     """Whether this refusal has outlasted its search. Until then, commands only wait."""
     _reusable_bytes: int = field(default=0, init=False)
+    """The size of the holes: logic's last measurement, less what has probably been filled since."""
     _event_bytes: int = field(default=0, init=False)
     _allowed_bytes: int = field(default=0, init=False)
     """How much may be taken, if deleting has ended a refusal without lowering the kernel's
@@ -177,7 +183,9 @@ class MemoryRoom:
     this entry."""
     _applied_index: int = field(default=0, init=False)
     _peak_bytes: float = field(default=FIRST_GUESS_BYTES, init=False)
+    """The assumed growth per command: the highest recent average, which fades over time."""
     _grown_bytes: int = field(default=0, init=False)
+    """The growth during the last `_grown_commands` commands."""
     _grown_commands: int = field(default=16, init=False)
     _growth: MemoryGrowth = field(factory=MemoryGrowth, init=False)
     _commands: int = field(default=0, init=False)
@@ -230,9 +238,12 @@ class MemoryRoom:
             self._commands = commands
         if not self.refusal or commands is None:
             self._settled_index = last_index
+        # While logic may still be applying entries from before the refusal, keep moving the
+        # baseline from which growth during the refusal is measured.
         is_settling = (
             not self.refusal or commands is None or self._applied_index < self._settled_index
         )
+        # If no entry that fires timers was pending, timers cannot have caused this growth.
         if self.timers_index <= self._applied_index:
             self._excused_bytes = max(0, self._excused_bytes + grown_bytes)
         self._applied_index = applied_index
@@ -268,6 +279,7 @@ class MemoryRoom:
         return set_aside, max(0, kept - EVENTS_KEPT_BYTES)
 
     def _note_growth(self, commands: int) -> None:
+        """Update the assumed growth per command, after logic has applied `commands` more."""
         self._grown_commands += commands
         if self._grown_commands > RECENT_COMMANDS:
             self._grown_bytes = self._grown_bytes * RECENT_COMMANDS // self._grown_commands
@@ -277,6 +289,7 @@ class MemoryRoom:
         self._peak_bytes = max(faded_bytes, self._grown_bytes / self._grown_commands)
 
     def _decide(self, now_ns: int, *, is_settling: bool) -> None:
+        """Begin or end a refusal, and decide whether timers and posts wait."""
         taken, logic, limit, source = self.usage
         at, (set_aside, unexported) = Thresholds.of(limit), self._event_figures()
         taken += set_aside
@@ -289,6 +302,8 @@ class MemoryRoom:
         if self.refusal:
             self._full_at_bytes = max(self._full_at_bytes, in_use)
             has_shrunk = in_use <= self._full_at_bytes - margin
+            # Enough has been deleted to end the refusal, even if the kernel's figure has not
+            # fallen. Allow one more step of growth, to see whether new objects fit the holes.
             if in_use < at.full - margin and (taken < at.taken_max or has_shrunk):
                 self._allowed_bytes = taken + at.step
         ceiling = max(at.taken_max, min(self._allowed_bytes, at.last_resort))
@@ -319,8 +334,11 @@ class MemoryRoom:
         self.counters.counters["memory_growth_bytes"].set(self._growth.measure(now_ns, logic))
 
     def _margin_bytes(self, at: Thresholds) -> int:
-        """Return by how much the usage must fall to end the refusal. A search has to free less than
-        deletions do, but so much that the next command does not start another search."""
+        """Return by how much the usage must fall to end the refusal.
+
+        Once commands have been refused, that is the full margin. During the initial search for
+        garbage, a step is enough: it keeps the next command from starting another search.
+        """
         if not self.refusal:
             return 0
         return at.margin if self._has_refused else at.step
@@ -345,6 +363,8 @@ class MemoryRoom:
         return " ".join([*causes, EXPORT_REMEDY if self.waits_for_export else REMEDY])
 
     def _pace(self, room_bytes: int) -> None:
+        """Set how much work may run before the next measurement, so that it fills at most half of
+        `room_bytes`."""
         per_command = 1 + int(self._peak_bytes)
         is_tight = room_bytes < min(BURST_BYTES, BURST_COMMANDS * per_command)
         self.is_paced = is_tight or bool(self.refusal)
@@ -353,6 +373,8 @@ class MemoryRoom:
         self.work_ns_max = room_bytes // (2 * FILL_BYTES_PER_NS)
 
     def _refuse(self, reason: str, in_use_bytes: int) -> None:
+        """Begin or continue a refusal. It is reported only once the search for garbage has
+        ended."""
         if not self.refusal:
             self._full_at_bytes, self._allowed_bytes = in_use_bytes, 0
             # Archiving an actor may take far more than the commands that have filled it.
@@ -386,6 +408,8 @@ class MemoryRoom:
         self.level = max(level, min(self.level, level_of(in_use_bytes, logic_bytes, 0.9 * limit)))
 
     def _ask_logic(self, now_ns: int, applied_index: int) -> None:
+        """Ask logic to measure its holes, if memory is short and logic has applied entries since
+        the last measurement."""
         used, logic, limit, _ = self.usage
         if level_of(used, logic, limit) == ROOMY:
             self._reusable_bytes = 0

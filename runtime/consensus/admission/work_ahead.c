@@ -1,4 +1,9 @@
-/* work_ahead: see work_ahead.h. */
+/* work_ahead: estimates how long the logic process needs for the requests that a leader has admitted. work_ahead.h has
+ * the terms.
+ *
+ * Admitted batches wait in two *lanes*, since logic reports its progress separately: commands by the index of the last
+ * applied entry, and queries by the total bytes that it has answered. Each look at the room first removes the batches
+ * that logic has finished. */
 #include "work_ahead.h"
 
 enum {
@@ -40,6 +45,7 @@ void work_add(struct work *work, const struct request_costs *costs, const uint8_
     }
 }
 
+/* Return the unfinished batch that was admitted first, in either lane, or NULL. */
 static const struct admitted_batch *oldest(const struct work_ahead *ahead)
 {
     const struct admitted_batch *commands = &ahead->commands.batches[ahead->commands.first];
@@ -54,6 +60,7 @@ static int64_t overdue_after_ns(const struct work_ahead *ahead, const struct adm
     return OVERDUE_FACTOR * (ahead->budget_ns + batch->cost_ns);
 }
 
+/* Remove the lane's batches that end at or before `reached`, and note how long they took. */
 static void finish(struct work_ahead *ahead, struct admitted_batches *lane, uint64_t reached, int64_t now_ns)
 {
     for (; lane->count && lane->batches[lane->first].end <= reached; lane->count--) {
@@ -77,6 +84,7 @@ int work_ahead_is_holding(const struct work_ahead *ahead)
     return ahead->finished_count < ahead->resume_count;
 }
 
+/* Begin a hold if logic's current batch has run far longer than the estimates allow. */
 static void hold_if_surprised(struct work_ahead *ahead, int64_t now_ns)
 {
     if (ahead->admitted_count - ahead->finished_count < HOLD_FROM_REQUESTS)
@@ -112,9 +120,11 @@ int work_ahead_fits(struct work_ahead *ahead, const struct wire_split *split, st
     work_add(work, ahead->costs, split->body, split->body_bytes, now_ns);
     work_add(work, ahead->costs, split->queries, split->queries_bytes, now_ns);
     int64_t room_ns = work_ahead_room_ns(ahead, now_ns), cost_ns = work->commands_ns + work->queries_ns;
+    /* A single request passes whenever there is any room, since it may cost more than the whole budget. */
     return !cost_ns || cost_ns <= room_ns || (work->count == 1 && room_ns > 0);
 }
 
+/* Add a batch to a lane. If the lane is full, merge the batch into the newest one. */
 static void append(struct admitted_batches *lane, struct admitted_batch batch, int64_t now_ns)
 {
     if (!batch.count)

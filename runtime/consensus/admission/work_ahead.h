@@ -1,5 +1,9 @@
 /* work_ahead: the clients' work that a leader has admitted and logic has not finished, as time.
  *
+ * admission.py uses this estimate to decide whether a request enters the log now or waits. *Logic* is the process that
+ * applies the log, and the *fast path* is the main loop in C. A request's cost is the time that logic is expected to
+ * need for it (runtime/replica/request_costs.h). A *split* is a batch of requests, sorted into commands and queries.
+ *
  * What is admitted always runs, so this is how long a request that is admitted now will wait. The
  * Python loop and the fast path share the struct, so it needs no handover.
  *
@@ -49,7 +53,7 @@ void work_add(struct work *work, const struct request_costs *costs, const uint8_
 int64_t work_ahead_room_ns(struct work_ahead *ahead, int64_t now_ns);
 /* Set `work` to the requests of the split, and return whether all of them may be admitted now. */
 int work_ahead_fits(struct work_ahead *ahead, const struct wire_split *split, struct work *work, int64_t now_ns);
-/* The work is admitted. Its commands, if any, are the entry `index`. */
+/* Record that the work is admitted. Its commands, if any, are the entry `index`. */
 void work_ahead_add(struct work_ahead *ahead, const struct work *work, uint64_t index, int64_t now_ns);
 /* Whether the oldest batch is far overdue, as during a migration or without a quorum. */
 int work_ahead_is_paused(const struct work_ahead *ahead, int64_t now_ns);

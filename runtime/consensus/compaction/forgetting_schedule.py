@@ -1,5 +1,9 @@
 """Makes a replica forget deleted data within a period (`--forget-after`), and reports if it cannot.
 
+Deleting an actor leaves copies of its data in retained events and replies, in the log and in
+snapshots. This file schedules the work that replaces all of them in time. *Logic* is the process
+that holds the state, and the *journal* the one that writes the disk.
+
 The leader writes *sweeps*: entries that put the period into the log, and remove old events and
 replies from the state (actors/machine/sweeps.py). Each replica then follows the log's period,
 whatever its own option says: it takes snapshots by time, and starts a new file of the log (a
@@ -62,6 +66,7 @@ class ForgettingSchedule:
     state: Forgetting = field(factory=Forgetting, init=False)
     """The state of forgetting, as logic last reported it."""
     _proposed: int = field(default=0, init=False)
+    """The index of the last sweep that this replica proposed."""
     _snapshot_ns: int = field(default=0, init=False)
     """The log time at which the last snapshot was requested."""
 
@@ -109,6 +114,8 @@ class ForgettingSchedule:
         gap_ns_max = max(2 * self._sweep_interval_ns, JUMP_NS_MIN)
         is_swept = now_ns - self.state.swept.time_ns <= gap_ns_max
         if period_ns and may_snapshot and is_swept:
+            # If a file is too old, and a new snapshot would not reach back as far, replace the file
+            # soon. Otherwise keep to the regular interval.
             useless_ns = min(late_ns, self.state.swept.oldest_ns)
             if any(copy.time_ns < useless_ns for copy in files):
                 self._snapshot_after(self._sweep_interval_ns // 2)
@@ -122,6 +129,8 @@ class ForgettingSchedule:
         counters["oldest_copy_keeper"].set(copy.keeper if copy else 0)
 
     def _snapshot_after(self, interval_ns: int) -> None:
+        """Request a snapshot and a new segment, if the last such request is at least `interval_ns`
+        old."""
         compaction, now_ns = self.compaction, self.raft.log.last_time_ns
         snapshots, journal = compaction.snapshots, compaction.journal
         if now_ns - self._snapshot_ns < interval_ns or snapshots.busy:
@@ -157,6 +166,7 @@ class ForgettingSchedule:
     def _causes(self, copies: list[Copy]) -> list[Copy]:
         """The overdue copies that only an operator can remove, oldest first."""
         overdue_ns = self.clock.wall_ns() - self.period_ns
+        # The keepers that come after LOG in the enum are those that need an operator.
         return sorted(
             each for each in copies if each.keeper > Keeper.LOG and each.time_ns < overdue_ns
         )
@@ -179,6 +189,7 @@ class ForgettingSchedule:
         }
 
     def _own_copies(self) -> list[Copy]:
+        """Return the oldest copy that each keeper on this replica holds."""
         state = self.state
         if not state.period_ns:
             return [Copy(self._log_begin_ns(), Keeper.STALLED_LOG)] if self.period_ns else []

@@ -1,5 +1,9 @@
 """Keeps the log short, and the disk from filling up: requests snapshots, and discards entries.
 
+*Logic* is the process that applies committed log entries to the actors. A *TIME entry* is a log
+entry without commands, which advances the time and fires due timers. An *interim* snapshot is taken
+between the regular ones, only to shorten the replay after a restart.
+
 When a snapshot is due (snapshot_schedule.py), consensus tells the logic process to write one after
 the last entry that logic was given. Once the journal process has verified the file, entries that no
 snapshot or reachable replica needs are discarded, in memory and on disk.
@@ -9,8 +13,8 @@ snapshots are taken so that the log can be compacted. Timers pause because an ap
 thousands of TIME entries a second. Compacting takes two snapshots at different entries, so a single
 TIME entry is still written if there is no other entry between them.
 
-A clean stop takes its snapshot last, after the last answer. A second signal skips it: the log has
-everything.
+A clean stop takes its snapshot last, after the last answer. A second signal to stop skips that
+snapshot, which is safe because the log has everything.
 """
 
 from collections.abc import Callable
@@ -188,9 +192,9 @@ class LogCompaction:
     def make_room(self, now_ns: int, propose_time: Callable[[], object] | None) -> int:
         """Take snapshots while the disk is low and nothing is being applied.
 
-        The log is kept from the older of two snapshots on, so two snapshots after the last entry
-        leave the shortest log. If nothing was written since the newest snapshot, a TIME entry gives
-        the next one an index of its own.
+        The log is kept from the older of two snapshots on, so it becomes shortest when both
+        snapshots are at its very end. If nothing was written since the newest snapshot, a TIME
+        entry gives the next one an index of its own.
         """
         snapshots, fed = self.snapshots, self.feed.fed
         if self.refusal is None or snapshots.busy or now_ns < self.make_room_ns:

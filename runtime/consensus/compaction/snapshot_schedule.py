@@ -1,5 +1,9 @@
 """Decides when a snapshot is due, and what may be discarded once it is verified.
 
+*Logic* is the process that applies committed log entries to the actors. The *journal* is the
+process that writes the log to disk. Logic writes a snapshot from a forked child, and the journal
+then verifies the file.
+
 A *regular* snapshot is due after 256 MiB of log (`--snapshot-log-mib`), but not before the log has
 grown by the size of the last snapshot. The first rule limits the log; the second keeps snapshots from
 writing more to the disk than the log does. A requested snapshot is a regular one too.
@@ -47,6 +51,7 @@ class SnapshotSchedule:
     """The newest snapshot, the one that is being written, and when the next is due."""
 
     log_bytes: int
+    """The amount of log after which a regular snapshot is due."""
     taken: int = 0
     """The index of the newest verified snapshot; 0 if there is none."""
     file_bytes: int = 0
@@ -55,6 +60,8 @@ class SnapshotSchedule:
     replay_ns: int = field(default=0, kw_only=True)
     """The time of a replay at which an interim snapshot is due; 0: never."""
     costs: memoryview = field(factory=no_costs, kw_only=True)
+    """Logic's measurements of applying, loading and forking, in shared memory
+    (runtime/replica/recovery_costs.py)."""
     has_room: Callable[[], bool] = field(default=lambda: True, kw_only=True, eq=False)
     """Whether the disk has room for an interim snapshot."""
     is_interim: bool = field(default=False, init=False)
@@ -71,6 +78,7 @@ class SnapshotSchedule:
     """Why the last snapshot failed; empty if it did not."""
     _held_until_ns: int = field(default=0, init=False)
     _backoff: int = field(default=1, init=False)
+    """The factor by which failures have lengthened the wait for an interim snapshot."""
     _covered_ns: int = field(default=0, init=False)
     """How long logic took for the entries that the newest verified snapshot covers."""
 
@@ -88,7 +96,8 @@ class SnapshotSchedule:
         self.wanted = reason
 
     def due(self, *, share: float = 1.0) -> int | None:
-        """The reason for a regular snapshot now, or None."""
+        """Return the reason for a regular snapshot now, or None. `share` is the factor by which
+        this replica exceeds the limit."""
         if self.running is not None:
             return None
         if self.wanted is not None:

@@ -1,7 +1,7 @@
 """Decides when the states are compared, other than before the leader's regular snapshots.
 
 The replicas' states are compared at a CHECK entry, where each replica computes a digest of its
-state. A quiet cluster may go for months without such a snapshot. So a comparison is also due:
+state. A quiet cluster may go for months without a regular snapshot. So a comparison is also due:
 
 - a day after the last, if any entry was applied since;
 - when a replica with another Python or other libraries begins to serve, and again after new entries
@@ -10,6 +10,8 @@ state. A quiet cluster may go for months without such a snapshot. So a compariso
 - a minute after a restart, which forgets all of the above.
 
 Followers keep track too, since a rolling restart makes one of them the leader.
+
+A replica's *installation* is its versions of leftfold, Python and the libraries.
 """
 
 from collections.abc import Collection, Mapping
@@ -35,6 +37,7 @@ class CheckSchedule:
 
     own: Installation = field(factory=Installation)
     linked: Mapping[int, Installation] = field(factory=dict[int, Installation])
+    """The installation of each connected peer, by id."""
     has_restarted: bool = False
     """Whether this replica was started with a log, and has proposed no comparison since."""
     _checked_index: int = field(default=0, init=False)

@@ -3,9 +3,9 @@
 At a CHECK entry, every replica computes a digest (a checksum) of its state. The larger the state,
 the longer that takes, and a replica skips every further CHECK that it applies in the meantime. A
 fixed timeout would therefore repeat the entry while some replicas are still busy, and they might
-never digest the same one. So the timer starts when the leader's own digest has ended, and runs for
-a multiple of the time that this took. Each repetition doubles the wait, in case a follower is much
-slower.
+never all digest the same entry. So the timer starts when the leader's own digest has ended, and
+runs for a multiple of the time that this took. Each repetition doubles the wait, in case a follower
+is much slower.
 """
 
 from attrs import define, field

@@ -10,6 +10,10 @@ leader asks for the digest (the running checksum of all outputs) after each ordi
 The leader repeats lost requests. If a replica does not reply within TIMEOUT_TICKS, the verdict
 names no ordinal. Nor does it if the digests match at every ordinal, which means that the replicas
 diverged before this entry, for example under another leader.
+
+A `Verdict` (outputs.py) says at which entry which replicas differ. *Logic* is the process that
+applies the log. The same search also narrows down a difference of states: then the digests are a
+table with one for each group of actors, and the ordinal is a row of that table.
 """
 
 from struct import Struct
@@ -36,7 +40,9 @@ class _Ordinals:
 
     digests: bytearray = field(factory=bytearray)
     ended: bool = False
+    """Whether the last part has arrived."""
     knows: bool = True
+    """Whether the replica still had the entry's outputs, so that its digests mean something."""
 
     def is_usable(self, verdict: Verdict) -> bool:
         """Return whether these are the digests that were asked for.
@@ -116,6 +122,8 @@ class FirstDifference:
         )
 
     def _located(self, verdict: Verdict) -> Verdict:
+        """Return the verdict with each divergent replica's first ordinal that differs from the
+        reference."""
         reference = self._received[self._reference(verdict)]
         mismatches: dict[int, Mismatch] = {}
         for id in verdict.divergent:

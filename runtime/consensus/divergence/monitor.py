@@ -4,14 +4,18 @@ other than an actor (settlement.py).
 After each entry, followers send the leader their *digest*, a running checksum of their replies and
 events (outputs.py). At the first difference the majority decides which replica is wrong, and the
 leader asks for that entry's digests command by command (first_difference.py). The wrong replica
-stops, and names (index, ordinal), the command and both digests. Before each of its regular
-snapshots, and whenever check_schedule.py says so, the leader writes a CHECK entry into the log:
-there every replica computes a digest of its whole state, in a child, and the same rule decides
-(state.py). This also finds a fault that has affected no output.
+stops, and names the command, its position (the entry's index and its *ordinal* within the entry)
+and both digests. Before each of its regular snapshots, and whenever check_schedule.py says so, the
+leader writes a CHECK entry into the log: there every replica computes a digest of its whole state,
+in a forked child process, and the same rule decides (state.py). This also finds a fault that has
+affected no output.
 
 A leader that diverges first transfers leadership. If no digest has a majority but all voters are
 up, one replica that differs from the leader stops. A leader that must stop does so after the
 others, because its notices to them may be lost and have to be repeated.
+
+A `Verdict` (outputs.py) says at which entry which replicas differ. *Logic* is the process that
+applies the log.
 """
 
 from collections.abc import Callable
@@ -190,6 +194,7 @@ class DivergenceMonitor:
             raise self._divergence_error(notice_for(self.raft, verdict, self.raft.id))
 
     def _forward_request(self) -> None:
+        """Pass the leader's request for an entry's digests on to this follower's logic."""
         index = self.peers.ordinals_wanted
         if index and self.apply.write(pack_ask_ordinals(index)):
             self.peers.ordinals_wanted = 0

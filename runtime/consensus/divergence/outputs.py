@@ -25,6 +25,7 @@ from ...protocol.digests import DIGESTS_MAX, UNKNOWN_ORDINAL, Digests, Diverged
 
 WINDOW = 65_536
 BLOCKS_MAX = 256
+"""The most messages of digests that may wait for each peer. Further ones are dropped."""
 SILENT_TIMEOUTS = 4
 """A voter counts as silent after this many election timeouts without a message."""
 REPEAT_AFTER_POLLS = 5
@@ -66,7 +67,9 @@ class OutputChecks:
     base: int = field(default=0, init=False)
     """The entry of the first digest in `own`, or 0 if there is none yet."""
     own: bytearray = field(factory=bytearray, init=False)
+    """This replica's digests, four bytes for each entry from `base` on."""
     sent_through: int = field(default=0, init=False)
+    """The last entry whose digest this follower has sent to the leader."""
     _quiet_polls: int = field(default=0, init=False)
     agreed: dict[int, int] = field(factory=dict[int, int], init=False)
     """The last entry up to which each peer's digests equal this replica's."""
@@ -155,6 +158,8 @@ class OutputChecks:
         self.sent_through = max(0, self.sent_through - DIGESTS_MAX)
 
     def _slice(self, first: int, count: int) -> bytes:
+        """Return up to `count` of this replica's digests from entry `first` on, or b"" if that
+        entry's digest is no longer kept."""
         start = 4 * (first - self.base)
         return bytes(self.own[start : start + 4 * count]) if start >= 0 else b""
 
@@ -189,11 +194,13 @@ class OutputChecks:
         begin, digests = self.differs[peer]
         end = begin + len(digests) // 4
         if first > end or begin < self.base:
-            self.differs[peer] = first, bytearray(run)  # The peer differs from then on.
+            # A peer that differed once differs from then on, so restart here.
+            self.differs[peer] = first, bytearray(run)
         else:
             digests += run[4 * (end - first) :]
 
     def _judge(self, index: int) -> Verdict | None:
+        """Collect every known digest of entry `index`, and let the majority decide."""
         raft = self.raft
         own = _VALUE.unpack(self._slice(index, 1))[0]
         digests = {raft.id: own}
@@ -262,6 +269,7 @@ def command_at(entry: Entry, ordinal: int) -> str:
         return ""
     for at, (kind, message, slot) in enumerate(slots.slots_of(memoryview(entry.body))):
         if at == ordinal and kind == slots.COMMAND:
+            # Field 6 of a command's header is the length of its key.
             key_bytes = COMMAND.unpack_from(slot)[6]
             key = bytes(slot[COMMAND.size : COMMAND.size + key_bytes])
             return f"message {message} for key {key.hex()}"

@@ -1,5 +1,9 @@
 """Resolves a divergence caused by one actor's handler, while all replicas keep running.
 
+*Logic* is the process that applies committed log entries to the actors. A *digest* is a running
+checksum of all replies and events so far. A command's *ordinal* is its number within its entry. To
+*quarantine* an actor is to take it out of service.
+
 A handler that depends on a global, a memory address or set order is nondeterministic. Clients saw
 the leader's results, so those results take precedence:
 
@@ -79,6 +83,7 @@ class Settlement:
     _ticks: int = field(default=0, init=False)
     """How long the answer to that question has been awaited."""
     _check_again: bool = field(default=False, init=False)
+    """Whether another CHECK must follow once no difference is left."""
 
     @property
     def is_busy(self) -> bool:
@@ -224,6 +229,7 @@ class Settlement:
         if verdict.of_state:
             is_in_actor = first.ordinal != REST
             return AskCulprit(Difference.OF_STATE, index, first.ordinal) if is_in_actor else None
+        # The lowest byte of an ordinal's digest says what produced the output (`OutputOrigin`).
         source = first.actual & 0xFF
         if source != first.expected & 0xFF or source == OutputOrigin.NO_ACTOR:
             return None
@@ -244,5 +250,6 @@ class Settlement:
         ):
             if at == ordinal and kind == slots.COMMAND:
                 length, _, message_id, _, _, _, key_bytes, _ = COMMAND.unpack_from(slot)
+                # A system request has the message id 0.
                 return bytes(slot[: COMMAND.size + key_bytes] if message_id else slot[:length])
         return b""

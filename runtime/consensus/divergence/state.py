@@ -1,5 +1,8 @@
 """Compares the whole state of the replicas, at CHECK entries that the leader puts into the log.
 
+A *digest* is a checksum, and *outputs* are replies and events. A `Verdict` (outputs.py) says at
+which entry which replicas differ.
+
 Corrupt state goes unnoticed until an output depends on it. So the leader proposes a CHECK
 from time to time (monitor.py). Every replica that applies it forks a child that computes a digest of
 the state after that entry (runtime/logic/digest_child.py). Followers send the digest to the leader,
@@ -28,6 +31,7 @@ class StateChecks:
     proposed: int = field(default=0, init=False)
     """The index of this leader's newest CHECK."""
     own: dict[int, int] = field(factory=dict[int, int], init=False)
+    """The digests of this replica's state, by the index of the CHECK entry."""
     peers: dict[int, dict[int, int]] = field(factory=dict[int, dict[int, int]], init=False)
     """The digests of peers, by entry and peer."""
     unsent: list[int] = field(factory=list[int], init=False)

@@ -3,6 +3,10 @@
 `enter` checks that no component has unusual work pending, and copies the state to C for one *run*
 of many iterations, including a few in-flight entries and messages. `leave` copies it back, leaving
 each component as its own methods would have.
+
+The *fast path* is the common case of the consensus process's main loop (switch.py). *Logic* is the
+process that applies the log, and the *journal* the one that writes it to disk. They are reached
+through the *rings* `apply` and `persist`, which are queues of messages (*slots*) in shared memory.
 """
 
 from __future__ import annotations
@@ -97,6 +101,7 @@ class FollowerLoop:
         return True
 
     def _may_enter(self) -> bool:
+        """Return whether no component has work pending that only Python can do."""
         consensus = self.consensus
         if not consensus.lifecycle.serving:
             return False  # The replay may not be over.
@@ -130,6 +135,8 @@ class FollowerLoop:
         if len(exported.replies) > CARRIED_MAX or exported.applying != feed.feedable:
             return False
         self._last = log.last
+        # If logic lacks entries that found no room in `apply`, Python goes on feeding it. C then
+        # needs none of the earlier entries.
         follow.refill_bytes = self._refill_bytes() if feed.fed < feed.feedable else 0
         first = log.last + 1 if follow.refill_bytes else feed.fed + 1
         follow.first, follow.begins[0] = first, 0

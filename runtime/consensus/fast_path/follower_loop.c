@@ -1,10 +1,16 @@
-/* See follower_loop.h. Each iteration mirrors `work` in ../process.py, step for step. */
+/* follower_loop: a follower's main loop in the common case. follower_loop.h has the terms and the guarantees.
+ *
+ * Each iteration mirrors `work` in ../process.py, step for step, in two phases. `plan` reads the inputs and computes
+ * the new state in a copy, without consuming anything. If it meets anything unusual, the copy is dropped and Python
+ * handles the same input. Otherwise `emit` writes the output, and the copy becomes the state. The steps of `plan`
+ * return FOLLOWER_DONE to go on, or the reason to leave. */
 #include "follower_loop.h"
 
 enum { INTERRUPTED = 2 }; /* the result of a wait that a signal has ended; see shm/waiting.h */
 
 static const int64_t SLEEP_NS_MAX = 100000000;
 static const uint64_t FAST_INPUTS = FOLLOWER_PERSISTED | FOLLOWER_APPLIED | FOLLOWER_RECEIVE;
+/* The positions of these rings in `inputs`. */
 enum { PERSISTED_AT = 1, APPLIED_AT = 2, RECEIVE_AT = 3 };
 
 /* A run of slots in a ring. */
@@ -92,6 +98,7 @@ static int take_applied(struct iteration *it, struct run run)
 
 /* Take the leader's messages. */
 
+/* Begin a message to the leader in `messages`, with the common fields. Returns NULL if there is no room. */
 static uint8_t *add_message(struct iteration *it, uint16_t tag, uint32_t length)
 {
     const struct follower_loop *f = it->f;
@@ -121,6 +128,7 @@ static int entry_qualifies(const struct follower_loop *f, const uint8_t *entry)
            (kind == ENTRY_COMMANDS || kind == ENTRY_TIME || kind == ENTRY_CHECK);
 }
 
+/* Copy the entries of an AppendEntries to the end of `slots`. */
 static int append(struct iteration *it, const uint8_t *run, uint64_t bytes)
 {
     struct follower_loop *f = it->f;
@@ -142,7 +150,8 @@ static int append(struct iteration *it, const uint8_t *run, uint64_t bytes)
     return FOLLOWER_DONE;
 }
 
-/* The entries begin exactly where the log ends, so none of them must be compared, truncated or skipped. */
+/* Take an AppendEntries, but only if its entries begin exactly where the log ends. Then none of them must be compared,
+ * truncated or skipped. */
 static int take_append(struct iteration *it, const uint8_t *slot, uint64_t length)
 {
     struct follower_loop *f = it->f;
@@ -156,7 +165,8 @@ static int take_append(struct iteration *it, const uint8_t *slot, uint64_t lengt
     if (n->reply_count == FOLLOWER_REPLIES)
         return FOLLOWER_FULL;
     commit_to(n, wire_u64(slot + RAFT_APPEND_COMMIT_AT));
-    /* I4: the entries of this iteration are in the next write. */
+    /* Acknowledge only once these entries are durable (I4). If this iteration has appended any, they go into the next
+     * write. */
     f->replies[(n->reply_first + n->reply_count++) % FOLLOWER_REPLIES] =
         (struct follower_reply){n->sequence + (it->appended_bytes != 0), n->last};
     return FOLLOWER_DONE;
@@ -213,6 +223,7 @@ static int plan_write(struct iteration *it)
     return FOLLOWER_DONE;
 }
 
+/* Add the acknowledgements whose writes have become durable to the outgoing messages. */
 static int release_replies(struct iteration *it)
 {
     struct follower_numbers *n = &it->n;
@@ -238,7 +249,7 @@ static int has_room(const struct follower_loop *f, struct ring_end *ring, uint64
     return !bytes || bytes + slot_bytes <= ring_bytes - f->calls->used(ring);
 }
 
-/* Whether there is room for the whole output, so that no ring refuses a part of it. */
+/* Advance `applying`, and return whether there is room for the whole output, so that no ring refuses a part of it. */
 static int has_room_for_all(struct iteration *it)
 {
     const struct follower_loop *f = it->f;
@@ -287,6 +298,7 @@ static int write_messages(struct iteration *it, uint64_t begin, uint64_t end)
     return ok;
 }
 
+/* Write the new entries to `persist`, followed by the hard state (term, vote and commit index). */
 static int write_entries(struct iteration *it)
 {
     struct follower_loop *f = it->f;
@@ -313,7 +325,7 @@ static int feed(struct iteration *it)
     return ok;
 }
 
-/* Returns 0 if a ring refused, which is a bug: the room was checked. */
+/* Write the planned output to the rings. Returns 0 if a ring refused, which is a bug: the room was checked. */
 static int emit(struct iteration *it)
 {
     int ok = write_messages(it, 0, it->prompt_bytes);
@@ -323,9 +335,11 @@ static int emit(struct iteration *it)
     return ok & feed(it);
 }
 
-/* Returns 0 if the run is too long, or if the ring refused: then Python gets the error. */
+/* Look at an input's slots without consuming them. Returns 0 if the run is too long, or if the ring refused: then
+ * Python gets the error. */
 static int peek(const struct follower_loop *f, int at, struct run *run)
 {
+    /* The result has the offset in its upper 32 bits, and the length in its lower ones. */
     uint64_t peeked = f->calls->peek_upto(f->inputs[at], UINT64_MAX);
     run->bytes = (uint32_t)peeked;
     run->slots = f->calls->data(f->inputs[at]) + (peeked >> 32);

@@ -1,5 +1,10 @@
 /* follower_loop: a follower's steady-state loop, in C.
  *
+ * The names in backticks are *rings*, queues of messages (*slots*) in shared memory. `receive` and `send` connect to
+ * the leader. `persist` and `persisted` connect to the *journal*, the process that writes the disk, and `apply` and
+ * `applied` to *logic*, the process that applies the log. A *run* is one stay in C, or several consecutive slots of a
+ * ring. Labels such as I4 are invariants in ARCHITECTURE.md.
+ *
  * While new entries simply extend the log, a follower's work is arithmetic. Entries from `receive`
  * go to `persist`, are acknowledged on `send` once durable, and go to `apply` once also committed;
  * heartbeats are answered. Only one side owns the state at a time: Python hands it over (`enter` in
@@ -33,7 +38,7 @@
 
 #define FOLLOWER_INPUTS 6
 #define FOLLOWER_ENTRIES 4096  /* the most in one run */
-#define FOLLOWER_UNFED 512     /* the same when Python feeds logic, since it unpacks each one */
+#define FOLLOWER_UNFED 512     /* the lower limit when Python feeds logic, since it unpacks each entry */
 #define FOLLOWER_WRITES 256    /* the most that the journal has not confirmed */
 #define FOLLOWER_REPLIES 256   /* the most acknowledgements that wait for a write */
 #define FOLLOWER_DIGESTS_BYTES 16384
@@ -66,12 +71,14 @@ struct follower_reply { uint64_t sequence, index; };
 /* The mutable state, named as in raft/core.py. The whole log has been submitted to the journal. */
 struct follower_numbers {
     uint64_t last, commit;
+    /* The last durable entry; the commit index and number of the last durable write. */
     uint64_t durable, durable_commit, persisted;
+    /* The commit index and number of the last write; all bytes written so far. */
     uint64_t given_commit, sequence, handed_bytes;
-    uint64_t applying, applied;
+    uint64_t applying, applied;    /* the last entry that logic may apply, and that it has applied */
     uint64_t digest;               /* the last that logic has reported */
-    int64_t deadline_ns;           /* likewise */
-    uint64_t given_bytes;          /* what logic was given, as ../snapshot_schedule.py counts it */
+    int64_t deadline_ns;           /* the log time that logic last reported waiting for */
+    uint64_t given_bytes;          /* what logic was given, as ../compaction/snapshot_schedule.py counts it */
     uint64_t digests_first;        /* the entry of the first digest in `digests` */
     uint32_t digests_bytes;
     uint32_t elapsed;              /* ticks since the last message of the leader */

@@ -1,4 +1,4 @@
-/* See group_commit.h. */
+/* group_commit: decides how long a leader gathers commands after a slow sync. group_commit.h explains why. */
 #include "group_commit.h"
 
 enum {
@@ -10,6 +10,7 @@ enum {
 void group_commit_synced(struct group_commit *group, int64_t now_ns, int64_t sync_ns, uint64_t count, uint64_t bytes,
                          uint64_t waiting_bytes)
 {
+    /* Use the shorter of the last two syncs, so that one slow sync causes no wait. */
     int64_t typical_ns = sync_ns < group->sync_ns ? sync_ns : group->sync_ns;
     group->sync_ns = sync_ns;
     group->until_ns = 0;
@@ -24,7 +25,9 @@ void group_commit_synced(struct group_commit *group, int64_t now_ns, int64_t syn
     /* Some clients will come back with a query, which may be much shorter, and their share varies. */
     if (group->request_bytes && group->request_bytes * count < bytes)
         bytes = group->request_bytes * count / 8 * 7;
-    /* The next commands may be shorter, and the slowest clients are not worth the wait. */
+    /* Wait for what has already arrived, plus 15/16 of all commands but one, plus a quarter of the last one. That is a
+     * little less than was synced, since the next commands may be shorter, and the slowest clients are not worth the
+     * wait. */
     group->bytes = waiting_bytes + (bytes - bytes / count) / 16 * 15 + bytes / count / 4;
 }
 
@@ -32,6 +35,7 @@ uint64_t group_commit_wanted(struct group_commit *group, int64_t now_ns, uint64_
 {
     if (!group->until_ns)
         return 0;
+    /* A wait that succeeds halves the backoff, and one that times out doubles it. */
     if (waiting_bytes >= group->bytes)
         group->pause /= 2;
     else if (now_ns >= group->until_ns)

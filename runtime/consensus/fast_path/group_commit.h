@@ -1,12 +1,13 @@
 /* group_commit: after a slow sync, the next entry waits a moment for the clients that are being answered.
  *
- * Otherwise closed-loop clients split into two groups that take turns being synced, and every
- * command costs two syncs. So the leader waits until about as many bytes have arrived as it just
- * made durable, for at most three quarters of a sync. It never waits for a single client. If the
- * bytes do not arrive in time, as with open-loop clients, it backs off exponentially.
+ * Otherwise closed-loop clients, which send a command only after the previous reply, split into two groups that take
+ * turns being synced, and every command costs two syncs. So the leader waits until about as many bytes have arrived as
+ * it just made durable, for at most three quarters of a sync. It never waits for a single client. If the bytes do not
+ * arrive in time, as with open-loop clients, it backs off exponentially.
  *
- * This decides only when `ingress` is read, so queries wait too. C and Python (../ingress.py) share the
- * struct, because queries among the commands make the leader switch between the two.
+ * This decides only when the leader reads the ring `ingress`, in which all requests arrive, so queries wait too. C and
+ * Python (../admission/ingress.py) share the struct, so that a wait continues when the leader switches between the
+ * two.
  */
 #ifndef CFFI_CDEF
 #pragma once

@@ -1,5 +1,10 @@
 """Copies state between Python objects and C structs, for leader.py and follower.py.
 
+*Logic* is the process that applies committed log entries to the actors. The *journal* is the
+process that writes the log to disk. A *run* is one stay of the main loop in C (switch.py), or
+several consecutive *slots*, the messages that the processes exchange. A *pack* is a series of
+entries that are kept as one byte string.
+
 Writes that the journal has not confirmed are in a circular buffer of `struct leader_write` or
 `struct follower_write`: the bytes handed over, the write's sequence number, and the end of the log
 and the commit index that the write contains.

@@ -3,6 +3,11 @@
 `enter` checks that no component has unusual work pending, and copies the state to C for one *run*
 of many iterations, including a few in-flight entries and messages. `leave` copies it back, leaving
 each component as its own methods would have.
+
+The *fast path* is the common case of the consensus process's main loop (switch.py). *Logic* is the
+process that applies the log, and the *journal* the one that writes it to disk. They are reached
+through the *rings* `apply` and `persist`, which are queues of messages (*slots*) in shared memory.
+leader_state.h describes each field that is copied.
 """
 
 from __future__ import annotations
@@ -37,6 +42,7 @@ CARRIED_ENTRIES_MAX = 256
 """The maximum number of entries, and of writes, that may be in flight when a run in C begins."""
 TIME_MAX = COUNT_MAX = (1 << 63) - 1
 
+# The layouts of `struct leader_entry`, `struct leader_reached` and `struct leader_read`.
 _ENTRY = Struct("<QQII")
 _PAIR = Struct("<QQ")
 _READ = Struct("<QQQQ")
@@ -185,6 +191,7 @@ class LeaderLoop:
         return not memory.refusal
 
     def _copy_jobs(self) -> None:
+        """Tell C whether it may propose the next batch of jobs (../job_batches.py)."""
         memory = self.consensus.memory
         entries = self.consensus.time_entries
         term, round_trip_ns = self.consensus.raft.term, entries.network.quorum_round_trip_ns
@@ -234,6 +241,7 @@ class LeaderLoop:
                 flight.last, flight.bytes = last, size
 
     def _may_enter(self) -> bool:
+        """Return whether no component has work pending that only Python can do."""
         consensus = self.consensus
         raft, feed, journal = consensus.raft, consensus.feed, consensus.journal
         if not (
@@ -386,8 +394,8 @@ class LeaderLoop:
         jobs.allowance_ns = lead.job_allowance_ns
 
     def _return_proposals(self, run: memoryview) -> None:
-        """Hand Python the entries that clients wait for. It has yet to record their times, and must
-        refuse their commands if this leader steps down."""
+        """Hand Python the entries that clients wait for. Python has yet to record their latencies,
+        and must refuse their commands if this leader steps down."""
         lead = self._lead
         reached = ffi.buffer(lead.reached, lead.reached_count * _PAIR.size)
         first_unapplied = lead.applied + 1

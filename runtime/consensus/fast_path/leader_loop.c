@@ -1,4 +1,12 @@
-/* See leader_loop.h. Each iteration mirrors `work` in ../process.py, step for step. */
+/* leader_loop: a leader's main loop in the common case. leader_loop.h has the terms and the guarantees, and
+ * leader_state.h the fields.
+ *
+ * Each iteration (`step`) mirrors `work` in ../process.py, in two phases. The `inspect_` functions read the rings into
+ * a `struct iteration_input` without consuming anything. If they meet anything unusual, C returns, and Python handles
+ * the same input. Otherwise the rest of `step` releases the input, updates the state and writes the output.
+ *
+ * `inputs` has the rings in the order of `enum leader_input`: 1 is `persisted`, 2 `applied`, 3 `receive` and 5
+ * `ingress`. */
 #include "leader_loop.h"
 
 #include "leader_peers.h"
@@ -34,6 +42,7 @@ static void add(uint64_t *word, uint64_t amount) { set(word, *word + amount); }
 /* The next run of an input. Returns NULL if there is none, or if the ring refused: then Python gets the error. */
 static const uint8_t *peek(struct leader_loop *l, struct ring_end *end, uint64_t *bytes)
 {
+    /* The result has the offset in its upper 32 bits, and the length in its lower ones. */
     uint64_t peeked = l->calls->peek_upto(end, UINT64_MAX);
     *bytes = (uint32_t)peeked;
     if (!peeked || *bytes == UINT32_MAX)
@@ -59,6 +68,7 @@ static int inspect_persisted(struct leader_loop *l, struct iteration_input *f)
     return f->durable_index <= l->last && f->durable_bytes <= l->handed_bytes;
 }
 
+/* Convert a log time to the monotonic clock. Returns INT64_MAX if there is no deadline, or if it is too far away. */
 static int64_t timer_due(const struct leader_loop *l, int64_t deadline_ns)
 {
     if (deadline_ns < 0)
@@ -110,6 +120,7 @@ static int inspect_applied(struct leader_loop *l, struct iteration_input *f)
     return 1;
 }
 
+/* Whether logic's deadline has come. The deadline is up to date only once logic has applied the last TIME entry. */
 static int is_timer_due(const struct leader_loop *l, const struct iteration_input *f)
 {
     return f->now_ns >= f->timer_due_ns && l->time_entry <= f->applied;
@@ -148,7 +159,7 @@ static int64_t entry_room(struct leader_loop *l, const struct iteration_input *f
 
 static int queries_qualify(const struct leader_loop *l, const struct wire_split *s)
 {
-    /* Python notes the first subscriber. */
+    /* Leave the first subscription to Python, which records that there are subscribers. */
     for (uint64_t at = 0; at < s->queries_bytes && !l->has_subscribers;
          at += wire_padded(wire_length(s->queries + at)))
         if (wire_type(s->queries + at) != WIRE_QUERY)
@@ -164,7 +175,8 @@ static int is_time_outdated(const struct leader_loop *l, const struct wire_split
     return now_ns - LEADER_READ_LAG_NS >= timer_due(l, l->last_time_ns);
 }
 
-/* `time_ns` of ../proposing/proposer.py. */
+/* The log time of an entry proposed now, rounded up to microseconds, as `time_ns` of ../proposing/proposer.py computes
+ * it. */
 static int64_t log_time(const struct leader_loop *l, int64_t now_ns)
 {
     int64_t passed_ns = now_ns - l->monotonic_ns;
@@ -196,8 +208,10 @@ static int inspect_offer(struct leader_loop *l, struct iteration_input *f)
     uint64_t bytes = wire_u32(f->offer + OFFER_BATCH_BYTES_AT);
     if (!bytes || bytes > wire_length(f->offer) - OFFER_BATCH_AT)
         return 0;
+    /* The offer must have been made after logic applied the batch in flight. */
     if (!l->job_entry || wire_u64(f->offer + OFFER_INDEX_AT) < l->job_entry)
         return 0;
+    /* Once the allowance of work is used up, Python must measure memory. */
     if (wire_u64(f->offer + OFFER_TIME_AT) >= l->job_allowance_ns)
         return 0;
     if (entry_room(l, f) < (int64_t)bytes || !has_buffer_room(l, wire_padded(bytes)))
@@ -260,7 +274,9 @@ static int inspect_ingress(struct leader_loop *l, struct iteration_input *f)
     return DONE;
 }
 
-/* Execute the iteration. */
+/* The second phase begins here.
+ *
+ * Record an entry's start and end times in a table of `rows` rows of three words, if there is such a table. */
 
 static void note(uint64_t *times, uint64_t rows, uint64_t index, uint64_t since_ns, uint64_t at_ns)
 {
@@ -294,6 +310,7 @@ static void take_persisted(struct leader_loop *l, const struct iteration_input *
             (struct leader_reached){f->durable_index, (uint64_t)f->now_ns};
 }
 
+/* Record in the metrics how long clients' entries took to become durable. */
 static void note_durable(struct leader_loop *l)
 {
     for (uint64_t at = 0; at < l->reached_count; at++) {
@@ -341,7 +358,8 @@ static void take_offer(struct leader_loop *l, const uint8_t *offer)
     l->job_entry = l->last + 1;
 }
 
-/* `outputs_note` of runtime/protocol/slots.py, shifted past the kind of the entry. */
+/* Return the note by which the newest entry records the digest of earlier outputs, for a replay to check, or 0. This is
+ * `outputs_note` of runtime/protocol/slots.py, shifted past the 16 bits of the entry's kind. */
 static uint64_t outputs_note(const struct leader_loop *l)
 {
     uint64_t distance = l->last - l->applied;
@@ -467,6 +485,7 @@ static uint64_t wanted(struct leader_loop *l, const struct iteration_input *f)
         return UINT32_MAX;
     }
     uint64_t newest = (l->write_first + l->write_count - 1) % LEADER_WRITES;
+    /* While a write is being synced, let commands gather. */
     if (l->write_count && l->writes[newest].handed_bytes > f->durable_bytes) {
         l->group.until_ns = 0;
         return l->gathered_bytes;
@@ -481,6 +500,7 @@ static uint64_t wanted(struct leader_loop *l, const struct iteration_input *f)
     return group_commit_wanted(&l->group, f->now_ns, waiting_bytes);
 }
 
+/* Run one iteration. Returns DONE, IDLE if there was nothing to do, or a leader_reason. */
 static int step(struct leader_loop *l, int64_t until_ns)
 {
     uint64_t ready = l->calls->ready_of(l->inputs, LEADER_INPUTS);
@@ -501,6 +521,7 @@ static int step(struct leader_loop *l, int64_t until_ns)
         return LEADER_OTHER;
     if (ready & LEADER_RECEIVE && !inspect_received(l, &f))
         return LEADER_OTHER;
+    /* Whether `ingress` counts as ready depends on the other inputs, so set its threshold and look again. */
     l->calls->want(l->inputs[5], wanted(l, &f));
     ready = (ready & ~(uint64_t)LEADER_INGRESS) | l->calls->ready_of(l->inputs + 5, 1) * LEADER_INGRESS;
     int ticks = f.now_ns >= l->tick_due_ns;
@@ -517,6 +538,8 @@ static int step(struct leader_loop *l, int64_t until_ns)
     }
     /* From here on, C is committed to this iteration. */
     l->iterations++;
+    /* `complete`: all output found room. `broken`: a ring failed. `done`: Raft would have had output, so Python would
+     * update the counter of the commit index. */
     int complete = 1, broken = 0, done = 0;
     if (ready & LEADER_PERSISTED) {
         broken |= l->calls->release(l->inputs[1], f.persisted_bytes) < 0;

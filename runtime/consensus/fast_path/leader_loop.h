@@ -1,11 +1,17 @@
 /* leader_loop: a leader's steady-state loop, in C.
  *
+ * The names in backticks are *rings*, queues of messages (*slots*) in shared memory. `ingress` brings clients'
+ * requests, and `send` and `receive` connect to the peers. `persist` and `persisted` connect to the *journal*, the
+ * process that writes the disk, and `apply` and `applied` to *logic*, the process that applies the log. Labels such as
+ * I4 are invariants in ARCHITECTURE.md.
+ *
  * While nothing changes in its term, a leader handles a batch by arithmetic. Commands from `ingress` become an entry,
  * which goes to `persist`, and to `send` once for each peer that was sent all entries before it. The journal's reports
  * on `persisted` and the peers' answers on `receive` raise the commit index, by majority. Entries that are committed
- * and durable go to `apply`, and logic confirms them on `applied`. Each run of queries starts a round of
- * heartbeats, and follows the entries before it to `apply` once a majority has answered that round or a later one.
- * Among nearby replicas, logic's offer after a batch of jobs becomes the next entry, unless clients are waiting.
+ * and durable go to `apply`, and logic confirms them on `applied`. Each run of queries starts a round of heartbeats,
+ * and follows the entries before it to `apply` once a majority has answered that round or a later one. Among nearby
+ * replicas, when logic has run a batch of a job and *offers* the next batch (../job_batches.py), that becomes the next
+ * entry, unless clients are waiting.
  *
  * Only one side owns the state at a time: Python copies it to `struct leader_loop` (`enter` in
  * leader.py), C loops and waits, and Python takes it back (`leave`) as if it had run every

@@ -1,4 +1,8 @@
-/* See leader_peers.h. */
+/* leader_peers: Raft's replication, heartbeats and commit rule for a leader in the steady state. See leader_peers.h.
+ *
+ * Each function does what raft/core.py would do. As in leader_loop.c, messages are first inspected: one *qualifies* if
+ * C can handle it, and otherwise Python takes the whole batch. A *flight* is an AppendEntries that a peer has not
+ * answered. */
 #include "leader_peers.h"
 
 _Static_assert(sizeof ((struct leader_peer *)0)->flights == LEADER_FLIGHTS * sizeof(struct leader_flight),
@@ -14,7 +18,8 @@ static struct leader_peer *peer_of(struct leader_loop *l, uint64_t id)
     return NULL;
 }
 
-/* A field of a message: target, source, term, then those of its type. */
+/* Return a message's 64-bit field number `at`: 0 is the target, 1 the source and 2 the term. The fields of its type
+ * follow. */
 static uint64_t number(const uint8_t *slot, int at) { return wire_u64(slot + RAFT_TARGET_AT + 8 * at); }
 
 static int numbers_qualify(const uint8_t *slot, int count)
@@ -25,6 +30,7 @@ static int numbers_qualify(const uint8_t *slot, int count)
     return 1;
 }
 
+/* Whether a reply is for this leader and term, from a peer that has been sent the whole log. */
 static int reply_qualifies(struct leader_loop *l, const uint8_t *slot)
 {
     struct leader_peer *peer = peer_of(l, number(slot, 1));
@@ -64,6 +70,8 @@ int leader_messages_qualify(struct leader_loop *l, const uint8_t *run, uint64_t 
 void leader_advance_commit(struct leader_loop *l)
 {
     uint64_t index = 0;
+    /* Try each voter's last entry, and count the voters that have it. The position after the peers stands for this
+     * replica. */
     for (uint64_t at = 0; at <= l->peers_count; at++) {
         if (at < l->peers_count && !l->peers[at].votes)
             continue;
@@ -98,6 +106,7 @@ static void send_append(struct leader_loop *l, struct leader_peer *peer, int wit
     if (with_entry) {
         entry = leader_entry(l, l->last);
         bytes += WIRE_ENTRY_BYTES + wire_padded(entry->body_bytes);
+        /* Results below 16 are not addresses, but mean that nothing was claimed. */
         uint64_t address = l->calls->claim_upto(l->send, bytes, bytes);
         slot = address < 16 ? NULL : (uint8_t *)address;
     }
@@ -139,6 +148,7 @@ static void take_append_reply(struct leader_loop *l, struct leader_peer *peer, u
 /* Returns whether something was sent. */
 static int take_heartbeat_reply(struct leader_loop *l, struct leader_peer *peer, uint64_t round)
 {
+    /* As in raft/core.py, free one place in the window, in case the replies to all flights were lost. */
     if (peer->flight_count)
         pop_in_flight(peer);
     if (round > peer->round)
@@ -204,6 +214,7 @@ static int send_heartbeats(struct leader_loop *l)
 
 int leader_tick(struct leader_loop *l)
 {
+    /* Once in each election timeout, begin a new check of whether a majority still answers. */
     int asks = ++l->election_elapsed >= l->election_ticks, sent = 0;
     if (asks)
         l->election_elapsed = 0;

@@ -1,4 +1,7 @@
-/* leader_peers: the part of a leader's fast path that sends to peers and handles their replies. */
+/* leader_peers: the part of a leader's fast path that sends to peers and handles their replies.
+ *
+ * The *fast path* is the leader's main loop in C (leader_loop.h). A *run* is several consecutive
+ * messages in the ring `receive`, which brings the peers' messages. */
 #ifndef CFFI_CDEF
 #pragma once
 #include "leader_state.h"

@@ -2,6 +2,9 @@
  *
  * leader.py writes the struct when a run in C begins, and reads it when the run ends. The sizes of arrays are numbers,
  * with the constant's name in a comment, since cffi evaluates no expressions.
+ *
+ * A *run* is one stay in C, or several consecutive messages (*slots*) of a ring. *Logic* is the process that applies
+ * the log, and the *journal* the one that writes it to disk. To *feed* logic is to give it committed entries.
  */
 #ifndef CFFI_CDEF
 #pragma once
@@ -46,6 +49,7 @@ struct leader_reached { uint64_t through, now_ns; };
 /* A run of queries that waits until a quorum has answered the heartbeat `round`, and logic has the entry `index`. */
 struct leader_read { uint64_t context, index, round, bytes; };
 
+/* An AppendEntries that a peer has not answered: its last entry, and the size of its bodies. */
 struct leader_flight { uint64_t last, bytes; };
 
 /* The progress of another replica, as in raft/progress.py. One that does not keep up is sent no entries by C; its
@@ -92,16 +96,17 @@ struct leader_loop {
     uint64_t first, last;                  /* the entries in `entries`; `first` was not applied when the run began */
     int64_t last_time_ns;
     int64_t read_time_ns;                  /* the log time that reads need, as ../read_times.py has announced it */
+    /* The last entry that is synced, committed, allowed for logic, applied, fed. */
     uint64_t durable, commit, applying, applied, fed;
     uint64_t durable_commit, given_commit; /* the commit index in the last durable write, and in the last write */
     uint64_t sequence, persisted;          /* the numbers of the last write, and of the last durable one */
-    uint64_t handed_bytes;
+    uint64_t handed_bytes;                 /* all bytes that were written to `persist` so far */
     uint64_t unfed_bytes, unapplied_bytes;
     uint64_t undurable, undurable_count;   /* the first entry not recorded as durable; client entries from there */
     uint64_t write_first, write_count, reached_count;
     uint64_t digest;                       /* the last that logic has reported */
     int64_t deadline_ns, timer_due_ns;     /* the log time that logic waits for, or -1; and when that is by the clock */
-    uint64_t time_entry;
+    uint64_t time_entry; /* the last TIME entry for timers; `deadline_ns` is stale until it is applied */
     const struct timer_outlook *timers;    /* NULL: requests need not follow timers */
     uint64_t job_entry;                    /* the only batch of jobs in flight; 0 leaves the next one to Python */
     uint64_t job_allowance_ns;             /* `allowance_ns` of ../job_batches.py */
@@ -122,7 +127,7 @@ struct leader_loop {
     /* of one run */
     uint64_t slots_bytes;
     uint64_t unwritten_at, unwritten_bytes; /* the part of `slots` that `persist` had no room for */
-    uint64_t given_bytes;                  /* what logic was given, as ../snapshot_schedule.py counts it */
+    uint64_t given_bytes;                  /* what logic was given, as ../compaction/snapshot_schedule.py counts it */
     uint64_t confirmed_count;              /* how many of `reads` wait only for room in `apply` */
     uint64_t digests_first, digests_bytes;
     uint64_t peer_digests_bytes;           /* the size of the DIGESTS messages of peers */

@@ -1,11 +1,14 @@
 """Decides whether the loop runs in C or in Python. Only one of them owns the state at a time.
 
+The loop is that of the consensus process (../process.py), and its part in C is the *fast path*. A
+*run* is one stay in C.
+
 In a stable term, consensus handles a batch with arithmetic alone. C does this for many iterations,
-including the waits and uneventful ticks (leader_loop.h, follower_loop.h). It leaves everything
-else untouched: other message kinds, a full ring, housekeeping (five times a second) and elections.
-Python then takes the state back for the next iteration. A freshly woken Python process has cold
-caches, so the latency of a single command depends mostly on how many Python functions it passes
-through.
+including the waits and uneventful ticks (leader_loop.h, follower_loop.h). It leaves everything else
+untouched: other message kinds, a full ring, housekeeping (five times a second) and elections.
+Python then takes the state back for the next iteration. C is used because a freshly woken Python
+process has cold caches, so the latency of a single command depends mostly on how many Python
+functions it passes through.
 
 `enter` and `leave` in leader.py and follower.py follow two rules: `enter` succeeds only if nothing
 unusual is in progress, and `leave` restores exactly the state that Python would have reached. The

@@ -2,7 +2,7 @@
 
 The logic process applies an entry only once it is on the local disk, so every client waits for the
 leader's disk, however fast the others are. Each replica measures its journal's sync latency and
-reports it to its peers (member_clocks.py). A disk is slow if its syncs take both SLOWER_FACTOR
+reports it to its peers (../member_clocks.py). A disk is slow if its syncs take both SLOWER_FACTOR
 times as long as another's and SLOWER_NS longer, for SLOW_WINDOWS measurements in a row. Raft itself
 handles a disk that hangs (OWN_DISK_TIMEOUTS).
 
@@ -53,6 +53,7 @@ class DiskHandover:
             self._slow_windows = 0
             return
         faster = self._faster() - lagging
+        # Count only the windows in which there was a sync to measure.
         self._slow_windows = self._slow_windows + synced if faster else 0
         if now_ns < self._retry_ns:
             return

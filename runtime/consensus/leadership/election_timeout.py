@@ -2,7 +2,7 @@
 
 Each replica derives its own timeout, unless the operator has set one. The timeouts need not agree:
 timing affects only how soon a leader is elected. Clients learn the timeout from the *roster*, the
-list of members that the replicas send them (member_addresses.py).
+list of members that the replicas send them (../member_addresses.py).
 """
 
 from collections.abc import Callable

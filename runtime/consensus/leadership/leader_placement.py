@@ -89,6 +89,7 @@ class LeaderPlacement:
     """The replica to which this one has last handed over at an operator's request, or 0."""
     _tenure: Tenure | None = field(default=None, init=False)
     _declining: Backoff = field(factory=Backoff, init=False)
+    """The pause during which this replica does not offer to lead."""
     _is_willing: bool = field(default=False, init=False)
 
     def poll(self, now_ns: int, *, is_ready: bool, has_room: bool) -> None:
@@ -151,6 +152,8 @@ class LeaderPlacement:
         self._candidacies[candidacy.source] = candidacy
         if candidacy.hands_over:
             self._transfer = candidacy
+        # The replica that handed over keeps repeating `by_operator`. If it stops, it has restarted
+        # or chosen another, and the operator's choice no longer holds.
         is_predecessor = self._transfer and self._transfer.source == candidacy.source
         if self._tenure and is_predecessor and not candidacy.by_operator:
             self._tenure.is_operators_choice = False
@@ -171,6 +174,7 @@ class LeaderPlacement:
     # The leader
 
     def _follow_role(self, now_ns: int) -> None:
+        """Begin or end the tenure, if this replica has gained or lost the lead."""
         raft = self.raft
         leads = raft.role is Role.LEADER
         if self._tenure is not None and not (leads and self._tenure.term == raft.term):
@@ -185,6 +189,7 @@ class LeaderPlacement:
                 self._tenure.is_on_trial = not transfer.by_operator
 
     def _best(self) -> Candidacy | None:
+        """Return the best placed of the other members that could take over, or None."""
         able = filter(self._could_serve, self._candidacies.values())
         return min(able, key=lambda each: (-each.priority, each.quorum_round_trip_ns), default=None)
 

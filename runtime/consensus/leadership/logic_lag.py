@@ -1,15 +1,16 @@
 """Measures how far the logic process, which applies the log, is behind, here and on the followers.
 No I/O.
 
-If this replica's logic keeps clients waiting and another's would not, this replica hands over the
-lead.
+If this replica's logic process (*logic*) keeps clients waiting and another's would not, this
+replica hands over the lead.
 
 Raft elects by the log alone, so a replica whose logic is stuck can win. Such a leader hands over
 once another voter has applied what was committed a moment ago. If no voter has, they are all in the
 same slow command or under the same load, and the leader stays.
 
-A follower's progress is read from the digests that it sends anyway (divergence/outputs.py). So this
-needs no message of its own, and followers of every release can take over.
+A follower's progress is read from the checksums of outputs that it sends anyway
+(../divergence/outputs.py). So this needs no message of its own, and followers of every release can
+take over.
 
 Four things keep leadership steady on a busy machine. Time in which consensus itself did not run is
 not counted. Nor is time spent on queries, since the queries would move to the new leader. A leader
@@ -42,6 +43,7 @@ GRACE_NS = 1_000_000_000
 RETRY_NS = 1_000_000_000
 SLOW_PAUSE_NS, SLOW_PAUSE_NS_MAX = 60_000_000_000, 3_600_000_000_000
 STEP_NS_MAX = 500_000_000
+"""The most time that one poll counts. A longer gap means that consensus itself was paused."""
 BACKLOG_MAX = 1024
 
 
@@ -73,7 +75,9 @@ class LogicLag:
     """A clock that runs only while a delay can be blamed on logic: not during queries, nor while
     consensus itself is paused."""
     _backlog: deque[tuple[int, Work]] = field(factory=deque[tuple[int, Work]], init=False)
+    """The unfinished work, oldest first, as (`_counted_ns` when it was first seen, work)."""
     _seen: object = field(default=None, init=False)
+    """The finished work and the running command at the last poll, to detect progress."""
 
     @property
     def is_stalled(self) -> bool:
@@ -97,6 +101,7 @@ class LogicLag:
             (done, running),
         )
         if not done.covers(due) and not (backlog and backlog[-1][1] == due):
+            # Bound the list by dropping every other sample.
             if len(backlog) == BACKLOG_MAX:
                 backlog = self._backlog = deque(list(backlog)[::2])
             backlog.append((self._counted_ns, due))
@@ -118,6 +123,7 @@ class LagHandover:
     _was_behind: bool = field(default=False, init=False)
     """Whether logic was behind before this replica was elected, and has been since."""
     _overtaken_ns: int | None = field(default=None, init=False)
+    """Since when this leader has been behind while some follower had caught up."""
     _retry_ns: int = field(default=0, init=False)
     _slow_retry_ns: int = field(default=0, init=False)
     _slow_pause_ns: int = field(default=SLOW_PAUSE_NS, init=False)
@@ -169,6 +175,7 @@ class LagHandover:
         return target if is_heard else raft.best_transfer_target()
 
     def _caught_up(self, now_ns: int) -> frozenset[int]:
+        """Return the responsive followers that have applied what was committed CAUGHT_UP_NS ago."""
         raft = self.raft
         earlier = [commit for at_ns, commit in self._commits if at_ns <= now_ns - CAUGHT_UP_NS]
         return frozenset(

@@ -1,8 +1,12 @@
-"""Writes the entries that activate a build, once upgrades.py and preparations.py have decided to.
+"""Writes the entries that activate a build, once ../upgrades.py and ../preparations.py have decided
+that it is time.
 
 A *build* is one version of the app, and its *record* names it and holds its sources. If the sources
 do not fit into one entry, BUILD_PART entries precede the record, and no other entry comes between
 them. If the app uses `context.secure_rng`, an entry with a new key follows the record.
+
+Each replica *offers* the build that it was started with. The *floor* is the oldest cluster version
+(the version of leftfold's own replicated behavior) that may serve requests (../version_floor.py).
 """
 
 from collections.abc import Callable

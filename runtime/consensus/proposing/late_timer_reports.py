@@ -4,6 +4,9 @@ Guarantees: if requests wait for timers long enough for users to notice, one lin
 of the wait and another its end, unless an earlier wait was reported just before. Timers that keep
 falling behind get a warning each minute, whether or not requests wait for them. These lines name
 the busiest timer method.
+
+A request normally waits until the timers that were due before it have fired (timers_first.py). A
+*backlog* is more due timers than one log entry can fire.
 """
 
 from collections.abc import Callable
@@ -32,7 +35,8 @@ class LateTimerReports:
     """The reports of one replica."""
 
     outlook: CData
-    """The `struct timer_outlook` that logic writes."""
+    """The forecast of the app's timers (`struct timer_outlook`), which the logic process writes to
+    shared memory."""
     report: Callable[[dict[str, Any]], None]
     _reported_wait_ns: int | None = field(default=None, init=False)
     """When the present wait began, if it has been reported."""

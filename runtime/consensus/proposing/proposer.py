@@ -1,7 +1,8 @@
 """Puts a leader's entries into the log, and says whether there is room for one.
 
-Each entry gets a log time that never goes back, and room is reserved for it in the ring to the
-logic process. The callers decide what to propose, and check first that they may.
+Each entry gets a timestamp (its *log time*) that never goes back, and room is reserved for it in
+the ring to the logic process (*logic*), which applies it. The callers decide what to propose, and
+check first that they may.
 """
 
 from attrs import define, field
@@ -43,8 +44,8 @@ class Proposer:
     # Whether to propose
 
     def is_open(self) -> bool:
-        """Whether entries that no client has sent may be proposed. They wait while the disk is
-        full."""
+        """Return whether the leader may propose entries of its own, such as those for timers. It
+        may not while it is stopping, or while the disk is full."""
         lifecycle = self.lifecycle
         paused = lifecycle.draining or self.compaction.refusal is not None
         return lifecycle.leader and lifecycle.serving and not paused

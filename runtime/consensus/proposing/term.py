@@ -1,5 +1,11 @@
 """A leader's term: the entries that start it, its log time, and its end.
 
+A *build* is one version of the app's code. *Log time* is the leader's clock as the entries record
+it, and the only time that handlers see. *Logic* is the process that applies committed log entries
+to the actors. A build's *record* names it and holds its sources. To *screen* a build is to examine
+its code for mistakes before it is activated. A *skip* leaves out a command at an operator's
+request.
+
 A leader that steps down refuses the commands that it has proposed and not seen applied, and the
 queries that wait. Clients send them again to the next leader under the same numbers; a command that
 was committed after all is applied only once.
@@ -121,6 +127,8 @@ class Term:
         self.log_clock.clocks.poll()
         if self.log_clock.time is None or not self.lifecycle.leader:
             return
+        # A large forward jump is logged as a TERM_START entry, so that it expires no session. The
+        # jump therefore waits until there is room for that entry.
         must_jump = self.log_clock.leap_ns() > 0
         if must_jump and not self.proposer.may_propose(TERM_BYTES_MAX):
             return

@@ -1,12 +1,16 @@
 """Proposes every TIME entry, each for a `Reason`. Only batches of jobs also come from C
 (fast_path/leader_loop.c).
 
-A TIME entry advances log time, and so fires the timers that are due. The logic process reports its
-next deadline along with the entries that it has applied. The deadline is therefore out of date
-until logic has applied the previous TIME entry, and no further entry is proposed for it before
-then. Logic also says how many timers that entry should fire (runtime/logic/timer_pacing.py).
-Sweeps, entropy and the entry for a full disk fire timers too, but are rare, and wait for no other
-entry.
+A TIME entry has no commands. It advances *log time*, the only time that handlers see, and so fires
+the timers that are due. The logic process (*logic*), which applies the log, reports its next
+deadline along with the entries that it has applied. The deadline is therefore out of date until
+logic has applied the previous TIME entry, and no further entry is proposed for it before then.
+Logic also says how many timers that entry should fire (runtime/logic/timer_pacing.py). Sweeps,
+entropy and the entry for a full disk fire timers too, but are rare, and wait for no other entry.
+
+A *sweep* removes old events and replies from the state. A *backlog* is more due timers than one
+entry can fire. A client's *will* is a command that runs when the client is gone, and a *lease* is a
+worker's claim on an effect.
 
 While requests wait for a backlog of timers, the entries fire only timers, and stop the *session
 clock*, by which idle sessions expire. If the backlog never ended, no session or lease would ever
@@ -143,6 +147,7 @@ class TimeEntries:
         return self.newest <= self.feed.applied_index and self._is_open(now_ns)
 
     def _is_open(self, now_ns: int) -> bool:
+        """Return whether an entry that runs the app's timers or jobs may be proposed now."""
         may_run_code = self.proposer.is_open() and self.proposer.floor.is_reached
         return may_run_code and not self.admission.is_clients_turn(now_ns)
 
@@ -173,6 +178,8 @@ class TimeEntries:
         return self.admission.waits_for_timers
 
     def _usual_body(self, now_ns: int, *, stops_clock: bool) -> TimeBody:
+        """Return the body of an entry for timers, which says how many may fire and whether sessions
+        age."""
         if self.waits_for_memory:
             return MemoryWait(None if self.proposer.memory.waits_for_export else self.paces.usual)
         if stops_clock or (self._is_backlog_lasting and now_ns < self._next_ordinary_ns):

@@ -1,5 +1,10 @@
 """Keeps requests from overtaking the app's timers.
 
+*Log time* is the leader's clock as the entries record it, and the only time that handlers see.
+*Logic* is the process that applies committed log entries to the actors. A request must see the
+effects of the timers that were due when it arrived. Otherwise a bid could be accepted after its
+auction should have closed.
+
 If a timer is due, an entry that fires timers goes just ahead of the requests. Both commit together,
 so a command pays no further round trip. One entry may not be enough, and then there is a *backlog*.
 A request waits in admission's queue for as long as the backlog contains a timer that was due when
@@ -106,6 +111,8 @@ class TimersFirst:
             self._term, self.phase = term, Phase.IDLE
         self.phase = self._next_phase(now_ns)
         self.admission.held_from_ns = held_from_ns = self._held_from_ns(now_ns)
+        # `held_from_ns` advances as the backlog's timers fire, so it shows how much of the backlog
+        # is done.
         is_lasting = self._backlog_began_ns + LASTING_NS <= held_from_ns < HOLD_NONE
         self.time_entries.follow_wait(is_lasting=is_lasting)
 
@@ -233,8 +240,8 @@ class TimersFirst:
         counters["timers_late_ms"].set(late_ns // NS_PER_MS)
         counters["waiting_for_timers"].set(self.admission.waits_for_timers)
         counters["timer_wait_expired"].set(self.phase is Phase.OVERTAKING)
-        # Do not report lateness: the timers cannot run at all, so making them cheaper would not
-        # help.
+        # In this phase the timers cannot run at all, so the warning's advice to make them cheaper
+        # would not help. Report no lateness.
         if self.phase is Phase.IDLE:
             late_ns = 0
         is_waiting = self.phase is Phase.WAITING

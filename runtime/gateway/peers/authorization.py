@@ -1,5 +1,8 @@
 """Decides whether a replica that has sent HELLO may be linked with.
 
+A *link* is the connection to another replica. HELLO is the greeting that each side sends first
+(handshake.py).
+
 `handshake.object_to` must have no objection, the certificate must be for the replica's address, and
 no other replica with its id may be alive elsewhere.
 
@@ -18,6 +21,7 @@ from .connection import Link, State
 from .handshake import Hello, object_to
 
 STRANGERS_MAX = 8
+"""The most replicas that may be linked although they are not in this replica's list of members."""
 INSTANCES_KEPT = 16
 RETURNS_REPORTED = 3
 """A displaced instance is reported once it has sent this many HELLOs.
@@ -32,6 +36,8 @@ class Authorization:
 
     _instances: dict[int, int] = field(factory=dict[int, int], init=False)
     _displaced: dict[int, dict[int, int]] = field(factory=dict[int, dict[int, int]], init=False)
+    """For each replica id, the instances that were displaced, and how many HELLOs each has sent
+    since."""
 
     def objection(
         self,
@@ -76,6 +82,8 @@ class Authorization:
         return self._objection_to_instance(hello)
 
     def _objection_to_instance(self, hello: Hello) -> str | None:
+        """Record the instance of a HELLO, and return the reason to reject it if it was displaced
+        earlier."""
         current = self._instances.get(hello.source)
         displaced = self._displaced.setdefault(hello.source, {})
         if hello.instance in displaced:

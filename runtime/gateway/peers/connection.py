@@ -10,6 +10,10 @@ The queue holds at most the bytes that `post` allows: when it is full, `post` re
 message is dropped (Raft sends it again).
 
 links.py interprets the frames and decides when a link ends.
+
+Such a connection is called a *link*. A *caller* is a replica that has dialed this one.
+`bulk_receive` is the ring (a queue in shared memory) through which snapshots reach the process that
+runs Raft.
 """
 
 import socket
@@ -70,11 +74,13 @@ class Link:
     dropped_in_a_row: int = field(default=0, init=False)
     input: bytearray = field(factory=bytearray, init=False)
     events: int = field(default=0, init=False)
+    """The epoll events that the socket is registered for."""
     forwarder: CData | None = field(default=None, init=False)
     """The C code that reads this link, and sends on it while `_queue` is empty (forwarding.py)."""
     queued_bytes: int = field(default=0, init=False)
     _queue: deque[bytes] = field(factory=deque[bytes], init=False)
     _wire: bytes = field(default=b"", init=False)
+    """The frames that were taken from the queue, of which `_sent` bytes have been sent."""
     _sent: int = field(default=0, init=False)
 
     @property

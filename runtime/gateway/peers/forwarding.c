@@ -1,4 +1,8 @@
-/* forwarding: see forwarding.h. */
+/* forwarding: moves Raft's messages between a peer's socket and the rings, without running Python.
+ * forwarding.h has the guarantees.
+ *
+ * Whenever something is unusual, these functions set `needs_python` and leave the bytes in `input`
+ * or `unsent`, where forwarding.py picks them up. */
 #include "forwarding.h"
 
 #include "wire.h"
@@ -84,6 +88,8 @@ uint64_t forwarder_send(struct forwarder *forwarder, const uint8_t *run, uint64_
     uint32_t messages = 0;
     if (forwarder->python_sends || forwarder->needs_python)
         return 0;
+    /* Gather consecutive messages for this peer. A message's target is the 8 bytes after its
+     * header. */
     while (bytes - size >= WIRE_HEADER_BYTES + 8 && size < forwarder->read_bytes_max) {
         const uint8_t *slot = run + size;
         uint64_t following = size + wire_padded(wire_length(slot));

@@ -1,5 +1,8 @@
 /* forwarding: the fast path of a message link between two replicas, in C.
  *
+ * A *message link* is the connection that carries Raft's regular messages, and a *bulk link* the one for snapshots and
+ * catch-up. The *rings* are queues in shared memory to and from the process that runs Raft.
+ *
  * A forwarder passes common-case messages straight from the socket to the ring `receive`, and from the ring `send` to
  * the socket. Bulk links have no forwarder.
  *

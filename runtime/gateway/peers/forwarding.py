@@ -1,5 +1,8 @@
 """Attaches message links to the C fast path that forwards their messages (forwarding.h).
 
+A *message link* is the connection that carries Raft's regular messages to another replica. A
+*forwarder* is the C state for one such link.
+
 `Peers` attaches a link when it is OPEN, and detaches it before closing it. In between,
 `needing_python` lists the links on which C has hit something that it does not handle. `take` then
 moves the received bytes to the link's input and the unsent ones to its queue, so that links.py can

@@ -1,5 +1,9 @@
 """The handshake between replicas: the first frame each way on every connection. Does no I/O.
 
+A *build* is one version of the app's code. A *cluster version* (`rules` in the code) fixes
+leftfold's own replicated behavior. A replica *offers* the build that it was started with. In the
+table, the numbers are byte offsets.
+
 All frames here are PEER slots, little-endian and padded like every slot between replicas. The tag
 in their header tells them apart:
 
@@ -42,6 +46,7 @@ from ...replica.host_address import host_and_port
 PROTOCOL_VERSION = 1
 MAGIC = b"leftpeer"
 HELLO, REFUSED, ALIVE = 1, 2, 3
+# These three frames have the tag of ALIVE, and are told apart by their order after HELLO.
 NAMES = RELEASE = KEYS = ALIVE
 NAMES_FOLLOW = 0x6E616D65
 RAFT_LINK, BULK_LINK = 1, 2
@@ -142,6 +147,7 @@ def read_hello(data: bytes | bytearray) -> tuple[Hello, int] | None:
 
     Returns it and its length in bytes, or None if it is not complete yet. Raises NotAPeer.
     """
+    # These two bytes begin a TLS handshake.
     if data[:1] == b"\x16" and data[1:2] in (b"", b"\x03"):
         if len(data) > 1:
             raise NotAPeer("it speaks TLS, and this replica was started without certificates")
@@ -227,6 +233,8 @@ def _read_frame(data: bytes | bytearray, at: int) -> tuple[bytes, int] | None:
 def _read(frame: bytes) -> tuple[Hello, bool]:
     """What HELLO itself says, and whether NAMES follows it."""
     fields = _HELLO.unpack_from(frame)
+    # The fields are the three of the slot's header, and then those in the table at the top of this
+    # file.
     link = fields[5]
     cluster_id, source, target, instance, mark = fields[8:13]
     strings: list[str] = []
@@ -328,6 +336,8 @@ def object_to(
             f"{REMOVED.format(hello.source)}: remove its directory, or let it join again under a new id with an empty "
             "one."
         )
+    # A greeting for another id is harmless if members have moved, or if this replica has taken over
+    # an older member's address: the caller's list is only out of date.
     moved = any(members.get(side.source, side.address) != side.address for side in (own, hello))
     replaced = hello.target < own.source and members.get(hello.target, own.address) == own.address
     if hello.target != own.source and (moved or replaced):

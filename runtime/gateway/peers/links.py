@@ -1,5 +1,9 @@
 """The gateway's links to the other replicas: connects, authenticates, and carries Raft's messages.
 
+The *gateway* is the process that owns the replica's sockets. *Consensus* is the process that runs
+Raft. A *slot* is one message in a ring, the shared-memory queue between two processes. A *build* is
+one version of the app's code. A *caller* is a replica that has dialed this one.
+
 Each pair of replicas has two TCP connections: the message link for Raft's regular messages, and
 the bulk link for snapshots and long catch-ups, so that these never delay a heartbeat.
 
@@ -154,11 +158,14 @@ class Peers:
     """The links that are OPEN or were dialed, by replica and kind."""
     _reconnects: ReconnectSchedule = field(init=False)
     _dirty: set[Link] = field(factory=set[Link], init=False)
+    """The links that may have output to send, or need other epoll events."""
     _paused: set[Link] = field(factory=set[Link], init=False)
     _link_status: LinkStatus = field(init=False)
     _authorization: Authorization = field(factory=Authorization, init=False)
     _receiver: PeerReceiver = field(init=False)
     _missing_since_ns: dict[int, int] = field(factory=dict[int, int], init=False)
+    """For each replica that should dial this one, when it was last linked or reported as missing; 0
+    until the first check."""
     _reports: ReportLimiter = field(init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -302,6 +309,7 @@ class Peers:
     # The replicas to link with
 
     def _replace(self, addresses: Mapping[int, str]) -> None:
+        """Adopt a new list of members, and close the links that no longer lead to one."""
         self.book.replace(addresses)
         wanted = self.book.others
         for link in [*self._links]:
@@ -337,6 +345,7 @@ class Peers:
 
     def _post_run(self, run: memoryview) -> None:
         for kind, _, slot in slots.slots_of(run):
+            # The type 0 is padding.
             assert kind in (slots.RAFT_MESSAGE, 0), f"bulk_send carried a slot of type {kind}"
             if kind:
                 self._post(BULK_LINK, slot)
@@ -406,7 +415,7 @@ class Peers:
         self._dirty.add(link)
 
     def _take(self, link: Link) -> int:
-        """Process the complete frames of `link.input`; returns their bytes.
+        """Process the complete frames of `link.input`, and return their bytes.
 
         An incomplete frame, or one that its ring has no room for, stays in `link.input`.
         """
@@ -545,6 +554,7 @@ class Peers:
         return link.post(frame, self.limits.queued_bytes_max, self._now_ns)
 
     def _greet(self, link: Link) -> None:
+        """Read the other side's HELLO once it is complete, and open or refuse the link."""
         greeting = read_hello(link.input)
         if greeting is None:
             return
@@ -593,6 +603,8 @@ class Peers:
             )
 
     def _is_one_too_many(self, replica: int) -> bool:
+        """Return whether this replica is not a member, and too many non-members are linked
+        already."""
         members = self.book.members
         strangers = {peer for peer, _ in self._by_peer if peer not in members}
         unknown = replica not in members and replica not in strangers
@@ -605,6 +617,7 @@ class Peers:
             self._reports.report_problem(self._key(link, hello), reason, self._now_ns)
         self._send_frame(link, refusal(reason))
         key = hello.source, hello.link
+        # If the caller has moved, dial it at its new address at once.
         if OLD_LIST in reason and self.book.note(hello):
             self._reconnects.retry_now(key, self._now_ns)
         else:
@@ -642,6 +655,7 @@ class Peers:
         self._wake_ns = 0
 
     def _shut(self, link: Link) -> bool:
+        """Shut the socket's write side. If that fails, forget the link and return False."""
         try:
             link.sock.shutdown(socket.SHUT_WR)
         except OSError:
@@ -655,6 +669,8 @@ class Peers:
         self._close(link, None)
 
     def _close(self, link: Link, clause: str | None) -> None:
+        """Close a link at once, and schedule a redial. `clause` is the reason to report, or None
+        for no report."""
         if clause is not None:
             self._report_loss(link, clause)
         closing = link.state is State.CLOSING
@@ -730,6 +746,7 @@ class Peers:
     # Reports to the operator
 
     def _key(self, link: Link, hello: Hello | None = None) -> str:
+        """Return the subject under which reports about this link are rate-limited."""
         if link.peer:
             return f"replica {link.peer}"
         if hello is not None and hello.cluster_id == self.own.cluster_id:

@@ -1,5 +1,10 @@
 """Checks the frames that arrive from other replicas, and passes the messages on to consensus.
 
+*Consensus* is the process that runs Raft. A *link* is the connection to another replica. Raft's
+regular messages use the *message link* and the ring `receive`. Snapshots use the *bulk link* and
+the ring `bulk_receive`. A *ring* is a queue in shared memory, and a *frame* is one message on a
+socket.
+
 A frame must be of a length that the rings take and of a type that replicas send. A message must
 decode, come from the replica at the other end of the link, and be addressed to this one. Anything
 else raises NotAPeer or Malformed, and links.py closes the link.

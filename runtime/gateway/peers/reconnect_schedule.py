@@ -1,5 +1,7 @@
 """Schedules redials of this replica's links, with exponential backoff and jitter.
 
+A *link* is the connection to another replica. A link's key is (replica id, kind of link).
+
 Of two replicas, the one with the higher id dials. The other dials too after `call_back_ns` without
 a connection, because it may have the newer address. After a rejection, the delay is longer
 (`refused_ns`).
@@ -15,6 +17,8 @@ from .handshake import LINKS
 
 NEVER_NS = 1 << 63
 UNSET_NS = -1
+"""The time of a link that the other replica should dial. `missing` replaces it with the time of the
+call back."""
 
 
 @define

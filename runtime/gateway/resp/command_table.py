@@ -1,5 +1,8 @@
 """The commands that Redis clients may send, as a table for the C code (resp_connection.h).
 
+RESP is the wire protocol of Redis. The *cache* is an actor that ships with leftfold, and implements
+Redis's strings and hashes.
+
 There are three kinds: built-in commands, which need no actor; the cache's commands, if the app has
 a cache; and the app's own. For each command the C code knows its name, the number of its arguments
 and whether it only reads, and for an app's command also how to convert the arguments. The actors do

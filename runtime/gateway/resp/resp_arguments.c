@@ -1,4 +1,8 @@
-/* resp_arguments: packs the arguments of an app's own command as the fields of its message. */
+/* resp_arguments: packs the arguments of an app's own command as the fields of its message.
+ *
+ * A Redis client sends such a command as words: its name, the actor's key, and then the values of
+ * the fields in order. This file converts the words to the key's bytes and a msgpack map. See
+ * resp_connection.h. */
 #include "resp_connection.h"
 #include <ctype.h>
 #include <stdlib.h>
@@ -7,6 +11,7 @@ static int is_utf8(const uint8_t *at, uint32_t length)
 {
     for (uint32_t i = 0; i < length;) {
         uint8_t first = at[i++];
+        /* The number of continuation bytes, or UINT32_MAX if no character begins with this byte. */
         uint32_t more = first < 0x80                    ? 0
                         : first >= 0xc2 && first < 0xe0 ? 1
                         : (first & 0xf0) == 0xe0        ? 2
@@ -14,6 +19,7 @@ static int is_utf8(const uint8_t *at, uint32_t length)
                                                         : UINT32_MAX;
         if (more > length - i)
             return 0;
+        /* Refuse overlong forms, surrogates, and code points above U+10FFFF. */
         if (more && ((first == 0xe0 && at[i] < 0xa0) || (first == 0xed && at[i] > 0x9f) ||
                      (first == 0xf0 && at[i] < 0x90) || (first == 0xf4 && at[i] > 0x8f)))
             return 0;
@@ -45,7 +51,7 @@ static const char *pack_argument(struct text *to, uint32_t value, const struct r
         if (value == RESP_INTEGER)
             pack_integer(to, integer);
         else if (integer == 0 || integer == 1)
-            text_add(to, integer ? "\xc3" : "\xc2", 1);
+            text_add(to, integer ? "\xc3" : "\xc2", 1); /* msgpack's true and false */
         else
             return "ERR value is not 0 or 1";
         return NULL;

@@ -1,4 +1,8 @@
-/* resp_builtins: see resp_builtins.h. */
+/* resp_builtins: answers the Redis commands that need no actor, such as PING, HELLO, AUTH, CONFIG and MULTI.
+ * resp_builtins.h lists them.
+ *
+ * Each function writes a reply in RESP, Redis's wire protocol, to `answer`. A request's `words` are the command's name
+ * and its arguments. */
 #include "resp_builtins.h"
 #include "resp_clients.h"
 #include "authorization.h"
@@ -54,6 +58,7 @@ static void select_database(struct resp_client *client, const struct resp_reques
                             struct text *answer)
 {
     int64_t number, count = client->server->limits.databases;
+    /* Database 0 is always allowed, even in an app without a cache, which has no databases. */
     if (resp_integer(request->words[1].at, request->words[1].length, &number) != 0)
         text_print(answer, "-ERR value is not an integer or out of range\r\n");
     else if (number < 0 || (number && number >= count))
@@ -64,7 +69,10 @@ static void select_database(struct resp_client *client, const struct resp_reques
     }
 }
 
-/* There is one user, "default". Any password works if none is required, so that clients can get theirs first. */
+/* Log the client in, or write the error and return 0. The password is a token, and the only user is "default".
+ *
+ * If no token is required, any password works. So an operator can give the clients their tokens before the replicas
+ * begin to require them. */
 static int check_password(struct gateway *gateway, struct resp_client *client,
                      const struct resp_word *user, const struct resp_word *password,
                      struct text *answer)
@@ -173,6 +181,7 @@ static const struct { const char *name, *value; int settable; } PARAMETERS[] = {
 };
 enum { PARAMETERS_COUNT = sizeof PARAMETERS / sizeof *PARAMETERS };
 
+/* Whether CONFIG SET may give this parameter this value. */
 static int accepts(uint32_t parameter, const struct resp_word *value)
 {
     const char *present = PARAMETERS[parameter].value;
@@ -192,6 +201,8 @@ static int matches(const struct resp_word *pattern, const char *name)
     return fnmatch(upper, name, 0) == 0;
 }
 
+/* Answer CONFIG SET. Nothing changes, but the command fails unless each pair names a known parameter and a value that
+ * it accepts. */
 static void set_parameters(const struct resp_request *request, struct text *answer)
 {
     const struct resp_word *words = request->words;

@@ -1,4 +1,7 @@
-/* resp_clients: see resp_clients.h. */
+/* resp_clients: answers Redis's CLIENT command, which names, lists and closes the connections of
+ * Redis clients.
+ *
+ * The replies follow Redis's formats, with constants for the fields that mean nothing here. */
 #include "resp_clients.h"
 #include "connections.h"
 #include "resp_builtins.h"
@@ -45,6 +48,7 @@ static void write_client(const struct gateway *gateway, const struct connection 
     const struct resp_command *last = client->last_command;
     resp_write_address(connection, 0, address);
     resp_write_address(connection, 1, own);
+    /* Copy the last command's name in lower case, with a terminating zero. */
     for (uint32_t at = 0; last && at <= last->name_bytes && at < sizeof command; at++)
         command[at] = (char)(at < last->name_bytes ? last->name[at] | (last->name[at] > '@' ? 32 : 0)
                                                    : 0);
@@ -81,6 +85,7 @@ static struct connection *next_client(struct gateway *gateway, const struct resp
 struct filter {
     const struct resp_word *ids, *address, *own_address;
     uint32_t ids_count;
+    /* `matches_none`: it asks for a type or user that no client here has. */
     int matches_none, skips_me;
 };
 
@@ -151,6 +156,8 @@ static void list_clients(struct gateway *gateway, const struct resp_client *clie
     text_free(&lines);
 }
 
+/* CLIENT KILL has two forms. With one argument, that is an address, and the reply is OK. With pairs
+ * of options, the reply is a count. */
 static void kill_clients(struct gateway *gateway, struct resp_client *client,
                          const struct resp_request *request, struct text *answer)
 {

@@ -1,4 +1,8 @@
-/* resp_codec: see resp_codec.h. */
+/* resp_codec: converts between RESP (Redis's wire protocol) and msgpack, which the actors use.
+ * resp_codec.h describes the functions.
+ *
+ * The parser's errors have Redis's wording. The hexadecimal constants are the type bytes of the
+ * msgpack specification. */
 #include "resp_codec.h"
 #include <ctype.h>
 #include <stdarg.h>
@@ -9,6 +13,7 @@ enum { LINE_MAX = 32, NESTING_MAX = 8 };
 
 int resp_integer(const uint8_t *at, uint32_t length, int64_t *value)
 {
+    /* The index of the first digit, which is 1 if the number is negative. */
     uint32_t digit = length && at[0] == '-';
     uint64_t sum = 0, limit = digit ? UINT64_C(1) << 63 : INT64_MAX;
     if (length == digit || length > 20 || (at[digit] == '0' && length > 1))
@@ -227,6 +232,7 @@ void text_free(struct text *text)
 
 /* --- writing msgpack */
 
+/* Write msgpack's type byte `first`, followed by `value` as a big-endian number of `bytes` bytes. */
 static void pack_head(struct text *text, uint8_t first, uint64_t value, int bytes)
 {
     uint8_t *at = text_room(text, 1 + (uint32_t)bytes);
@@ -326,6 +332,8 @@ static enum kind head_of(const uint8_t *at, uint64_t available, uint64_t *value,
         return KIND_BAD;
     uint8_t first = at[0];
     *head = 1;
+    /* msgpack's short forms hold the value or the count in the first byte: integers here, and then
+     * maps, arrays and strings. */
     if (first < 0x80 || first >= 0xe0) {
         *value = (uint64_t)(int64_t)(int8_t)first;
         return first < 0x80 ? KIND_UNSIGNED : KIND_SIGNED;
@@ -341,6 +349,7 @@ static enum kind head_of(const uint8_t *at, uint64_t available, uint64_t *value,
             return KIND_BAD;
         *head = 1u + LONG[i].bytes;
         *value = big_endian(at + 1, LONG[i].bytes);
+        /* Extend the sign of a negative number. */
         if (LONG[i].kind == KIND_SIGNED && LONG[i].bytes < 8 && *value >> (8 * LONG[i].bytes - 1))
             *value |= UINT64_MAX << (8 * LONG[i].bytes);
         return LONG[i].kind;
@@ -382,6 +391,7 @@ static int64_t reply_value(struct text *text, const uint8_t *at, uint64_t availa
 static int64_t reply_values(struct text *text, const uint8_t *at, uint64_t available, uint64_t count,
                           int skips, int depth)
 {
+    /* A text that is marked as failed ignores all that is added to it. */
     struct text dropped = {.failed = 1};
     uint64_t used = 0;
     for (uint64_t i = 0; i < count; i++) {

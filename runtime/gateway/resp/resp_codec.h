@@ -1,6 +1,8 @@
 /* resp_codec: parses RESP requests, writes RESP replies, and packs and unpacks msgpack for the
  * actors.
  *
+ * RESP is the wire protocol of Redis. A request's *words* are the command's name and its arguments.
+ *
  * It makes no system calls, and allocates memory only for a growing `text`. The parser accepts any
  * bytes and never reads past `available`. It returns RESP_READY, RESP_INCOMPLETE, or RESP_BROKEN
  * with the error message that Redis has for it. A request has at most request_bytes_max bytes. The

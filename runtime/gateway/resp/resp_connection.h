@@ -1,5 +1,9 @@
 /* resp_connection: connections that speak Redis's protocol, RESP2 or RESP3.
  *
+ * The *gateway* is the process that owns the replica's sockets. A *slot* is one message in a ring,
+ * the shared-memory queue between two processes. A COMMAND goes through the replicated log, and a
+ * QUERY does not. The *cache* is an actor that implements Redis's strings and hashes.
+ *
  * This is a client_protocol. It does no I/O and runs in one thread; whatever a client sends, it
  * neither crashes nor exceeds its limits (I10).
  *
@@ -67,7 +71,7 @@ struct resp_command {
     int32_t arity;       /* words, name included; negative: at least that many */
     uint32_t words_max;  /* 0: no limit */
     uint32_t kind;
-    uint32_t reads;
+    uint32_t reads;      /* whether it only reads */
     uint32_t scans;      /* takes one step in a query, but all of them in a command of the log */
     uint32_t queueable;  /* allowed between MULTI and EXEC */
     uint32_t builtin;    /* an enum resp_builtin, if `kind` is RESP_BUILTIN */
@@ -134,10 +138,11 @@ struct resp_client {
     struct connection *connection;
     uint8_t session[16];
     uint64_t id;             /* the answer to CLIENT ID */
+    /* The request numbers for the next COMMAND and the next QUERY. */
     uint64_t command_next, query_next;
     uint64_t confirmed;      /* all commands up to this number are answered */
     uint64_t sent_ns;        /* when the batch was sent to the replica */
-    uint8_t opened, close_after_reply, authenticated;
+    uint8_t opened, close_after_reply, authenticated; /* `opened`: its leftfold session is open */
     uint8_t resp3;           /* the client has asked for RESP3 with HELLO 3 */
     uint8_t paused;          /* not read, because it has not read its replies */
     uint8_t multi, aborted;  /* between MULTI and EXEC; a command there was refused */
@@ -150,6 +155,7 @@ struct resp_client {
     uint32_t queued_count;
     struct text queued;      /* the packed commands between MULTI and EXEC */
     struct resp_input input; /* a large request that is arriving */
+    /* The first unfinished part, the end of the batch, and the parts that are SENT. */
     uint32_t parts_first, parts_count, in_flight;
     struct resp_part parts[RESP_PARTS_MAX];
 };

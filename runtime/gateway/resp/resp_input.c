@@ -1,4 +1,8 @@
-/* resp_input: see resp_input.h. */
+/* resp_input: collects a large Redis request, which arrives over many reads. See resp_input.h.
+ *
+ * A request is a line "*N" with the number of its words, and for each word a line "$L" and L bytes.
+ * This file follows only those lengths, to find where the request ends. It goes on doing so for a
+ * request that it has refused, but then keeps none of the bytes. */
 #include "resp_input.h"
 
 void resp_input_free(struct resp_input *input, uint64_t *all_bytes)
@@ -38,6 +42,8 @@ static void keep(struct resp_input *input, const struct resp_input_limits *limit
 static void read_line(struct resp_input *input, const struct resp_input_limits *limits)
 {
     int64_t number;
+    /* The first line counts the words, and there must be at least one. Later lines hold a length,
+     * which may be 0. */
     int counts = input->words == 0;
     uint32_t length = input->line_bytes;
     input->line_bytes = 0;

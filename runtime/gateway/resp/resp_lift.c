@@ -1,4 +1,10 @@
-/* resp_lift: see resp_lift.h. */
+/* resp_lift: converts replies from RESP2 to RESP3, two versions of Redis's wire protocol. See
+ * resp_lift.h.
+ *
+ * The replies may be cut anywhere, so this is a state machine. A reply's shape depends on its
+ * command, so the machine steps through the commands as well. `open` counts the values that the
+ * current reply still lacks: an array adds its length, and each value subtracts one. At 0, the next
+ * reply begins. */
 #include "resp_lift.h"
 
 int64_t packed_command(const uint8_t *at, uint64_t available, int64_t *transaction)
@@ -25,6 +31,7 @@ int64_t packed_command(const uint8_t *at, uint64_t available, int64_t *transacti
 /* The shape of the reply to this packed command. Its name is in upper case. */
 static enum resp_shape shape_of(const uint8_t *command, int64_t bytes)
 {
+    /* These are the msgpack prefixes of the commands: an array's head, and the name as a binary. */
     if (bytes > 10 && memcmp(command, "\x92\xc4\x07HGETALL", 10) == 0)
         return SHAPE_MAP;
     if (bytes > 13 && memcmp(command, "\x94\xc4\x0aHRANDFIELD", 13) == 0)
@@ -61,7 +68,8 @@ static void skip_transaction(struct resp_lift *lift, const struct text *commands
     }
 }
 
-/* A line with a length is complete. */
+/* Convert a complete line that begins a string or an array, and holds its length. A negative length
+ * is nil. */
 static int write_head(struct resp_lift *lift, struct text *to, const struct text *commands)
 {
     int64_t number;
@@ -91,6 +99,7 @@ static int write_head(struct resp_lift *lift, struct text *to, const struct text
         text_add(to, lift->line, length);
     }
     lift->shape = SHAPE_PLAIN; /* for the arrays within */
+    /* The items of EXEC's reply count as replies of their own, since each has its own command. */
     lift->open += lift->transaction ? 0 : (uint64_t)number;
     return 0;
 }

@@ -1,5 +1,9 @@
 /* resp_lift: turns RESP2 replies into RESP3, incrementally.
  *
+ * RESP2 and RESP3 are versions of Redis's wire protocol. The cache's actor always replies in RESP2, so
+ * the gateway *lifts* the replies for clients that have asked for RESP3. A *packed command* is a
+ * msgpack array of the command's words.
+ *
  * In RESP3 nil is written differently, HGETALL and LCS IDX reply with maps, and HRANDFIELD WITHVALUES
  * with pairs. All else is the same, so the bytes of strings are copied, and only the lengths are read.
  */

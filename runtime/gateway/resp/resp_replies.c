@@ -1,5 +1,9 @@
 /* resp_replies: turns the replica's answers into replies, in the order of the requests. See
  * resp_connection.h.
+ *
+ * A *slot* is one message in a ring, the shared-memory queue between two processes. A *part* is one piece of a client's
+ * pipeline: one command of the app, or consecutive commands of the cache, the actor that implements Redis's data types.
+ * Each part is sent as one request, and is sent again if the answer covers only some of it.
  */
 #include "resp_builtins.h"
 #include "resp_status.h"
@@ -14,8 +18,8 @@ enum {
     STATUS_NO_SUCH_ACTOR = 10
 };
 
-/* Some libraries send commands as soon as they connect. If a follower hung up on those, they would
- * reconnect in a loop. */
+/* A follower does not hang up on a connection younger than this. Some libraries send commands as soon as they connect,
+ * and would otherwise reconnect in a loop. */
 enum { HANDSHAKE_NS = 1000000000 };
 
 /* Remove the first commands from the part. */
@@ -85,12 +89,14 @@ static void refuse_part(struct gateway *gateway, struct connection *connection,
     const uint8_t *reason_text = slot + WIRE_REFUSED_BYTES;
     uint32_t length = wire_length(slot) - WIRE_REFUSED_BYTES;
     client->close_after_reply |= reason == REFUSED_DRAINING;
+    /* The command may yet be committed. An error would tell the client that it was not applied, so hang up instead. */
     if (reason == REFUSED_DEPOSED) { /* Any error would say that it was not applied. */
         part->state = PART_ANSWERED;
         connection_hang_up(gateway, connection);
         return;
     }
     if (part->kind == RESP_STATUS) {
+        /* Only a leader refuses for a full disk, so that reason means that this replica leads. */
         resp_answer_status(gateway, connection, part, reason == REFUSED_DISK_FULL, reason_text, length, NULL,
                            0);
         return;
@@ -110,8 +116,9 @@ static void refuse_part(struct gateway *gateway, struct connection *connection,
 
 struct cache_answer { uint64_t done, rest; const uint8_t *resp; uint32_t length; };
 
-/* Unpack the cache's answer: {"done": number of commands, "resp": their replies, "rest": names what
- * is still to come of them}. Builds of the cache before long replies have no `rest`. */
+/* Unpack the cache's answer, a map of two or three fields. "done" is the number of commands that it covers, and "resp"
+ * has their replies. "rest" is a handle by which to fetch the remainder of a long reply; older builds of the cache lack
+ * it. Returns 0 or -1. */
 static int unpack_replies(const uint8_t *at, uint64_t available, struct cache_answer *answer)
 {
     uint64_t used = 1;
@@ -155,6 +162,8 @@ static void add_replies(struct gateway *gateway, struct connection *connection,
         text_add(&part->reply, answer->resp, answer->length);
 }
 
+/* Take the cache's answer to a part. The part stays UNSENT if there is more to do: another piece of a large request to
+ * upload, the rest of a long reply to fetch, or commands that the answer does not cover. */
 static void answer_cache(struct gateway *gateway, struct connection *connection,
                          struct resp_part *part, const uint8_t *body, uint32_t bytes)
 {
@@ -174,10 +183,11 @@ static void answer_cache(struct gateway *gateway, struct connection *connection,
         part->state = PART_UNSENT;
         return;
     }
-    if (rest && answer.done) { /* It was dropped, since it was too much or took too long. */
+    if (rest && answer.done) { /* The cache dropped the rest, as too large or fetched too late. */
         connection_hang_up(gateway, connection);
         return;
     }
+    /* A transaction's SELECT takes effect only if EXEC ran, in which case its reply is an array and not nil ("*-1"). */
     if (part->selects && !part->begun && answer.length > 1 && answer.resp[0] == '*' &&
         answer.resp[1] != '-')
         client->database = part->database_after;
@@ -303,6 +313,7 @@ static void resume(struct gateway *gateway, struct connection *connection)
 void resp_deliver(struct gateway *gateway, struct connection *connection, const uint8_t *slot)
 {
     struct resp_client *client = connection->client;
+    /* A refusal's tag has the type of the refused request in its upper byte. */
     uint16_t type = wire_type(slot), refused = type == WIRE_REFUSED ? wire_u16(slot + WIRE_TAG_AT) >> 8 : 0;
     uint16_t asked = refused ? refused : type == WIRE_REPLY ? WIRE_COMMAND : WIRE_QUERY;
     if (connection->state != CONNECTION_OPEN)
@@ -315,6 +326,7 @@ void resp_deliver(struct gateway *gateway, struct connection *connection, const 
     if (!part)
         return;
     client->in_flight--;
+    /* A refused command has not used up its number, just like one that was out of order. */
     uint16_t status = refused ? STATUS_OUT_OF_ORDER : wire_u16(slot + WIRE_STATUS_AT);
     if (refused)
         refuse_part(gateway, connection, part, slot);

@@ -1,4 +1,9 @@
-/* resp_requests: turns the clients' requests into slots for the replica. See resp_connection.h. */
+/* resp_requests: turns the clients' requests into slots for the replica. See resp_connection.h.
+ *
+ * A *slot* is one message in a ring, the shared-memory queue between two processes. The clients speak RESP, the wire
+ * protocol of Redis. `take` gathers what a client has sent into a *batch* of *parts*. A part is one command of the app,
+ * consecutive commands of the *cache* (the actor that implements Redis's data types), or replies that the gateway gives
+ * itself. */
 #include "resp_builtins.h"
 #include "authorization.h"
 #include <ctype.h>
@@ -12,6 +17,8 @@ enum {
 
 /* --- the commands by name */
 
+/* Return the bucket that holds the command of this name, in any case, or the empty bucket where it would go. The hash
+ * is FNV-1a. */
 static struct resp_command **bucket_of(struct resp_server *server, const uint8_t *name,
                                       uint32_t length)
 {
@@ -123,7 +130,7 @@ static enum client_wait waits(const struct gateway *gateway, const struct connec
     const struct resp_client *client = connection->client;
     if (!client->in_flight)
         return NOT_WAITING;
-    /* An overload only slows the client down. */
+    /* Count from the last notice that the leader's queue advances, so that an overload only slows the client down. */
     uint64_t since_ns = connection->queued_ns > client->sent_ns ? connection->queued_ns : client->sent_ns;
     int is_late = gateway->now_ns > since_ns && gateway->now_ns - since_ns > client->server->limits.answer_ns;
     return is_late ? WAITING_TOO_LONG : WAITING;
@@ -138,6 +145,7 @@ struct resp_batch {
     int queries;            /* there are queries; a command after them might change their results */
 };
 
+/* What became of a request: it was handled, it must wait until this batch is answered, or the ring is full. */
 enum taken { TAKEN, NEXT_BATCH, NO_ROOM };
 
 static struct resp_part *last_part(struct resp_client *client)
@@ -232,6 +240,7 @@ static enum taken cache_part(const struct gateway *gateway, struct resp_client *
     uint64_t new_bytes = large ? room : bytes;
     if (starts)
         new_bytes += WIRE_COMMAND_BYTES + limits->key_bytes + BODY_HEAD_BYTES;
+    /* A batch has one part for the cache. If these commands cannot join it, they wait for the next batch. */
     if (!starts && (batch->cache != last_part(client) || large || batch->cache->large ||
                     batch->cache->selects || batch->cache->database != client->database ||
                     batch->cache->payload.length + bytes > room))
@@ -270,6 +279,7 @@ static enum taken add_cache(struct gateway *gateway, struct resp_client *client,
         text_print(next_reply(client), "+OK\r\n");
         return TAKEN;
     }
+    /* A scan must be sent as a query, since within a command of the log it would take all its steps at once. */
     if (command->scans && batch->cache && batch->cache->type == WIRE_COMMAND)
         return NEXT_BATCH;
     enum taken taken = cache_part(gateway, client, batch, packed_bound(request) + EXEC_BYTES,
@@ -282,6 +292,8 @@ static enum taken add_cache(struct gateway *gateway, struct resp_client *client,
         pack_command(&part->payload, command, request);
         return TAKEN;
     }
+    /* WATCH and UNWATCH get the number of the client's watch as their first argument. A new watch takes a new
+     * number. */
     client->watch += !client->watching;
     client->watching = (uint8_t)watches;
     pack_array(&part->payload, request->count + 1);
@@ -292,6 +304,7 @@ static enum taken add_cache(struct gateway *gateway, struct resp_client *client,
     return TAKEN;
 }
 
+/* Keep a command between MULTI and EXEC. */
 static enum taken add_queued(struct resp_client *client, const struct resp_command *command)
 {
     const struct resp_request *request = &client->server->request;
@@ -324,6 +337,7 @@ void resp_end_transaction(struct resp_client *client)
     text_free(&client->queued);
 }
 
+/* Handle EXEC. The transaction goes to the cache as "EXEC count [watch]", followed by its queued commands. */
 static enum taken execute(struct gateway *gateway, struct resp_client *client,
                           struct resp_batch *batch)
 {
@@ -337,7 +351,7 @@ static enum taken execute(struct gateway *gateway, struct resp_client *client,
     } else {
         struct resp_part *part;
         if (client->selects && batch->cache)
-            return NEXT_BATCH; /* Its reply alone tells whether it has selected another database. */
+            return NEXT_BATCH; /* its reply must come alone, to show whether its SELECT took effect */
         enum taken taken = cache_part(gateway, client, batch, client->queued.length + EXEC_BYTES, 0,
                                       &part);
         if (taken != TAKEN)
@@ -367,6 +381,7 @@ static enum taken ask_status(struct resp_client *client, struct resp_batch *batc
     struct resp_part *part = new_part(client, PART_UNSENT);
     part->kind = RESP_STATUS;
     part->type = WIRE_QUERY;
+    /* Keep the request's words in `reply`, each ended by a zero byte, until resp_status.c writes the answer. */
     for (uint32_t at = 0; at < request->count && at < 8; at++) {
         uint32_t length = request->words[at].length < 64 ? request->words[at].length : 64;
         text_add(&part->reply, request->words[at].at, length);
@@ -420,6 +435,7 @@ static int is_allowed_before_auth(const struct resp_command *command)
             command->builtin == BUILTIN_QUIT || command->builtin == BUILTIN_RESET);
 }
 
+/* Whether a command runs at once between MULTI and EXEC, instead of being queued. */
 static int frames_transaction(const struct resp_command *command)
 {
     return command->kind == RESP_BUILTIN &&
@@ -456,6 +472,7 @@ static enum taken take_one(struct gateway *gateway, struct resp_client *client,
                    (const char *)command->name, (const char *)command->fields[0].name);
         return TAKEN;
     }
+    /* A positive arity is the exact number of words, and a negative one the minimum. */
     if (command->arity > 0 ? request->count != (uint32_t)command->arity
                            : (int64_t)request->count < -(int64_t)command->arity ||
                                  (command->words_max && request->count > command->words_max)) {
@@ -470,6 +487,7 @@ static enum taken take_one(struct gateway *gateway, struct resp_client *client,
         return add_queued(client, command);
     if (command->kind == RESP_BUILTIN && command->builtin == BUILTIN_SELECT && batch->cache)
         return NEXT_BATCH;
+    /* PING and ECHO join the cache's commands that directly precede them, so that they do not end the batch. */
     if (command->kind == RESP_CACHE || (command->queueable && batch->cache && batch->cache == last))
         return add_cache(gateway, client, batch, command);
     if (command->kind == RESP_APP)
@@ -498,6 +516,7 @@ static int next_request(struct resp_client *client, const uint8_t *at, uint64_t 
     };
     if (!input->begun) {
         int state = resp_parse(&server->request, at, length);
+        /* Only a long, incomplete array is moved to the client's input. Anything else is parsed in place. */
         if (state != RESP_INCOMPLETE || length < INPUT_BYTES_MIN || at[0] != '*')
             return state;
         if (!client->authenticated) {
@@ -528,6 +547,7 @@ static uint64_t take(struct gateway *gateway, struct connection *connection, uin
     struct resp_request *request = &client->server->request;
     struct resp_input *input = &client->input;
     uint64_t used = 0;
+    /* First send the parts that are left over. No new batch begins while any of them is unanswered. */
     if (!resp_may_read(connection) ||
         (client->parts_count && (resp_ask(gateway, connection, to) != 0 || client->in_flight)))
         return 0;

@@ -1,5 +1,8 @@
 /* resp_slots: writes the parts of a batch as slots for the replica. See resp_connection.h.
  *
+ * A *slot* is one message in a ring, the shared-memory queue between two processes. A *part* is one request's worth of
+ * a Redis client's pipeline. The hexadecimal constants are msgpack's type bytes: 0x8N begins a map of N fields.
+ *
  * The bodies are msgpack, as actors/cache/__init__.py defines the messages.
  */
 #include "resp_connection.h"
@@ -45,7 +48,8 @@ static uint8_t *put_long(uint8_t *at, const char *name, uint64_t value)
     return put_unsigned(put_name(at, name), 0xcf, value, 8);
 }
 
-/* The actors see the time of the last entry; this is the current time. */
+/* Return the current time, which reads carry. The cache's actor would otherwise see only the time of the log's last
+ * entry. */
 static uint64_t wall_clock_ns(void)
 {
     struct timespec now;
@@ -57,6 +61,7 @@ static uint64_t wall_clock_ns(void)
 static uint8_t *put_piece(const struct gateway *gateway, const struct resp_client *client,
                           struct resp_part *part, uint8_t *at)
 {
+    /* The first piece begins with the 5 bytes of the array's head, which `payload` lacks. */
     uint32_t left = part->payload.length - part->sent, room = resp_payload_room(gateway, client->server),
              head_bytes = part->sent ? 0 : 5;
     part->piece = left < room - head_bytes ? left : room - head_bytes;
@@ -123,7 +128,7 @@ static uint64_t slot_bytes_max(const struct gateway *gateway, const struct resp_
     return wire_padded(WIRE_COMMAND_BYTES + extra + (part->large && left > room ? room : left));
 }
 
-/* Returns the slot. */
+/* Write the part's next request, after an OPEN if a command needs the session. Returns the request's slot. */
 static uint8_t *write_slot(const struct gateway *gateway, struct resp_client *client,
                            struct resp_part *part, struct destination *to)
 {

@@ -1,4 +1,8 @@
-/* resp_status: see resp_status.h. */
+/* resp_status: answers Redis's INFO, ROLE and SENTINEL commands, by which clients and tools find the leader and read
+ * statistics. See resp_status.h.
+ *
+ * The leader appears as Redis's master, and the followers as its slaves. The replies have Redis's formats, with
+ * constants for the fields that mean nothing here. */
 #include "resp_status.h"
 #include "connections.h"
 #include "resp_builtins.h"
@@ -16,6 +20,7 @@ static const char MASTER[] = "mymaster";
 void resp_set_peer(struct gateway *gateway, int protocol, const char *serves, const char *resp)
 {
     struct resp_server *server = (struct resp_server *)gateway->protocols[protocol];
+    /* Use the entry with this address, or else the first free one. */
     struct resp_peer *entry = NULL;
     for (uint32_t at = RESP_PEERS_MAX; at-- > 0;) {
         struct resp_peer *peer = &server->peers[at];
@@ -95,7 +100,8 @@ static struct status status_of(const struct connection *connection, int leads,
 
 /* --- INFO */
 
-/* The memory of the process that holds the state: this one's sibling with that name. */
+/* Return the resident memory of the logic process, which holds the state, or 0. It is found by its title among this
+ * process's siblings. */
 static unsigned long long memory_bytes(void)
 {
     char path[64], line[64], children[512];
@@ -167,8 +173,8 @@ static void write_info(struct gateway *gateway, const struct connection *connect
     const struct resp_client *client = connection->client;
     struct resp_server *server = client->server;
     struct text lines = {0};
-    /* A bulk string: its length, three numbers (expired keys, hits, misses), a line for each
-     * database. */
+    /* `databases` is a bulk string: a line with its length, a line with three numbers (expired keys, hits, misses), and
+     * a line for each database. `first` and `second` are the ends of the first two lines. */
     const uint8_t *first = databases_bytes && databases[0] == '$'
                                ? memchr(databases, '\n', databases_bytes)
                                : NULL;
