@@ -5,13 +5,14 @@
     @command(web=True, allow="users")                               # any caller who has a name
     @query(web=True, allow="anyone")                                # anonymous clients too
 
-A method's option replaces its class's. The machine checks it before it decodes a client's request or
-looks for the actor, so a refusal is the same whether the actor exists or not. Calls between actors,
-timers, imports and posts are the app's own, and are not checked. The exceptions are a query that is
-nested in a client's request, and a call that asks for its guard (machine/nested_guards.py).
+Such a rule is called a *guard*. A method's guard replaces its class's. The machine checks it before
+it decodes a client's request or looks for the actor, so a refusal is the same whether the actor
+exists or not. Calls between actors, timers, imports and posts are the app's own, and are not
+checked. The exceptions are a query that is nested in a client's request, and a call that asks for
+its guard (machine/nested_guards.py).
 
-A function returns names, and not a verdict, because the class's option is also the audience of its
-events (private_events.py), which is stored as a list.
+A guard function returns the names of callers instead of True or False, because a class's guard is
+also the audience of its events (private_events.py), which is stored as a list.
 
 private_events.py   who may receive an event
 function_source.py  the syntax tree of a guard function, for warnings and reports
@@ -35,7 +36,7 @@ from ..protocol.rules import Definitions
 Allow = Literal["owner", "users", "anyone"] | Callable[[Any], object] | Callable[[], object]
 OWNER, USERS, ANYONE = "owner", "users", "anyone"
 NAMES = (str, int, UUID)
-"""The types that name a caller, who is their `str`."""
+"""The types in which a guard may name a caller. The caller's name is the `str` of such a value."""
 
 
 class Admits(Enum):
@@ -58,7 +59,7 @@ class Admits(Enum):
 
 @frozen
 class Guard:
-    """A valid `allow=`."""
+    """A validated `allow=` option: one of the three words, or a function."""
 
     allow: Any
     takes_actor: bool = False
@@ -73,16 +74,16 @@ class Guard:
         return _as_collection(self.allow(actor) if self.takes_actor else self.allow())
 
     def listed(self, actor: object) -> Container[object]:
-        """The callers that the guard admits, in a container that suits several lookups."""
+        """Return the callers that the guard admits, in a container that suits several lookups."""
         return _as_container(self.names(actor))
 
     def lists(self, actor: object, caller: str) -> bool:
-        """Whether the function names the caller."""
+        """Return whether the function names the caller."""
         return is_among(caller, self.names(actor))
 
 
 def admitted_by(guard: Guard | None) -> Admits:
-    """The kind of an `allow=`."""
+    """Return the kind of an `allow=`."""
     if guard is None:
         return Admits.UNDECLARED
     return Admits.LISTED if guard.is_function else Admits(guard.allow)
@@ -103,7 +104,8 @@ def _as_container(names: Iterable[object]) -> Container[object]:
 
 
 def is_among(caller: str, returned: object) -> bool:
-    """Whether an `allow` function has named the caller. A dict, a set or a Table is not scanned."""
+    """Return whether an `allow` function has named the caller. A dict, a set or a Table is not
+    scanned."""
     listed = _as_container(_as_collection(returned))
     for kind in NAMES:
         with suppress(ValueError, TypeError, OverflowError):  # A Table has one type of key.
@@ -121,7 +123,9 @@ def check_caller(caller: object) -> None:
 def guard_of(
     allow: object, where: str, key: type | None, *, internal: bool = False
 ) -> Guard | None:
-    """Validate an option. `key` is None for a function of the app. Raises DefinitionError."""
+    """Validate an `allow=` option, and return its guard, or None if there is no option. `key` is
+    the type of the actor's keys, or None for a function that belongs to no actor. Raises
+    DefinitionError."""
     if allow is None:
         return None
     if internal:
@@ -136,6 +140,7 @@ def guard_of(
             f"allowed callers, not {allow!r}"
         )
     count = len(signature_of(allow).parameters)
+    # The function may take the actor, if there is one, and nothing else.
     if count > (key is not None):
         takes = "no arguments" if key is None else "the actor, or no arguments"
         raise DefinitionError(f"{where}: its `allow` function must take {takes}")
@@ -170,10 +175,10 @@ def _check_no_guard_is_hidden(cls: type, inherited: Guard) -> None:
 
 
 def admits_all_of(allow: object, other: object) -> bool:
-    """Whether a rule is known to admit everyone whom the other admits."""
+    """Return whether the rule `allow` is known to admit everyone whom the rule `other` admits."""
     return allow in (other, ANYONE) or (allow == USERS and other != ANYONE)
 
 
 def class_guard(cls: type) -> Guard | None:
-    """The option of an actor class, if it has one."""
+    """Return the option of an actor class, if it has one."""
     return getattr(cls, "__guard__", None)

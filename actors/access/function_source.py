@@ -1,4 +1,5 @@
-"""The syntax tree of a guard function, and the values of the names in it, for warnings and reports.
+"""Finds the syntax tree of a function, and the values of the names in it, for the checks and
+reports that read an app's guards and handlers.
 
 A source may be missing, or have changed since its import, so nothing replicated may depend on this.
 """
@@ -44,8 +45,8 @@ def nodes_in(definition: Definition) -> tuple[ast.AST, ...]:
 
 
 def variables_of(function: FunctionType) -> Mapping[str, object]:
-    """What the names in a function refer to, as far as that is known without calling it. Its other
-    local variables are None."""
+    """Return the values of the names in a function, as far as they are known without calling it:
+    defaults, closure variables and globals. Its other local variables map to None."""
     code = function.__code__
     parameters = code.co_varnames[: code.co_argcount]
     own: dict[str, Any] = dict.fromkeys((*code.co_varnames, *code.co_cellvars))
@@ -98,6 +99,7 @@ def _find(code: CodeType, module: ast.Module) -> Definition | None:
     definitions = _definitions_around(code.co_firstlineno, module)
     wanted = code.co_name, code.co_firstlineno
     found = [each for each in definitions if _name_and_line(each) == wanted]
+    # Several lambdas may begin on one line. Tell them apart by the positions of their instructions.
     if len(found) > 1:
         found = [each for each in found if isinstance(each, ast.Lambda) and _holds(each.body, code)]
     return found[-1] if found else None
@@ -110,7 +112,7 @@ def _name_and_line(definition: Definition) -> tuple[str, int]:
 
 
 def _holds(expression: ast.expr, code: CodeType) -> bool:
-    """Whether the instruction that begins last lies within this expression."""
+    """Return whether the instruction that begins last lies within this expression."""
     starts = ((line or 0, column or 0) for line, _, column, _ in code.co_positions())
     end = expression.end_lineno or 0, expression.end_col_offset or 0
     return (expression.lineno, expression.col_offset) <= max(starts) < end

@@ -1,4 +1,5 @@
-"""Private events: who may receive an event, and how its slot says so.
+"""Decides who may receive an event, and encodes that *audience* for the event's slot, the record in
+which it travels.
 
     context.emit(Dealt(cards), to=[player])
 
@@ -9,8 +10,9 @@
     @event(allow=lambda exam: exam.teachers)    # the default for this event, whoever emits it
     class Noted: ...
 
-The most specific one applies: `to=`, the event's `allow=`, the @audience method, and then the class's
-`allow=`. Below, what is said of a class's rule holds for an event's too.
+The most specific rule applies. In order, those are `to=`, the event's `allow=`, the @audience
+method, and the class's `allow=`. What is said below of a class's rule also holds for an event's
+`allow=`.
 
 The audience is stored with the event, and no other caller ever receives it. The gateway
 (event_subscribers.c) and the retained events (retained_events.c) enforce that. An audience that came
@@ -23,7 +25,7 @@ second check. No page and no export gets the sender.
 
 An encoded audience is the callers in UTF-8, sorted, with SEPARATOR before, between and after them.
 That byte never occurs in UTF-8, so membership is a substring search. A mark may precede the first
-separator, where older releases ignore it.
+separator, where older versions of leftfold ignore it.
 """
 
 import inspect
@@ -41,7 +43,8 @@ from . import NAMES, OWNER, Admits, Guard, admitted_by, class_guard
 
 F = TypeVar("F", bound=Callable[..., Iterable[str | None]])
 DefaultAudience = Callable[[Mapping[bytes, Any], bytes, Any], Iterable[str | None]]
-"""Takes the actors of a type, the encoded key of one, and the context."""
+"""A function that names the audience. It takes the actors of a type, the encoded key of the
+emitting actor, and the context."""
 
 AudienceOption = Literal["stored", "current"]
 
@@ -54,7 +57,8 @@ WITH_SENDER = FROM_CLASS + b"s"
 """Marks an audience that the actor's class has named, and that is followed by the sender's name.
 The name is empty if there was no caller."""
 CURRENT_AUDIENCE = b"n" + NOBODY
-"""Whoever is in the actor's audience now. A reader that cannot check that sees an audience of nobody."""
+"""The audience of an event that goes to whoever is in its actor's audience when it is read. A
+reader that cannot check that sees an audience of nobody."""
 
 
 def audience(method: F, /) -> F:
@@ -98,7 +102,7 @@ Receivers = Iterable[str | None] | type[UsualAudience] | None
 
 
 def named_receivers(event: object, to: Receivers) -> Iterable[str | None] | None:
-    """The callers that `to=` names; None for the usual audience."""
+    """Return the callers that `to=` names, or None for the usual audience."""
     if to is None and RUNNING_ENTRY.rules.access_offered:
         raise ContextMisuse(
             f"{type(event).__qualname__} was emitted with to=None: pass `to=[]` for nobody, or "
@@ -117,22 +121,23 @@ def _audience_methods(cls: type) -> set[str]:
 
 
 def audience_method(cls: type) -> Callable[..., object] | None:
-    """The class's @audience method, if it has one."""
+    """Return the class's @audience method, if it has one."""
     return next((getattr(cls, name) for name in _audience_methods(cls)), None)
 
 
 def has_audience_method(cls: type) -> bool:
-    """Whether a method names the audience, rather than the class's `allow=`."""
+    """Return whether a method names the audience, rather than the class's `allow=`."""
     return bool(_audience_methods(cls))
 
 
 def is_from_class(encoded: bytes) -> bool:
-    """Whether an audience has a mark, so that its class's current rule applies too."""
+    """Return whether an audience came from its class's rule, so that a receiver must also pass that
+    rule as it is now."""
     return encoded.startswith((FROM_CLASS, CURRENT_AUDIENCE))
 
 
 def sender_in(encoded: bytes) -> str | None:
-    """The sender that an audience stores, if it does."""
+    """Return the sender that an audience stores, if it does."""
     if not encoded.startswith(WITH_SENDER):
         return None
     return encoded[len(WITH_SENDER) : encoded.index(SEPARATOR)].decode()
@@ -168,7 +173,8 @@ def set_audience_option(cls: Any, option: object) -> None:
 
 
 def has_current_audience(cls: type, event: type | None = None) -> bool:
-    """Whether the events of a class store no callers, because it has `audience="current"`."""
+    """Return whether the events of a class store no callers, because it has
+    `audience="current"`."""
     return _is_declared_current(cls) and readers_of(cls, event) is Admits.CURRENT
 
 
@@ -177,7 +183,7 @@ def _is_declared_current(cls: type) -> bool:
 
 
 def event_guard(event: type | None) -> Guard | None:
-    """The `allow=` of an event class, if it has one."""
+    """Return the `allow=` of an event class, if it has one."""
     return getattr(event, "__event_guard__", None)
 
 
@@ -195,7 +201,8 @@ class AudienceRule:
 
     admits: Admits
     guard: Guard | None
-    """The `allow=` that decides; None if an @audience method does, or nothing."""
+    """The `allow=` that decides. It is None if an @audience method decides, or if there is no
+    rule."""
     callers: DefaultAudience | None
     """The function that names the callers. It is None if the rule lists no callers, so that the
     event is stored as a public one."""
@@ -235,7 +242,7 @@ def _callers_by_method(cls: type) -> DefaultAudience:
 
 
 def only_the_owner(_actors: Mapping[bytes, Any], _key: bytes, context: Any) -> list[str]:
-    """The audience of a class with `allow="owner"`. context_calls.c repeats it."""
+    """Return the audience of a class with `allow="owner"`. context_calls.c has the same logic."""
     return [str(context.key)]
 
 
@@ -255,7 +262,8 @@ def _allowed_callers(guard: Guard | None) -> DefaultAudience | None:
 
 
 def encode_audience(callers: Iterable[object] | None) -> bytes:
-    """The bytes of an audience. None and "" stand for an anonymous client, who is left out."""
+    """Encode an audience. None and "" among the callers stand for an anonymous client, who is left
+    out."""
     if callers is None or isinstance(callers, (str, bytes)):
         raise ContextMisuse('an audience is a list of callers, as in to=["alice"]')
     names: set[bytes] = set()
@@ -268,12 +276,12 @@ def encode_audience(callers: Iterable[object] | None) -> bytes:
 
 
 def decode_audience(encoded: bytes) -> tuple[str, ...] | None:
-    """The callers of an encoded audience; None for a public event."""
+    """Return the callers of an encoded audience, or None for a public event."""
     if not encoded:
         return None
     return tuple(name.decode() for name in encoded.split(SEPARATOR)[1:-1])
 
 
 def may_receive(encoded: bytes, caller: bytes) -> bool:
-    """Whether an event with this audience is public, or addressed to the caller."""
+    """Return whether an event with this audience is public, or addressed to the caller."""
     return not encoded or SEPARATOR + caller + SEPARATOR in encoded

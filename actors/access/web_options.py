@@ -73,8 +73,9 @@ def remember_login(*, for_s: float) -> Callable[[F], F]:
 
 @frozen
 class RememberedCaller:
-    """A caller function with `remember_login`. It is no mere attribute of the function, which
-    `functools.wraps` would copy to a wrapper whose own checks must not be skipped."""
+    """A `--caller` function with `remember_login`. This is a wrapper, and not an attribute of the
+    function, because `functools.wraps` would copy an attribute to an outer decorator. The web
+    server would then skip that decorator's own checks."""
 
     function: Callable[..., Any]
     for_s: float
@@ -85,7 +86,7 @@ class RememberedCaller:
 
 
 def request_parameter(function: Callable[..., Any]) -> inspect.Parameter | None:
-    """The parameter in which a caller function takes the request, if it does."""
+    """Return the parameter in which a caller function takes the request, if it does."""
     try:
         parameters = list(inspect.signature(function).parameters.values())
     except ValueError:  # A built-in, such as str, has no signature.

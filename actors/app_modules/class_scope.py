@@ -22,7 +22,8 @@ from typing import Any, ForwardRef, cast, get_origin
 
 
 def own_annotations(cls: type) -> dict[str, Any]:
-    """The annotations in the class's own body. A name that is not defined yet is a `ForwardRef`."""
+    """Return the annotations in the class's own body. A name that is not defined yet is a
+    `ForwardRef`."""
     _uncover_types(cls)
     return annotationlib.get_annotations(cls, format=annotationlib.Format.FORWARDREF)
 
@@ -43,8 +44,8 @@ def signature_of(function: Callable[..., object]) -> inspect.Signature:
 
 
 def evaluated(hint: Any, module: dict[str, Any], members: dict[str, Any]) -> Any:
-    """An annotation without strings and forward references. As for msgspec, the module's names take
-    precedence over a class's members. Raises NameError if one is not defined yet."""
+    """Evaluate the strings and forward references in an annotation. As for msgspec, the module's
+    names take precedence over a class's members. Raises NameError if a name is not defined yet."""
     holder = type("Holder", (), {"__annotations__": {"hint": hint}})
     try:
         return typing.get_type_hints(holder, dict(members), module, include_extras=True)["hint"]
@@ -53,7 +54,7 @@ def evaluated(hint: Any, module: dict[str, Any], members: dict[str, Any]) -> Any
 
 
 def referent(hint: Any, module: dict[str, Any]) -> Any:
-    """What a string or a forward reference stands for; any other hint is returned as it is.
+    """Return what a string or a forward reference stands for; any other hint is returned as it is.
     Raises NameError if it is not defined yet."""
     try:
         if isinstance(hint, ForwardRef) and getattr(hint, "__owner__", None) is not None:
@@ -66,12 +67,13 @@ def referent(hint: Any, module: dict[str, Any]) -> Any:
 
 
 def type_parameters(owner: object) -> dict[str, Any]:
-    """The `T` of `class Box[T]`, and the like, by name."""
+    """Return the type parameters of a class, a function or an alias, such as the `T` of `class
+    Box[T]`, by name."""
     return {each.__name__: each for each in getattr(owner, "__type_params__", ())}
 
 
 def hiding_members(members: Mapping[str, Any], module: Mapping[str, Any]) -> set[str]:
-    """The members of a class that are not types, but have the name of one."""
+    """Return the members of a class that are not types, but have the name of one."""
     return {
         name
         for name, value in members.items()

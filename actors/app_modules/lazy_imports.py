@@ -52,8 +52,9 @@ def import_own_modules(namespaces: Iterable[dict[str, Any]]) -> None:
 
 
 def import_libraries(namespace: dict[str, Any], names: Iterable[str]) -> None:
-    """Import those of these names that come from libraries. Unlike the application's modules, they
-    cannot depend on a class that is still being defined. A library that is missing stays lazy."""
+    """Resolve the lazy imports of these names, if they come from libraries. That is safe at any
+    time: unlike the application's modules, a library cannot depend on a class that is still being
+    defined. A library that is missing stays lazy."""
     packages = {_top(namespace.get("__name__"))}
     for name in names:
         value: Any = namespace.get(name)
@@ -63,8 +64,8 @@ def import_libraries(namespace: dict[str, Any], names: Iterable[str]) -> None:
 
 
 def values_named(namespace: dict[str, Any], names: list[str], where: str) -> list[Any]:
-    """The values that these names have in a module, imported if they are lazy. `where` is the code
-    that names them, for the error message."""
+    """Return the values that these names have in a module, imported if they are lazy. `where` is
+    the code that names them, for the error message."""
     module = namespace.get("__name__")
     for name in names:
         value: Any = namespace.get(name)
@@ -84,7 +85,8 @@ def values_named(namespace: dict[str, Any], names: list[str], where: str) -> lis
 
 
 def names_in(code: types.CodeType) -> Iterator[str]:
-    """The globals and attributes that this code names, with the functions within it."""
+    """Yield the names of the globals and attributes that this code uses, including in the functions
+    within it."""
     yield from code.co_names
     for constant in code.co_consts:
         if isinstance(constant, types.CodeType):
@@ -102,7 +104,8 @@ def _top(module: object) -> str:
 
 
 def is_own_module(module: str, packages: set[str]) -> bool:
-    """Whether a module, which need not be imported, is in one of these packages or next to them."""
+    """Return whether a module, which need not be imported yet, is the app's: it is in one of these
+    packages, or in one that the App lists, or it is not installed."""
     top = _top(module)
     if top == OWN or top in sys.stdlib_module_names:
         return False

@@ -1,8 +1,8 @@
-"""Keeps whatever inspects an app's code away from objects that do not bear inspection.
+"""Protects the checks that inspect an app's code from objects that raise when they are inspected.
 
 Code may name anything, such as a proxy that raises outside of a web request, or settings that fail
-until they are configured. For those, even `isinstance` and `hasattr` raise. Such an object is *opaque*:
-it leads to no message, and no check judges it.
+until they are configured. For those, even `isinstance` and `hasattr` raise. Such an object is
+*opaque*: the search for the app's messages does not follow it, and no check judges it.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -39,11 +39,12 @@ EXPECTED_OF: dict[type, tuple[str, ...]] = {
     ModuleType: ("__name__", "__dict__"),
     type: ("__mro__", "__bases__"),
 }
-"""What the readers of code take from an instance of these."""
+"""The attributes that the checks read from an instance of each of these classes."""
 
 
 def is_opaque(value: object) -> bool:
-    """Whether the usual questions about an object or its class raise, or get absurd answers."""
+    """Return whether inspecting an object or its class raises, or gives absurd answers, such as
+    having every attribute."""
     cls = type(value)
     if type(cls) is type and cls in ORDINARY:
         return False
@@ -77,7 +78,8 @@ def _names_its_module(subject: object) -> bool:
 
 
 def _expected_of_proxy(subject: object) -> Iterable[str]:
-    """The names that an object needs, if `isinstance` takes it for another class than it has."""
+    """Return the attributes that an object must have if its `__class__` claims another class than
+    its own, since `isinstance` believes that claim."""
     if (cls := subject.__class__) is type(subject):
         return ()
     return EXPECTED_OF.get(cls) or (name for name in vars(cls) if not name.startswith("_"))

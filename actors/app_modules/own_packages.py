@@ -1,7 +1,9 @@
-"""The packages in `App(packages=...)`, which are the author's code wherever they are installed.
+"""Marks the packages in `App(packages=...)`, which count as the author's code wherever they are
+installed.
 
-One replica may import such a package from site-packages, and another from the log. Whatever tells
-libraries from the app must treat the two alike. The mark is on the module, so each build has its own.
+One replica may import such a package from site-packages, and another from the sources in the log.
+Code that tells libraries from the app must treat the two alike. The mark is on the module object,
+so each loaded version of the app has its own.
 """
 
 import importlib
@@ -25,5 +27,5 @@ def declare_own(packages: Iterable[str]) -> None:
 
 
 def is_declared_own(package: str) -> bool:
-    """Whether an App has listed this top-level package."""
+    """Return whether an App has listed this top-level package."""
     return MARK in getattr(sys.modules.get(package), "__dict__", ())

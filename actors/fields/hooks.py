@@ -123,7 +123,7 @@ class Hook:
 
     @cached_property
     def decode(self) -> Callable[[Any], Any]:
-        """Reads an instance as it was stored."""
+        """A function that decodes an instance exactly as it was stored."""
         return state_decoder(self.cls)
 
     def values(self, instance: object) -> dict[str, Any]:

@@ -1,4 +1,5 @@
-"""The parts of `Folded`, which ../testing.py defines.
+"""The parts of `Folded`, which runs an app inside one process for tests. ../testing.py defines the
+class.
 
 errors.py    the exceptions that it raises
 events.py    the events that it collects

@@ -1,4 +1,5 @@
-"""The exceptions that `Folded` raises. A failed command is also an error of the client's class."""
+"""The exceptions that `Folded`, the test harness for apps, raises. The error of a failed command is
+also an instance of the class that a real client would raise."""
 
 from functools import cache
 from typing import Any

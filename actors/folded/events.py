@@ -1,4 +1,5 @@
-"""The events that `Folded` collects, decoded as a subscriber would decode them."""
+"""The events that `Folded`, the test harness for apps, collects. They are decoded as a subscriber
+would decode them."""
 
 from typing import Any
 

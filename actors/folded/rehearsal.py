@@ -1,7 +1,8 @@
 """Tries a release on copies of a `Folded`'s state, as `leftfold upgrade --check` does on a cluster's.
 
-A copy is made only if it can show something: if the release has inverses, or if the new constructors
-set an attribute that the old ones did not.
+A *release* switches to a new *build*, or version, of the app, and its *inverses* are the functions
+that undo its conversions in a rollback. The state is copied only if the trial can find something:
+if the release has inverses, or if the new constructors set an attribute that the old ones did not.
 """
 
 from collections.abc import Sequence
@@ -65,7 +66,8 @@ def rehearse(machine: Machine, log: Sequence[LoggedEntry], record: BuildRecord) 
 def _new_attributes(
     machine: Machine, new: App, ids: dict[str, int], log: Sequence[LoggedEntry]
 ) -> Attributes:
-    """Return what only the new constructors set, in the classes that may have stored objects."""
+    """Return the attributes that only the new build's constructors set, in the classes that may
+    have stored objects. Those objects would lack them."""
     stored = constructors.stored_attributes(machine.app, machine.state)
     suspects = constructors.added(stored, _built_in_replay(machine, new, ids, log))
     if not suspects:
@@ -76,7 +78,8 @@ def _new_attributes(
 def _built_in_replay(
     original: Machine, app: App, ids: dict[str, int], log: Sequence[LoggedEntry]
 ) -> Attributes:
-    """Apply the beginning of the log with one App alone, whose commands may well fail."""
+    """Apply the beginning of the log with one App alone, and return the attributes that its
+    constructors set. It does not matter if commands fail."""
     machine = Machine(app, original.limits, original.seed)
     machine.state.ids = dict(ids)
     with constructors.watching_constructors(app) as built:
@@ -90,6 +93,8 @@ def _built_in_replay(
 def _try_on_copy(
     original: Machine, record: BuildRecord, suspects: Attributes, result: Rehearsal
 ) -> None:
+    """Switch a copy of the machine to the new build, and back if it has inverses. Add the findings
+    to `result`."""
     old = original.app
     chunks = list(original.snapshot())
     machine = Machine.restore(old, original.limits, original.seed, chunks, load=original.load)
@@ -113,6 +118,7 @@ def _try_on_copy(
 
 
 def _refusal(machine: Machine, body: bytes) -> str:
+    """Apply an UPGRADE entry with this body, and return why it was refused, or ""."""
     state = machine.state
     with machine.turn():
         machine.apply_entry(state.index + 1, state.time_ns, EntryKind.UPGRADE, body)

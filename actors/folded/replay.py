@@ -1,4 +1,5 @@
-"""Replays the log of a `Folded` with restarts, to find results that depend on more than the log."""
+"""Replays the log of a `Folded`, the test harness for apps, with restarts from snapshots. That
+finds results which depend on more than the log."""
 
 from collections.abc import Sequence
 

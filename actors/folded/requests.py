@@ -1,4 +1,6 @@
-"""Encodes the requests of a `Folded` as a client would, and refuses what a client would not send."""
+"""Encodes the requests of a `Folded`, the test harness for apps, as a client would, and refuses
+what a client would not send. A *slot* is a request as the machine reads it
+(protocol/slot_layout.py)."""
 
 from functools import lru_cache
 from hashlib import blake2b

@@ -1,8 +1,9 @@
 """Refuses to cut a reply or an event down to its declared class, where the result would mislead.
 
-An instance of a subclass arrives as the declared class, as in FastAPI, and apps hide fields in that way.
-But nobody means to send a list of empty objects, so that fails the command. Losing an overridden method
-is a mistake only if a Python client calls it. A replica cannot know that, so only a strict test fails.
+An instance of a subclass arrives as the declared class, as in FastAPI, and apps hide fields in that
+way. But if the declared class has no fields, the client would get empty objects. Nobody means that,
+so it fails the command. Losing an overridden method is a mistake only if a Python client calls it.
+A replica cannot know that, so only a strict test fails.
 """
 
 from functools import lru_cache

@@ -1,4 +1,5 @@
-"""Typed errors: carries a subclass of `Rejected` from a handler to a client (protocol/rejection.py).
+"""Carries a subclass of `Rejected`, with its fields, from a handler to a client.
+protocol/rejection.py defines the bytes.
 
 Its fields are its annotations, and the parameters that its `__init__` keeps under the same name. They
 may have any type that a message's field may have. Any other public attribute travels if it is a
@@ -40,6 +41,8 @@ from .reply_filter import filter_for
 PLAIN = int | float | str | bool | None
 """The type of an attribute without an annotation."""
 _BOX_HEAD = msgspec.msgpack.encode({"value": None})[:-1]
+"""The msgpack that precedes the value in a *box*, a generated message whose only field is
+`value`."""
 
 
 class FieldCodec(NamedTuple):
@@ -68,7 +71,8 @@ class FieldCodec(NamedTuple):
 def _codec(module: str, name: str, hint: object) -> FieldCodec:
     body = {"__module__": module, "__annotations__": {"value": hint}, "__boxed__": True}
     body["__of_rejection__"] = True
-    # The verdict must not depend on where this replica got the code, or on when it is asked for.
+    # Whether a field can be sent must not depend on where this replica got the code, or on when the
+    # codec is first needed. So always check it as code from a log.
     with code_of_a_log(), on_trial():
         box = make_message(type(name, (), body), None, (name,))
         check_types(box, is_last_try=True)
@@ -110,6 +114,8 @@ def boxes_of(cls: type[Rejected]) -> dict[str, type]:
 
 
 def _kept_parameters(cls: type) -> Iterator[tuple[str, tuple[type, object]]]:
+    """Yield each parameter that an `__init__` seems to store under the same name, with that
+    method's class and the parameter's type."""
     for owner in reversed(cls.__mro__):
         init = vars(owner).get("__init__")
         if owner is not Rejected and inspect.isfunction(init):
@@ -120,15 +126,18 @@ def _kept_parameters(cls: type) -> Iterator[tuple[str, tuple[type, object]]]:
 
 
 def name_of(cls: type) -> str:
-    """How replies name the class: without its module, which clients may call something else."""
+    """Return the name of a class in replies. It lacks the module, which clients may call something
+    else."""
     return cls.__qualname__.rpartition("<locals>.")[2]
 
 
 @lru_cache(CLASSES_MAX)
 def _head_of(cls: type[Rejected]) -> tuple[list[str], int]:
-    """The names of a class and of its bases, and the most that its details take without fields."""
+    """Return the names of a class and of its bases, and the most bytes that its details take apart
+    from the fields."""
     classes = (base for base in cls.__mro__ if issubclass(base, Rejected) and base is not Rejected)
     names = [*map(name_of, classes)]
+    # The header of the map of fields may grow by up to 4 bytes.
     return names, len(DETAILS_FOLLOW) + len(encode_64_bits(Details(names, {}))) + 4
 
 
@@ -150,8 +159,8 @@ def encode_rejection(
     is_exact: bool = False,
 ) -> bytes:
     """Return the body of the reply for a rejection. With `is_filtered`, the records in its fields
-    lose what they do not declare. With `is_exact`, raise WrongReply if a client would take a
-    field's default for its value."""
+    lose what they do not declare. With `is_exact`, raise WrongReply if a field has to be left out,
+    and a client would then see its default instead of its value."""
     supply_reason(error)
     reason, cls = encoded_text(reason_of(error), reason_bytes_max), type(error)
     if cls is Rejected:
@@ -189,8 +198,8 @@ def encode_rejection(
 
 
 def _hides_default(error: Rejected, name: str) -> bool:
-    """Whether an error has its own value for a declared field, and its class has another. Identity
-    cannot decide that, since a restore changes it."""
+    """Return whether an error's value for a declared field differs from the default on its class.
+    They are compared by value, since a restore changes identities."""
     cls = type(error)
     if name not in fields_of(cls) or name not in vars(error) or not hasattr(cls, name):
         return False
@@ -204,8 +213,8 @@ def _hides_default(error: Rejected, name: str) -> bool:
 
 
 def decode_rejection(body: bytes, message: type | None = None) -> Rejected:
-    """The exception for a reply to a message of this class. If the handler's class is unknown here,
-    it is an instance of the nearest base that is known."""
+    """Decode the exception in a reply to a message of the class `message`. If the class that the
+    handler raised is unknown here, the result is an instance of its nearest known base."""
     if DETAILS_FOLLOW[0] not in body:  # The common case.
         return Rejected(body.decode(errors="replace"))
     details = details_in(body)
@@ -223,7 +232,8 @@ def decode_rejection(body: bytes, message: type | None = None) -> Rejected:
 
 
 def read_fields(cls: type[Rejected], details: Details) -> dict[str, Any]:
-    """The values that fit this version of the class."""
+    """Decode the fields of a rejection, and skip those that do not fit this process's version of
+    the class."""
     values: dict[str, Any] = {}
     for name, raw in details.fields.items():
         codec = fields_of(cls).get(name, _PLAIN_CODEC)
@@ -259,7 +269,8 @@ def _subclasses(cls: type[Rejected]) -> Iterator[type[Rejected]]:
 
 
 def describe_rejection(body: bytes) -> dict[str, Any] | None:
-    """The `name` and `fields` in a reply, ready for JSON. It needs no class."""
+    """Return the `name` and `fields` of the rejection in a reply, ready for JSON, or None if it has
+    no details. This needs no class."""
     if (details := details_in(body)) is None:
         return None
     fields = {name: to_plain(decode_untyped(raw)) for name, raw in details.fields.items()}

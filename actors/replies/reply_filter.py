@@ -1,10 +1,12 @@
 """Removes the fields that a reply's type does not declare, before the reply is stored or sent.
 
-A handler may return a subclass, an actor or a dict for a narrower record. A web server drops the
-surplus too, but its types may be those of another build than the one whose guard admitted the caller.
+A handler may return a subclass, an actor or a dict where it declares a record with fewer fields. A
+web server also drops the extra fields, but cannot be relied on: it may run another version of the
+app than the one whose guard admitted the caller.
 
-Unlike schema/declared_values.py, this works on the bytes. So no default or hook runs, whatever remains is
-unchanged, and a reply of any depth needs no stack. Replies are replicated, so a change needs a rule.
+Unlike schema/declared_values.py, this works on the bytes. So no default or hook runs, whatever
+remains is unchanged, and a reply of any depth needs no stack. Replies are replicated, so changing
+the result needs a new cluster version (protocol/rules.py).
 """
 
 from collections.abc import Iterator
@@ -56,12 +58,14 @@ class ReplyFilter:
         self._root = self._place_for(type_info(message))
         open_classes = [*filter(is_open, (get_origin(cls) or cls for cls in self._records))]
         self.is_needed = bool(open_classes) or any(self._records[message].values())
-        # A shape sees the other attributes in a `__dict__`, but not those in slots.
+        # A *shape* is the check of a declared type in C, which can show quickly that a message has
+        # no other fields. It sees other attributes in a `__dict__`, but not those in slots.
         has_shortcut = self.is_needed and not any(map(has_other_slots, open_classes))
         self._shape = message_shape(message) if has_shortcut else None
 
     def encoder(self, encode_any: Encode) -> Encode:
-        """Encodes and filters valid messages. Most need neither `encode_any`'s searches nor the filter."""
+        """Return a function that encodes and filters valid messages. Most messages need neither the
+        filter nor the slower general encoder, `encode_any`."""
         if self._shape is None:
             return lambda message: self.filtered(message, encode_any(message))
         deviations_of = self._shape.deviations_of_checked
@@ -74,7 +78,7 @@ class ReplyFilter:
         return encode_message
 
     def filtered(self, message: object, body: bytes) -> bytes:
-        """The body of a valid message, without undeclared fields."""
+        """Return the body of a valid message, without undeclared fields."""
         if self._shape and not self._shape.deviations_of_checked(message) & MAY_HAVE_OTHER_FIELDS:
             return body
         out = bytearray()
@@ -133,7 +137,7 @@ def filter_for(message: type) -> ReplyFilter | None:
 
 
 def _opened(value: bytes, place: _Place) -> tuple[bytes, Iterator[Part]]:
-    """The bytes that a filtered value starts with, and the parts that follow them."""
+    """Return the bytes that a filtered value starts with, and the parts that follow them."""
     if place.records and value[0] in MAP_STARTS:
         parts = _declared_parts(value, place.records)
         return map_head(len(parts) // 2), iter(parts)
@@ -145,7 +149,7 @@ def _opened(value: bytes, place: _Place) -> tuple[bytes, Iterator[Part]]:
 
 
 def _declared_parts(record: bytes, classes: dict[bytes, Fields]) -> list[Part]:
-    """The names and values of the declared fields, in turn."""
+    """Return the names and values of the declared fields, in turn."""
     written = split_map(record)
     values = dict(zip(map(bytes, written[::2]), written[1::2], strict=True))
     if len(classes) == 1:

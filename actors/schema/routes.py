@@ -97,8 +97,10 @@ class Objection(NamedTuple):
 
 @attrs.frozen(eq=False)
 class SharedEvents:
-    """Which of its app's events a plain actor borrows, and which it may not emit
-    (plain/shared_events.py)."""
+    """The events that an actor *borrows*, and those that it may not emit (plain/shared_events.py).
+
+    An actor may emit a borrowed event, although its own code does not name the event's class.
+    """
 
     borrowed: frozenset[type] = frozenset()
     """The events that the actor's own code does not name."""

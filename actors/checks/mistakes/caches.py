@@ -1,6 +1,8 @@
 """Refuses a cached function whose arguments do not show when its result changes.
 
-Such a function would miss changes to the state until a restart, so the replicas would disagree.
+For example, a method of an actor with `@functools.cache` would keep returning its first result, and
+miss changes to the state until a restart. Replicas restart at different times, so they would
+disagree.
 """
 
 from itertools import filterfalse
@@ -17,6 +19,7 @@ from ..reading.app_code import DOTTED, AppCode, cached_among, source_of
 from ..reading.defined_app import DefinedApp
 
 LOOKUPS = frozenset({"at", "all", "count", "exists", "find"})
+"""The methods of an actor class that read actors from the state."""
 
 
 def refuse_cached_state(app: DefinedApp, code: AppCode) -> None:
@@ -33,7 +36,7 @@ def refuse_cached_state(app: DefinedApp, code: AppCode) -> None:
 
 
 def looks_up(function: FunctionType) -> bool:
-    """Whether this function, or one that it names, gets actors from the state."""
+    """Return whether this function, or one that it names, gets actors from the state."""
     for each in reached_from([function]):
         if isinstance(each, FunctionType) and not LOOKUPS.isdisjoint(names_in(each.__code__)):
             for owner, name in DOTTED.findall(source_of(each)):

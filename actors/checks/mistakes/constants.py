@@ -1,6 +1,8 @@
 """Refuses code that assigns an actor's annotated constant.
 
-The actor's class could not know of that code when it was defined (plain/annotated_constants.py).
+An annotated attribute of an actor class may be taken for a constant instead of a field
+(plain/annotated_constants.py). That is decided when the class is defined, before the rest of the
+app exists. So this later check looks for assignments in all of the app's code.
 """
 
 import ast
@@ -37,6 +39,7 @@ def _is_assigned(owner: type, name: str, code: AppCode) -> bool:
             match node:
                 case ast.Attribute(holder, attribute, ast.Store()) if attribute == name:
                     cls = types.class_of(holder)
+                    # If the object's class is known, it decides. Otherwise the name does.
                     if owner in cls.__mro__ if cls else is_distinctive:
                         return True
                 case _:

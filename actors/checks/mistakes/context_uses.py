@@ -1,4 +1,8 @@
-"""Refuses code that sets the context's time or has a hook send things."""
+"""Refuses code that assigns `context.time_ns`, and hooks that send things through the context.
+
+A *hook* is a `__post_init__` method. leftfold runs the hook of a stored object again after
+commands, so an event or a timer that the hook sends would be repeated.
+"""
 
 import ast
 from collections.abc import Iterator
@@ -66,7 +70,7 @@ def _is_of_context(node: ast.expr, name: str) -> bool:
 
 
 def context_calls(function: FunctionType, method: str) -> Iterator[tuple[ast.Call, Place]]:
-    """The calls of one of the context's methods in a function."""
+    """Yield the calls of one of the context's methods in a function."""
     definition = syntax_of(function) if method in names_in(function.__code__) else None
     for node in ast.walk(definition) if definition else ():
         match node:
@@ -78,5 +82,5 @@ def context_calls(function: FunctionType, method: str) -> Iterator[tuple[ast.Cal
 
 
 def _is_context(node: ast.expr) -> bool:
-    """Whether an expression is named like a handler's context."""
+    """Return whether an expression is named like a handler's context."""
     return ast.unparse(node).endswith(("context", "ctx"))

@@ -1,4 +1,7 @@
-"""Refuses hooks, constructors and defaults that are declared, and would not take effect."""
+"""Refuses hooks, constructors and defaults that are declared, and would not take effect.
+
+A *hook* is a method such as `__post_init__`, and a *page* is a web client.
+"""
 
 import dis
 from collections.abc import Iterator
@@ -29,7 +32,8 @@ def refuse_idle_declarations(app: DefinedApp) -> None:
     """Check the actors and the messages, and all classes inside them."""
     routes = (app.commands | app.queries | app.timers).values()
     requests = {route.message for route in (app.commands | app.queries).values()}
-    # A plain method's messages have no source of their own.
+    # The message classes that leftfold generates for a method have no source of their own, so their
+    # errors point to the method.
     methods: dict[type, object] = {
         cls: route.method.function
         for route in routes
@@ -103,6 +107,7 @@ def _check_class(cls: type, role: Role, at: object, checked: set[type]) -> None:
         _check_hook(each)
         for problem, remedy in stray_decorators(each):
             refuse_new_code(problem, remedy, at=each)
+    # The first class is the request itself. The others are its arguments.
     for each in classes[1:] if role is Role.REQUEST else ():
         _check_constructor(each)
 
@@ -115,7 +120,8 @@ def _check_hook(cls: type) -> None:
     if hook is None or hasattr(cls, called):
         return
     hook = getattr(hook, "written", hook)
-    # An actor's hook runs after each command under either name, which is enough for a check.
+    # An actor's hook runs after each command under either name. That is enough for a hook that only
+    # checks, and assigns nothing.
     if issubclass(cls, _native.ActorBase) and not _assigns_attribute(hook):
         return
     refuse_new_code(
@@ -189,7 +195,7 @@ def _check_defaults_fit(message: type, method: object) -> None:
 
 
 def _suspect_defaults(cls: type) -> Iterator[tuple[str, Any]]:
-    """The defaults that are not exactly of their field's type."""
+    """Yield the defaults that are not exactly of their field's type."""
     for field in _attrs_fields(cls):
         default: Any = field.default
         is_value = default is not attrs.NOTHING and not hasattr(default, "factory")

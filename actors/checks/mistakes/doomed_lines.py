@@ -1,4 +1,9 @@
-"""Refuses the lines of an actor's methods that would fail every command that reaches them."""
+"""Refuses the lines of an actor's methods that would fail every command that reaches them.
+
+These are an assignment to an attribute that is no field, a field that is read on its class, and a
+timer that gets a method instead of a message. In this file, the *heirs* of a class are the app's
+actor classes that are it, or derive from it.
+"""
 
 import ast
 import dis
@@ -78,6 +83,8 @@ def _serves_others(base: type) -> bool:
 
 
 def _check_attributes(function: FunctionType, heirs: list[type], code: AppCode) -> None:
+    """Refuse `self.name = ...` if none of the actor classes that have this method has such a
+    field."""
     lacking = {name for name in _stored_by(function) if not _is_in_any(name, heirs)}
     if not lacking or any(map(_has_own_setter, heirs)) or function not in code.called:
         return  # Parsing every method would slow the import.

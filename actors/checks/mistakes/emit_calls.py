@@ -1,8 +1,12 @@
 """Refuses a call of `emit` that would fail, because its actor may not emit that event.
 
-plain/shared_events.py decides that, when the command runs. This only finds the calls whose source shows
-both the actor and the event. An actor that names an event which it may not emit is refused too, unless it
-seems to build that event for another.
+plain/shared_events.py decides which events an actor may emit, and enforces that when a command
+runs. This check finds the failures earlier, but only in calls whose source shows both the actor and
+the event.
+
+An actor *names* an event if its own code mentions the class. It *borrows* the app's other events
+that it may emit, and those that it may not emit are *withheld*. An actor that names a withheld
+event is refused too, unless it seems to build that event for another actor to emit.
 """
 
 import ast
@@ -30,6 +34,7 @@ class Emit(NamedTuple):
     actor: ActorType
     event: type
     is_addressed: bool
+    """Whether the call has further arguments, and so may name its receivers with `to=`."""
     place: Place
 
 
@@ -50,6 +55,8 @@ def refuse_failing_emits(app: DefinedApp, code: AppCode) -> None:
             refuse_new_code(*objection, at=event if is_named else place)
         elif event in app.web and actor.needs_receivers(event) and not is_addressed:
             refuse_new_code(*objection_to_unaddressed(actor.cls, event), at=place)
+    # An event counts as built for another actor if some call emits it, or if some actor may emit it
+    # under the event's own guard.
     passed_on = {emit.event for emit in emits}
     for actor in app.actor_types.values():
         passed_on.update(filter(event_guard, actor.emits))

@@ -30,7 +30,8 @@ SUSPECTS = (
 """Patterns for a quick search, which saves parsing most modules. A search is fast only if its
 pattern begins with plain letters."""
 OWN_METHOD = r"\b(def |self\.)\w*$"
-"""What precedes a match in a name such as `pay_now`, where that is no call at import."""
+"""The text before a match that is only a part of a method's name, as in `def pay_now(` or
+`self.pay_now(`. Such a match is no call at import."""
 
 Source = tuple[str, str]
 """The name of a call, and its remedy."""
@@ -63,6 +64,7 @@ def _values_made_at_import(
     if not _has_suspect(text):
         return
     tree = parsed(text)
+    # The module's variables whose values come from such a call, each with that call.
     tainted: dict[str, Source] = {}
     for node in tree.body:
         if isinstance(node, ast.Assign | ast.AnnAssign) and node.value:
@@ -95,6 +97,8 @@ def _classes_in(module: ast.Module) -> list[ast.ClassDef]:
 def _member_sources(
     member: ast.stmt, names: dict[str, Any], tainted: dict[str, Source], code: AppCode
 ) -> Iterator[tuple[int, Source]]:
+    """Yield the nondeterministic values that one statement of a class uses, each with its line: in
+    an assignment, in a parameter's default, or as a tainted global in a method's body."""
     if isinstance(member, ast.Assign | ast.AnnAssign) and member.value:
         yield from _sources(member.value, names, tainted)
     elif isinstance(member, ast.FunctionDef):
@@ -115,7 +119,7 @@ def _member_sources(
 def _sources(
     node: ast.AST, names: dict[str, Any], tainted: dict[str, Source]
 ) -> Iterator[tuple[int, Source]]:
-    """The nondeterministic parts of an expression that is evaluated at import."""
+    """Yield the nondeterministic parts of an expression that is evaluated at import."""
     if isinstance(node, ast.Name) and node.id in tainted:
         yield node.lineno, tainted[node.id]
     elif isinstance(node, ast.Call) and (source := refused(value_in(node.func, names))):

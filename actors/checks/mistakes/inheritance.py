@@ -1,7 +1,7 @@
 """Refuses inheritance that would not work as it reads.
 
-Each actor class has its own messages, keys and indexes. To make these cases work would change what the
-builds in existing logs mean.
+Each actor class has its own messages, keys and indexes, and shares none with its bases. These cases
+cannot be made to work instead, since that would change the meaning of the code in existing logs.
 """
 
 from itertools import combinations
@@ -69,6 +69,8 @@ def _check_options_are_kept(functions: dict[type, Any]) -> None:
 
 
 def _is_left_out(option: str, mark: Mark) -> bool:
+    """Return whether a decorator omits an option that it could have. A timer has none of these
+    options, and a method for clients cannot be internal."""
     is_for_clients = mark.web or mark.allow is not None
     if mark.kind == "on_timer" or (option == "internal" and is_for_clients):
         return False
@@ -104,8 +106,8 @@ def _only_inherits(cls: type, functions: dict[type, Any]) -> bool:
 
 def _check_no_subclass_is_missed(classes: list[type], code: AppCode) -> None:
     """Refuse a lookup in a listed class that also has a listed subclass. A class stands for its own
-    actors alone, so the lookup would miss the subclass's. Including them is no option: an app that
-    runs a job for each class would then visit them twice."""
+    actors alone, so the lookup would miss the subclass's. The lookup cannot include them, because
+    an app that runs a job for each class would then visit them twice."""
     listed = set(classes)
     for cls in classes:
         for base in filter(listed.__contains__, cls.__mro__[1:]):
@@ -121,7 +123,7 @@ def _check_no_subclass_is_missed(classes: list[type], code: AppCode) -> None:
 
 
 def _addresses(function: FunctionType, cls: type) -> bool:
-    """Whether a function may look up actors of this class, or send them a message."""
+    """Return whether a function may look up actors of this class, or send them a message."""
     names, variables = {*names_in(function.__code__)}, variables_of(function)
     named = (variables.get(name) for name in (*names, *function.__code__.co_freevars))
     return not names.isdisjoint(ADDRESSING) and any(each is cls for each in named)
@@ -146,7 +148,7 @@ def _check_unique_fields(classes: list[type]) -> None:
 
 
 def _unique_fields(cls: type) -> list[tuple[type, tuple[str, ...]]]:
-    """The fields of each unique index, with the nearest class that declares it."""
+    """Return the fields of each unique index, with the nearest class that declares it."""
     owners: dict[tuple[str, ...], type] = {}
     for base in reversed(cls.__mro__):
         compounds = vars(base).get("__indexes__", ())

@@ -1,6 +1,10 @@
-"""Refuses an `allow` function that returns "owner", "users" or "anyone", which is then a user's name.
+"""Refuses an `allow` function that returns "owner", "users" or "anyone".
 
-Only what the code itself spells out counts. A stored name may be any word, and is never a keyword.
+Those words are keywords only when they are passed as `allow=` itself. A function returns the names
+of users, so it would admit whoever signs up as "owner".
+
+Only the words that the code itself spells out count. A name in the state may be any word, and is
+never a keyword.
 """
 
 import ast
@@ -79,6 +83,7 @@ class _Returned:
         return any(type(value) not in DEAD_ENDS or _keywords_in(value) for value in values)
 
     def _in(self, node: ast.expr | None, function: FunctionType) -> set[str]:
+        """Return the keywords that an expression of a function may evaluate to, or contain."""
         match node:
             case ast.Constant(value=value):
                 return _keywords_in(value)
@@ -123,7 +128,7 @@ def _nodes_of(function: FunctionType) -> Iterator[ast.AST]:
 
 
 def _given_to(variable: str, node: ast.AST) -> ast.expr | None:
-    """The value that a node assigns or adds to the variable, if it does."""
+    """Return the value that a node assigns or adds to the variable, if it does."""
     match node:
         case (
             ast.Assign(targets=[ast.Name(id=name)], value=value)
@@ -140,7 +145,7 @@ def _given_to(variable: str, node: ast.AST) -> ast.expr | None:
 
 
 def _parts_of(node: ast.expr | None) -> list[ast.expr]:
-    """The expressions whose values may be, or be among, the value of this one."""
+    """Return the expressions whose values may be, or be among, the value of this one."""
     match node:
         case ast.IfExp(body=body, orelse=other):
             return [body, other]

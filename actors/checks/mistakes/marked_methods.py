@@ -1,5 +1,7 @@
 """Refuses methods that would not get the calls that their author expects, or whose writes would be lost.
 
+A method's *mark* is what a decorator such as `@command` records on the function.
+
 These checks may read the source, so they apply only to new code, and nothing replicated depends on
 them. Each looks at the compiled code first, since parsing a module takes much longer.
 """
@@ -43,6 +45,7 @@ def check_marked_methods(cls: type, declared: Declaration) -> None:
 
 
 def _check_mark_is_visible(cls: type, name: str, value: object, declared: Declaration) -> None:
+    """Refuse a class member that wraps a marked method, but does not pass the mark on."""
     if isinstance(value, _native.Method) or _is_marked(value) or not _may_wrap(value):
         return
     hidden = next((each for each in _wrapped_by(value) if each.__name__ == name), None)
@@ -86,7 +89,7 @@ def _held_by(wrapper: object) -> list[object]:
 
 def _check_tests_for_actors(method: Method) -> None:
     """Refuse a test of the result of `at` for None. `at` never returns None, so the handler would
-    take every key for an existing actor's."""
+    conclude that an actor exists for every key."""
     function: Any = unwrap(method.function)
     code = getattr(function, "__code__", None)
     may_test = code and "at" in code.co_names and not NONE_TESTS.isdisjoint(code.co_code[::2])
@@ -118,7 +121,8 @@ def _check_tests_for_actors(method: Method) -> None:
 
 
 def _class_of_lookup(node: ast.AST, function: FunctionType) -> str:
-    """The name of the actor class on which this node calls `at`; empty if it does something else."""
+    """Return the name of the actor class on which this node calls `at`; empty if it does something
+    else."""
     match node:
         case ast.Call(ast.Attribute(ast.Name(name), "at")):
             is_actor = _native.ActorBase in getattr(variables_of(function).get(name), "__mro__", ())
@@ -128,6 +132,7 @@ def _class_of_lookup(node: ast.AST, function: FunctionType) -> str:
 
 
 def _check_assigns_nothing(query: Method) -> None:
+    """Refuse a query that assigns or deletes an attribute of `self`."""
     function: Any = unwrap(query.function)
     if vars(query.message).get("__is_keyless__") or not isinstance(function, FunctionType):
         return

@@ -1,8 +1,11 @@
 """Refuses an app that gives web pages something which no guard has allowed.
 
-That is a method or an event without a rule, an event that reaches more users than its method admits,
-the keys of other actors, and the fields of an actor. Which events a method emits is read from
-its source, so an `emit` that the source does not show is not refused.
+A *guard* is an `allow=` rule. This refuses a method or an event without a guard, an event that
+reaches more users than its method admits, and anything that reveals the keys of other actors or all
+fields of an actor.
+
+The events that a method emits are read from its source, so an `emit` that the source does not show
+is not refused.
 """
 
 import ast
@@ -92,7 +95,8 @@ def _check_holds_no_actor(message: type, subject: str, *, at: object) -> None:
 
 
 def _needs_receivers(route: Route, event: type) -> bool:
-    """Whether the event's usual audience is missing, or may be wider than the method's guard."""
+    """Return whether a method must emit an event with `to=`, because the event's usual audience is
+    missing, or may be wider than the method's guard."""
     if event_guard(event):
         return False
     if route.actor.is_keyless:
@@ -123,8 +127,8 @@ def _check_emits(route: Route, events: list[type], code: AppCode) -> None:
 
 
 def _unaddressed(route: Route, code: AppCode) -> Iterator[tuple[type, Place]]:
-    """The events that a method may emit without `to=`. An `emit` of a variable stands for each event
-    that the method builds elsewhere than in an `emit`."""
+    """Yield the events that a method may emit without `to=`, each with the line of the call. An
+    `emit` of a variable may emit any event that the method builds outside of an `emit`."""
     functions = functions_run_by(route, code)
     calls = [(function, call) for function in functions for call in calls_in(function)]
     emits = [(function, call) for function, call in calls if _is_emit(call, route.actor)]
@@ -172,7 +176,8 @@ def _nodes_in(function: FunctionType) -> Iterator[ast.AST]:
 
 
 def functions_run_by(route: Route, code: AppCode) -> list[FunctionType]:
-    """A method, and the app's plain functions and the methods of its own actor that it may call."""
+    """Return a method, and the functions that it may call: the app's plain functions, and the
+    methods of its own actor."""
     functions: list[FunctionType] = []
     waiting: list[object] = [route.method.function]
     calls: list[ast.Call] = []

@@ -34,7 +34,8 @@ Finding = tuple[str, str]
 
 
 class Role(Enum):
-    """What a class is for."""
+    """What a class is used for: an actor's state, a client's request, or any other message, such as
+    a reply or an event."""
 
     STATE = auto()
     REQUEST = auto()
@@ -108,7 +109,7 @@ def exposed_secrets(info: inspect.Type) -> Iterator[Finding]:
 
 
 def stray_decorators(cls: type) -> Iterator[Finding]:
-    """The methods that have pydantic's decorators, in a class that is not pydantic's."""
+    """Yield the methods that have pydantic's decorators, in a class that is not pydantic's."""
     for base in () if is_pydantic(cls) else cls.__mro__[:-1]:
         for name, value in vars(base).items():
             if type(value).__name__ == "PydanticDescriptorProxy":
@@ -157,7 +158,7 @@ def _output_features(cls: Any) -> Iterator[Finding]:
 
 
 def _pydantic_fields(cls: Any) -> list[tuple[str, object]]:
-    """Each `Field()`, with the name of its field."""
+    """Return each of pydantic's `Field()` objects in a class, with the name of its field."""
     if is_pydantic(cls):
         return list(cls.__pydantic_fields__.items())
     try:

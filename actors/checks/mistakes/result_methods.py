@@ -1,5 +1,8 @@
 """Refuses @on_result methods that would mistake an outcome for another, or would never get one.
 
+An *effect* is work that an actor starts for a worker outside of the cluster. Its @on_result method
+gets the worker's result, or `GaveUp` once the retries are over.
+
 These checks apply only to new code, and nothing replicated depends on them.
 """
 
@@ -27,6 +30,7 @@ RESULT_PARAMETER = 2
 def check_result_methods(actors: Sequence[tuple[type, Declaration]]) -> None:
     """Check the @on_result methods of one App's actors, given their complete declarations."""
     receivers: dict[type, list[tuple[type, Method]]] = {}
+    # The classes that may start each effect, but have no method of their own for its result.
     ignorers: dict[type, list[tuple[type, Declaration]]] = {}
     for cls, declared in actors:
         for method in (each for each in declared.methods if each.kind == "on_result"):
@@ -41,6 +45,7 @@ def check_result_methods(actors: Sequence[tuple[type, Declaration]]) -> None:
 
 
 def _check_annotation(method: Method) -> None:
+    """Refuse a method whose annotation of the result leaves out something that it may get."""
     function: Any = method.function
     parameter = [*signature_of(function).parameters.values()][RESULT_PARAMETER]
     outcomes = [*_results_of(method.message), GaveUp]
@@ -65,7 +70,8 @@ def _check_annotation(method: Method) -> None:
 
 
 def _results_of(effect: type) -> list[type]:
-    """The classes that a worker may return for this effect, as far as they are plain to see."""
+    """Return the classes that a worker may return for this effect, as far as they are plain to
+    see."""
     bases = (base for base in vars(effect).get("__orig_bases__", ()) if get_origin(base) is Effect)
     hint = next((get_args(base)[0] for base in bases), None)
     try:
@@ -101,8 +107,10 @@ def _is_admitted(outcome: type, declared: list[Any]) -> bool:
 def _check_is_started_for(
     effect: type, receiver: tuple[type, Method], starters: list[tuple[type, Declaration]]
 ) -> None:
-    """Refuse an effect whose result would never reach its @on_result method. No class with such a
-    method names the effect, so the other classes must start it through that class's context."""
+    """Refuse an effect whose result would never reach its @on_result method. A result goes to the
+    actor whose context has started the effect. No class with such a method mentions the effect, so
+    the other classes, `starters`, would have to start it through the receiver's context, and not
+    their own."""
     roots = [root for cls, declared in starters for root in (cls, *_functions_of(declared))]
     functions = (each for each in reached_from(roots) if isinstance(each, FunctionType))
     naming = [each for each in functions if any(value is effect for value in values_named_by(each))]

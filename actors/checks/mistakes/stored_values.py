@@ -1,4 +1,4 @@
-"""Refuses a default that storing would change."""
+"""Refuses a default of an actor's field that would become another value when it is stored."""
 
 from typing import get_type_hints
 

@@ -1,4 +1,5 @@
-"""Refuses a schedule with a `zone` whose runs take their date from UTC without saying so.
+"""Refuses a schedule with a `zone` whose method takes a date from a time in UTC, without saying
+that it means to.
 
 `context.due` is in UTC, so the run at midnight in Berlin would book 1 April under 31 March. The check
 follows `due` through local variables, helpers, calls between actors and the commands of jobs. It stops
@@ -128,7 +129,8 @@ def _sets_timer(call: ast.Call) -> bool:
 
 
 class _UtcTimes:
-    """Which expressions of one function are certain to be its run's time in UTC."""
+    """The expressions of one function that are certain to be the time of the scheduled run, in
+    UTC."""
 
     def __init__(
         self, definition: Definition, attributes: tuple[str, ...], parameters: frozenset[str]

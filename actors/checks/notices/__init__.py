@@ -1,4 +1,4 @@
-"""How a refusal or a warning reaches an app's author. A notice is not replicated state.
+"""Carries a refusal or a warning to an app's author. Neither is replicated state.
 
 refusals.py        reports all that is wrong with the classes at once
 app_warnings.py    issues a warning, with its code and the app's line

@@ -62,6 +62,7 @@ class Listener:
 
     def __init__(self) -> None:
         self.known: set[tuple[str, object, object]] = set()
+        """The `code`, `at` and `about` of each warning so far."""
         self.notes: list[tuple[str, str, object]] = []
         """The code, the text and the location of each warning that `take` has not returned yet."""
         self._outer: Listener | None = None
@@ -78,7 +79,8 @@ class Listener:
         Listener.current = self._outer
 
     def take(self) -> list[AppWarning]:
-        """The new warnings. Call it outside of handlers, since it may read source files."""
+        """Return the warnings since the last call. Call it outside of handlers, since it may read
+        source files."""
         notes, self.notes = self.notes, []
         return [_warning(*note) for note in notes]
 
@@ -91,7 +93,7 @@ def _warning(code: str, text: str, at: object) -> AppWarning:
 
 
 def warn(code: str, problem: str, remedy: str, *, at: object = None, about: object = None) -> None:
-    """Tell the author. `problem` and `remedy` are sentences without their final period.
+    """Warn the app's author. `problem` and `remedy` are sentences without their final period.
 
     `at` is a Place, a function or a class; by default, the app's line that is running. Warnings
     with the same `code`, `at` and `about` count as one, so none of the three may vary with the data.
@@ -118,7 +120,8 @@ def would_warn(code: str, *, at: object) -> bool:
 
 
 def running_line() -> object:
-    """The innermost line of the app on the stack; during a commit, the command's handler."""
+    """Return the innermost line of the app on the stack. If there is none, as during a commit,
+    return the command's handler."""
     frame: FrameType | None = inspect.currentframe()
     while frame is not None and (module := str(frame.f_globals.get("__name__"))) != MACHINE:
         is_generated = frame.f_code.co_filename.startswith("<attrs")
@@ -129,7 +132,8 @@ def running_line() -> object:
 
 
 def running_handler() -> object:
-    """The function that the open transaction has begun with; None if there is no transaction."""
+    """Return the function that the open transaction has begun with, or None if there is no
+    transaction."""
     try:
         context: Any = _native.active_context()
     except RuntimeError:
@@ -138,7 +142,8 @@ def running_handler() -> object:
 
 
 def line_naming(function: Any, attributes: Container[str]) -> object:
-    """The last line of a function that names one of these attributes; else the function."""
+    """Return the last line of a function that uses one of these attributes, or else the
+    function."""
     code = getattr(inspect.unwrap(function), "__code__", None)
     lines = [
         each.positions.lineno
@@ -150,7 +155,7 @@ def line_naming(function: Any, attributes: Container[str]) -> object:
 
 
 def place_of(at: Any) -> Place:
-    """Where a function or a class is defined."""
+    """Return the line at which a function or a class is defined."""
     if isinstance(at, Place):
         return at
     code = getattr(inspect.unwrap(at), "__code__", at)

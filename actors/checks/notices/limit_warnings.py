@@ -1,8 +1,10 @@
-"""What to do about each limit, and the warning that an app has used more than half of one.
+"""The remedy for each of leftfold's limits, and the warning that an app has used more than half of
+a limit.
 
-From cluster version 8 on, the remedies are part of errors, and so of replies: rewording one needs a
-rule (protocol/rules.py). The warning is never state. Compare before calling `near_limit`, so that
-the common case costs nothing more.
+From cluster version 8 on, the remedies are part of errors, and so of replies. Rewording one
+therefore needs a new cluster version (protocol/rules.py). The warning is never replicated. Callers
+compare the count with the limit before they call `near_limit`, so that the common case costs no
+call.
 """
 
 import inspect
@@ -63,7 +65,7 @@ def near_size_limit(what: str, used: int, limit: int, remedy: str, method: Any) 
 
 
 def _running_method() -> object:
-    """The outermost code of the app within the machine."""
+    """Return the code object of the app's outermost frame within the running command."""
     frame: FrameType | None = inspect.currentframe()
     outermost = None
     while frame is not None and (module := str(frame.f_globals.get("__name__"))) != MACHINE:

@@ -4,8 +4,9 @@ Checks go on after a refusal wherever they can. The outermost `all_at_once` bloc
 DefinitionError with a line for each refusal. That block is the definition of one class, or the
 import of a whole app if a tool loads it.
 
-`refuse` is for a class that cannot work. `refuse_new_code` is for a mistake that an earlier release
-accepted: the class is still usable, and must stay so, because a log may hold it.
+`refuse` is for a class that cannot work. `refuse_new_code` is for a mistake that an earlier version
+of leftfold accepted. Such a class is still usable, and must stay so, because a cluster's log may
+hold its source, and replays it.
 """
 
 from collections.abc import Generator
@@ -29,10 +30,11 @@ class Mistake(NamedTuple):
 
 
 class Refusals:
-    """What the open blocks have gathered."""
+    """The state of the blocks of this file that are open."""
 
     found: ClassVar[dict[str, Place] | None] = None
-    """The refusals of `all_at_once`, each with its class statement; None outside of that block."""
+    """The text of each refusal in `all_at_once`, with the line to show for it. It is None outside
+    of that block."""
     has_invalid_class: ClassVar[bool] = False
     """Whether a refusal has come from `refuse`, so that some class cannot work."""
     subject: ClassVar[object] = None
@@ -52,7 +54,8 @@ def is_for_an_author() -> bool:
 
 
 def refuse(problem: str, *, at: object = None) -> None:
-    """Raise DefinitionError, at the end of the open block if there is one."""
+    """Refuse a class that cannot work. Within `all_at_once`, this returns, and the error is raised
+    when that block ends. Otherwise it raises DefinitionError at once."""
     if Refusals.found is None:
         raise DefinitionError(problem)
     subject = (at or Refusals.subject) if is_for_an_author() else None
@@ -147,6 +150,7 @@ def all_at_once(*, with_lines: bool = False) -> Generator[None]:
     finally:
         Refusals.found, Refusals.has_invalid_class = None, False
     if found:
+        # An empty text comes from `stop_if_refused`, and is not shown.
         shows_places = with_lines or (len(found.keys() - {""}) > 1 and is_for_an_author())
         lines = (
             f"{problem} ({place})" if shows_places and place != UNKNOWN else problem
@@ -157,6 +161,7 @@ def all_at_once(*, with_lines: bool = False) -> Generator[None]:
 
 
 def stop_if_refused() -> None:
-    """End the open block if it has refused a class that cannot work: what follows needs valid ones."""
+    """End the open block if it has refused a class that cannot work. Call this before code that
+    needs valid classes."""
     if Refusals.has_invalid_class:
         raise DefinitionError("")

@@ -1,6 +1,8 @@
-"""Works out the types in the classes of a domain model, which seldom declare their attributes.
+"""Infers the types of attributes in the app's ordinary classes, which seldom annotate them.
 
-An attribute has a type if all assignments in its class's methods whose type is known agree on it.
+An attribute gets a type if all of its assignments in the methods of its class agree on that type.
+Assignments of an unknown type are ignored. For example, `self.orders.append(Order())` makes
+`orders` a `list[Order]`.
 """
 
 import ast
@@ -63,7 +65,8 @@ class AssignedTypes(DeclaredTypes):
                 yield from types._written_to(name, definition)
 
     def _written_to(self, name: str, definition: Definition) -> Iterator[Any]:
-        """The types that this method gives an attribute, or that follow from the items that it adds."""
+        """Yield the types that this method assigns to an attribute, or that follow from the items
+        that it adds to the attribute."""
         for node in nodes_in(definition):
             match node:
                 case ast.AnnAssign(target, _, ast.expr() as given) if value := self.of(given):

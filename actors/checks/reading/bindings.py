@@ -1,4 +1,5 @@
-"""Finds what the local variables of a function are assigned, wherever its source says so."""
+"""Finds the expressions that are assigned to a function's local variables, as far as its source
+shows them."""
 
 import ast
 from collections import Counter
@@ -10,7 +11,8 @@ ANY_ITEM = ast.Constant(...)
 """The key in the subscript that stands for a loop's variable: `x` in `for x in xs` counts as
 `xs[...]`."""
 ANY_VALUE = ast.Load()
-"""The context that marks such a subscript if the loop is over the values of a mapping."""
+"""The `ctx` object that marks such a subscript, by its identity, if the loop is over the values of
+a mapping."""
 COMPREHENSIONS = (ast.GeneratorExp, ast.ListComp, ast.SetComp, ast.DictComp)
 
 type Assignment = tuple[str, ast.expr]
@@ -35,6 +37,7 @@ class Bindings:
         names = (node for node in outer if isinstance(node, ast.Name) and node not in augmented)
         counts.update(name.id for name in names if isinstance(name.ctx, ast.Store))
         self.names = counts.keys() | self.augmented | {_variable_of(node) for node in self.inner}
+        """The names of all local variables, including the parameters."""
         self.parameters = {name for name in parameters if counts[name] == 1}
         """The parameters that are never reassigned."""
         assigned: dict[str, list[ast.expr]] = {}
@@ -45,12 +48,12 @@ class Bindings:
             for name, values in assigned.items()
             if len(values) == counts[name]
         }
-        """The values of each variable whose values are all known. None is left out, unless it is
-        the only one."""
+        """The assigned expressions of each variable whose assignments are all known. An assignment
+        of None is left out, unless there is no other."""
 
 
 def is_none(node: ast.expr) -> bool:
-    """Whether an expression is `None` itself."""
+    """Return whether an expression is `None` itself."""
     return isinstance(node, ast.Constant) and node.value is None
 
 
@@ -64,6 +67,8 @@ def _variable_of(node: ast.AST) -> str:
 
 
 def _inner_variables(node: ast.AST) -> dict[ast.AST, ast.expr | None]:
+    """Map each use of a lambda's or a comprehension's own variables to its value, or to None if
+    that is unknown."""
     values: dict[str, ast.expr | None] = {}
     outside: set[ast.AST] = set()
     if isinstance(node, ast.Lambda):

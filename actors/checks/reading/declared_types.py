@@ -28,7 +28,7 @@ SELECTORS = ("list", "tuple", "sorted", "reversed", "iter")
 
 
 class Source(Enum):
-    """What a path starts from."""
+    """Where a value comes from, and so where the `path` of a `Typed` starts."""
 
     SELF = "the object whose method the function is"
     ACTOR = "another actor"
@@ -42,8 +42,8 @@ class Typed(NamedTuple):
     hint: Any
     source: Source
     path: tuple[str, ...] = ()
-    """The way from the source to the value: a parameter's name if the source is one, and then
-    attributes and ITEMs."""
+    """The steps from the source to the value: a parameter's name if the source is a parameter, and
+    then attribute names and ITEMs."""
 
     @property
     def cls(self) -> type | None:
@@ -66,7 +66,7 @@ class DeclaredTypes:
         self._followed: set[str] = set()
 
     def class_of(self, node: ast.expr) -> type | None:
-        """The class that a value is declared to have."""
+        """Return the class that a value is declared to have."""
         return typed.cls if (typed := self.of(node)) else None
 
     def of(self, node: ast.expr) -> Typed | None:
@@ -160,7 +160,8 @@ def _is_collection(cls: type) -> bool:
 
 
 def hints_of(owner: object) -> dict[str, Any]:
-    """The annotations of a class or a function; none if they cannot be evaluated."""
+    """Return the annotations of a class or a function, or an empty dict if they cannot be
+    evaluated."""
     with suppress(Exception):  # An annotation may name anything, also what is not defined yet.
         return get_type_hints(owner, include_extras=True)
     return {}
@@ -172,7 +173,7 @@ def _sole_type(hint: Any) -> Any:
 
 
 def alternatives_of(hint: Any) -> list[Any]:
-    """The members of a union, or else the type itself, without aliases and notes."""
+    """Return the members of a union, or else the type itself, without aliases and notes."""
     hint = without_alias(hint)
     if note := note_on(hint):
         return [*note.classes]

@@ -1,4 +1,5 @@
-"""What the checks see of an App. They run while it is created, so they cannot import its class."""
+"""The interface through which the checks see an App. The App's module imports the checks, so they
+cannot import its class."""
 
 from typing import Protocol
 

@@ -17,7 +17,7 @@ from .bindings import Bindings
 
 
 def value_in(node: ast.AST, names: Mapping[str, object]) -> Any:
-    """What an expression outside of any function refers to."""
+    """Return the object that a dotted name outside of any function refers to, or None."""
     match node:
         case ast.Name(name):
             return inspectable(names.get(name))
@@ -67,14 +67,15 @@ class Resolver:
         self._followed: set[str] = set()
 
     def is_self(self, node: ast.AST) -> bool:
-        """Whether this is the object whose method the function is."""
+        """Return whether this is the object whose method the function is."""
         return self._is_receiver(node) and not self._is_class_method
 
     def _is_receiver(self, node: ast.AST) -> bool:
         return isinstance(node, ast.Name) and node.id == self.receiver
 
     def value_of(self, node: ast.AST) -> Any:
-        """What a variable, or an attribute of a module or a class, refers to."""
+        """Return the object that a variable, or an attribute of a module or a class, refers to, or
+        None."""
         match node:
             case ast.Call(ast.Name("type"), [inner]) | ast.Attribute(inner, "__class__") if (
                 self.is_self(inner)
@@ -94,7 +95,7 @@ class Resolver:
                 return None
 
     def class_of(self, node: ast.AST) -> type | None:
-        """The class of `self`, or of an actor such as `Account.at(key)`."""
+        """Return the class of `self`, or of an actor such as `Account.at(key)`."""
         match node:
             case ast.Name() if self.is_self(node):
                 return self.owner
@@ -121,7 +122,8 @@ class Resolver:
                 return self.value_of(node)
 
     def function_called_by(self, call: ast.Call) -> FunctionType | None:
-        """The function that a call runs, or whose message it builds, without any decorators."""
+        """Return the function that a call runs, or whose message it builds, without any
+        decorators."""
         member: object = function_of(self.member_of(call.func))
         if type(member) in (classmethod, staticmethod):
             member = cast(Any, member).__func__

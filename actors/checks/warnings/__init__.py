@@ -1,4 +1,5 @@
-"""Finds code that would not do what its author expects. Nothing here changes the state or a reply.
+"""Warns about code that may not do what its author expects. Nothing here changes the state or a
+reply.
 
 declaration_warnings.py  declared types that do not mean what they appear to
 broken_guards.py         `allow` functions that raise

@@ -1,4 +1,5 @@
-"""Warns when an `allow` function raises an exception, unless that is its way to refuse a caller."""
+"""Warns when an `allow` function, an actor's *guard*, raises an exception by mistake. Raising
+`Rejected` or `Forbidden` is a proper way to refuse a caller."""
 
 from ...access import Guard
 from ...errors import ContextMisuse, Rejected

@@ -1,5 +1,8 @@
-"""Warns about declarations that do not mean what they appear to: whenever a build takes over, and in
-the checks before a release."""
+"""Warns about declared types that do not mean what they appear to, and about stored values that
+violate a constraint.
+
+This runs whenever a version of the app takes over, and in the checks before a release.
+"""
 
 from collections.abc import Iterator
 from functools import lru_cache
@@ -25,15 +28,16 @@ VIOLATION_REMEDY = "Correct the stored data, or widen the constraint"
 
 
 def analyze_declarations(app: App) -> None:
-    """Find what `warn_about_declarations` will report about the classes, so that it only has to look
-    that up."""
+    """Fill the caches that `warn_about_declarations` uses, so that it later only has to look up its
+    findings about the classes."""
     for cls in (*(actor.cls for actor in app.actor_types.values()), *app.messages.values()):
         _findings(cls)
         checker(cls)
 
 
 def declaration_warnings(app: App) -> list[str]:
-    """Every warning that needs neither a state nor a run of a handler, as the tools print it."""
+    """Return every warning that needs neither a state nor a run of a handler, as the tools print
+    it."""
     with Listener() as listener:
         _warn_about_classes(app)
     return [str(warning) for warning in listener.take()]
@@ -86,7 +90,7 @@ def _violations(actor: ActorType, state: State) -> Iterator[str]:
 
 @lru_cache(CLASSES_MAX)
 def _findings(cls: type) -> list[tuple[str, str, str]]:
-    """The code, problem and remedy of each warning."""
+    """Return the code, problem and remedy of each warning."""
     fields: Any = getattr(inspect.type_info(cls), "fields", ())
     method = cls.__qualname__.removesuffix(":reply")
     return [

@@ -1,6 +1,7 @@
 """For tests: issues the warnings that a listener has collected as Python warnings.
 
-A filter that turns warnings into errors fails a test only for those that point to a bug.
+If a filter turns warnings into errors, only those that point to a bug fail the test. The others,
+such as being near a limit, are still only shown.
 """
 
 import warnings

@@ -16,7 +16,8 @@ COUNTED_MAX = 100
 
 
 def warn_of_missed_runs(app: App, state: State, timer_id: int, rules: Rules) -> None:
-    """Warn if, after one run of a schedule has been taken, the next is long overdue too."""
+    """Warn if a schedule's next run is long overdue. Call this when one run has been taken, and its
+    timer has moved on."""
     timer = state.timers.by_id[timer_id]
     if state.time_ns - timer.deadline_ns < LATE_NS:
         return

@@ -1,6 +1,7 @@
 """Warns when a count that all actors share has passed half of its limit.
 
-It is polled, so commands pay nothing. The warning names the method or the class with the largest share.
+The counts are polled between entries of the log, so commands pay nothing. The warning names the
+method or the class with the largest share.
 """
 
 from collections import Counter
@@ -23,6 +24,8 @@ class SharedCounts:
 
     def __init__(self) -> None:
         self._timers_max_named = 0
+        """The limit on timers that the last warning was about. It saves sampling the timers
+        again."""
 
     def check(self, app: App, state: State, limits: Limits) -> None:
         """Warn about each count that has passed half of its limit. Call this between entries."""
@@ -52,7 +55,7 @@ class SharedCounts:
 
 
 def _usual_timer(app: App, state: State) -> object:
-    """The method that most of the oldest timers and effects wait for."""
+    """Return the method that most of the oldest timers and effects wait for."""
     routes = Counter(
         app.results[timer.actor_type, decode_effect(timer.body).message_id]
         if timer.message_id == EFFECT

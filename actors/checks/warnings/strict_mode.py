@@ -4,9 +4,10 @@ After each command every actor that it touched must come back from its encoding 
 value and type by type. This finds True in an int field, a tuple in a list field, a value of a
 subclass, and one mutable object with two references. Replies and events are decoded as by a client.
 
-The checks are for writes that bypass the undo log, so they have to cover the whole actor. One walk in C
-clears most actors (snapshot/in_place.h), and Python looks only at the others. That walk still grows
-with the actor, so production runs without it, and strict_schedule.py spaces it out for a large one.
+The checks are for writes that bypass the undo log, so they have to cover the whole actor. For most
+actors, one walk in C shows that all is well (snapshot/in_place.h), and Python looks only at the
+others. That walk still grows with the actor, so production runs without it, and strict_schedule.py
+runs it less often for a large actor.
 """
 
 from collections import deque
@@ -29,11 +30,13 @@ from ...snapshot.round_trip import class_of, parts_of, shared
 from ...table import Table
 
 Touched = tuple[ActorType, bytes]
+"""An actor that a command has touched: its type and its encoded key."""
 _layout_of = lru_cache(CLASSES_MAX)(Layout)
 
 
 def encoded(actor: ActorType, key: bytes, instance: Any) -> bytes:
-    """The actor's bytes. Raises StrictViolation if it cannot be encoded."""
+    """Encode an actor, or return no bytes for None. Raises StrictViolation if it cannot be
+    encoded."""
     if instance is None:
         return b""
     try:

@@ -1,4 +1,5 @@
-"""Decides when strict mode checks an actor, so that a command's checks cost about the same at any size.
+"""Decides when strict mode (strict_mode.py) checks an actor, so that a command's checks cost about
+the same for an actor of any size.
 
 A check serializes the whole actor. An actor of under LARGE_OBJECTS objects is checked around every
 command and query. A larger one is checked less often, and a violation then names the entries of the
@@ -20,16 +21,20 @@ from .strict_mode import Touched, check_instance, encoded
 
 LARGE_OBJECTS = 1_000
 OBJECTS_PER_CALL = 50
-"""An actor of n objects is checked at one of n / OBJECTS_PER_CALL calls."""
+"""An actor of n objects is checked once in every n / OBJECTS_PER_CALL calls."""
 VALUES_PER_OBJECT = 20
-"""A tree has no count of its objects, so this many of its fields and items count as one."""
+"""The bytes of an actor without shared objects have no count of objects, so this many of its fields
+and items count as one."""
 ACTORS_MAX = 10_000
+"""How many large actors are remembered. Any further one is checked at each call."""
 Serialized = dict[Touched, bytes | None]
+"""The bytes of each actor from before a transaction, or None if no check is due."""
 
 
 @define
 class _LargeActor:
     calls_left: int
+    """How many calls go unchecked before the next check."""
     checked_at: int
     """The entry of the last check."""
     previous_at: int | None
@@ -83,7 +88,8 @@ def _naming_entries(previous_at: int | None, index: int) -> Generator[None]:
 
 
 def _may_be_large(actor: ActorType, instance: object) -> bool:
-    """Notice that an actor has been emptied or deleted, without walking all of it."""
+    """Return whether an actor may still be large. This notices that it has been emptied or deleted,
+    without walking all of it."""
     return instance is not None and actor.graph_codec.has_more_values(instance, LARGE_OBJECTS)
 
 
