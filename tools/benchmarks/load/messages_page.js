@@ -8,9 +8,11 @@ const { pathToFileURL } = require("node:url");
 
 /** Send the order so many times. With `event`, also wait until it has come back as so many events. */
 async function turn(till, { method, order, count, event }) {
-  const { promise: haveAllCome, resolve } = Promise.withResolvers();
   let left = count;
-  const stop = event && till.on(event, () => --left || resolve(), { last: count });
+  let stop = () => {};
+  const haveAllCome = new Promise((resolve) => {
+    if (event) stop = till.on(event, () => --left || resolve(undefined), { last: count });
+  });
   await Promise.all(Array.from({ length: count }, () => till.ask(method, { order, emits: !!event })));
   if (!event) return;
   await haveAllCome;
