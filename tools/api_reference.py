@@ -135,6 +135,7 @@ def _section_blocks(module: str, names: list[str]) -> Iterator[str]:
 
 
 def _root_values() -> list[Any]:
+    """Return the public objects of the top-level package `leftfold`."""
     return [getattr(import_module("leftfold"), name) for name in names_of("leftfold")]
 
 
@@ -245,6 +246,7 @@ def _member_blocks(cls: type) -> dict[str, str]:
     return {
         name: f"**`{signature.replace('__init__', cls.__name__)}`**\n\n{docstring}".strip()
         for name, (signature, docstring) in members.items()
+        # A member is listed if it is documented, or is a field of a plain record.
         if (docstring or is_record)
         and (name == "__init__" or name[0] != "_")
         and name not in hidden
@@ -339,7 +341,7 @@ def _arguments(arguments: ast.arguments) -> list[ast.arg]:
 
 
 def _type_text(*annotations: ast.expr | None) -> str:
-    """The first that says more than `Any`."""
+    """Return the text of the first annotation that says more than `Any`."""
     texts = (ast.unparse(each).strip("'") for each in annotations if each is not None)
     return next((text for text in texts if text != "Any"), "Any")
 

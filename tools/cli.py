@@ -1,9 +1,9 @@
 """The `leftfold` command line: the list of commands, and how each ends.
 
-A command that fails prints one message on stderr, and exits with a code of exit_codes.py.
-A closed pipe (`| head`) ends a command that only shows something, with
-code 0; any other finishes its work. None of these shows a traceback. Each command has a module of
-the same name in commands/, which is imported only when it is called.
+A command that fails prints one message on stderr, and exits with a code of exit_codes.py. A closed
+pipe (`| head`) ends a command that only shows something, with code 0. Any other command finishes
+its work without its output. No traceback is shown in any of these cases. Each command has a module
+of the same name in commands/, which is imported only when it is called.
 """
 
 import contextlib
@@ -135,7 +135,9 @@ REPLAYING = (
     "backup",
     "restore",
 )
-"""The commands that run an app's code on its history, which must not reach the app's trackers."""
+"""The commands that run an app's code on its history, and so must not report errors to the app's
+error trackers.
+"""
 PORTABLE = ("new", "schema", "types")
 """The commands that also run on macOS and Windows."""
 EPILOGUE = (
@@ -275,7 +277,7 @@ def _temporary_credentials() -> Generator[None]:
 
 def _dispatch(arguments: Sequence[str]) -> int:
     names_command = bool(arguments) and arguments[0] in dict(COMMANDS)
-    cli.help_epilogue = None if names_command else EPILOGUE  # A command would inherit it.
+    cli.help_epilogue = None if names_command else EPILOGUE  # Else its help would inherit it.
     if not names_command:
         _add_own_options()
     elif not _runs_here(arguments[0]):

@@ -16,10 +16,14 @@ EXIT_INTERRUPTED = 130
 
 
 def require_whole_list(*, is_cut_short: bool, limit: int | None) -> None:
-    """Raise OperatorError if a list that was just printed has ended at the default limit."""
+    """Raise OperatorError if a list that was just printed was cut short by the default limit.
+    `limit` is the user's own --limit, or None.
+    """
     if is_cut_short and limit is None:
         raise OperatorError("The list is cut short: say with --limit how many you want.")
 
 
 class SearchFailed(OperatorError):
-    """An error that must not pass for a search without a match."""
+    """An error during a search. It has its own exit code, so that a script cannot mistake it for a
+    search without a match.
+    """

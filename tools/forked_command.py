@@ -2,8 +2,12 @@
 
     python -P -m leftfold.tools.forked_command COMMAND SOCKET
 
-The server for `run` is started with the environment of a replica's four processes. Each of its forks
-begins by forking their template, as in shared_interpreter.py.
+`leftfold dev` restarts its replica and servers on every save. A fork server makes that fast: it
+imports the command once, and forks for each start.
+
+The server for `run` is started with the clean environment that a replica's four processes need.
+Each of its forks becomes a supervisor. That first forks the *template*, from which the four are
+forked in turn, and only then takes on its own environment, as in replicas/shared_interpreter.py.
 """
 
 import gc

@@ -1,4 +1,6 @@
-"""The files for Compose: the services, the release script, and the proxy's configuration."""
+"""Generates the files of `leftfold deploy` for Docker Compose: the services, the release script,
+and the proxy's configuration.
+"""
 
 import json
 import os
@@ -10,14 +12,17 @@ from .routes import ROUTES_PORT, routes_values, uvicorn_arguments
 from .services import WEB
 
 WEB_CERTIFICATE = "web"
-"""The name, before .pem and .key, of the links to a replica's own files. All replicas share one
-config file, so they need a common name."""
+"""The name, before .pem and .key, of the links to a replica's own certificate and key. All replicas
+share one config file, so it must find each replica's files under the same name.
+"""
 DOCKER_NETWORKS = ("172.16.0.0/12", "192.168.0.0/16")
 """Docker's default pools. A proxy on the host connects from the gateway of one of their networks."""
 
 
 def compose_files(deployment: Deployment, folder: Path) -> dict[str, str]:
-    """The text of each file in this folder, for an application in the current directory."""
+    """Return the text of each file to write in `folder`, by name. The app is in the current
+    directory.
+    """
     services = [_replica(deployment, host, folder) for host in deployment.all_hosts]
     if deployment.worker:
         arguments = json.dumps(deployment.worker_arguments)
@@ -44,7 +49,7 @@ def compose_files(deployment: Deployment, folder: Path) -> dict[str, str]:
     )
     if (
         deployment.site
-    ):  # Without one, the web servers speak plain HTTP, for the operator's own proxy.
+    ):  # Without a site, the web servers speak plain HTTP to the operator's own proxy.
         files |= _nginx_files(deployment)
     return files | {"compose.yaml": compose, RELEASE_SCRIPT: deployment.fill("compose-release.sh")}
 

@@ -2,8 +2,10 @@
 
     python3 -m tools.deployment.cross FOLDER    for .ci/run
 
-As a program, it checks that the portable extension compiles for macOS and Windows without warnings.
-It uses only the standard library, since wheels.py runs before leftfold is installed.
+The *portable extension* is the C of `leftfold.actors`, with which an app can be developed and
+tested on systems that cannot run a replica. As a program, this module checks that the portable
+extension compiles for macOS and Windows without warnings. It uses only the standard library, since
+wheels.py runs before leftfold is installed.
 """
 
 import os
@@ -73,8 +75,9 @@ def create_environment(folder: Path, *arguments: str, **variables: str) -> bool:
 def fetch_python(
     target: Target, folder: Path, *, runnable: bool = False, version: str = f"={PYTHON}"
 ) -> Path | None:
-    """Unpack the target's Python below `folder`; None if it is unavailable. Compiling needs none of
-    the libraries that it takes to run it."""
+    """Unpack the target's Python below `folder`; None if it is unavailable. Its dependencies are
+    fetched only with `runnable`, since compiling needs none of them.
+    """
     prefix = folder / target.conda
     options = ["--platform", target.conda, "--no-pyc", *([] if runnable else ["--no-deps"])]
     # micromamba cannot detect the version of another system.

@@ -1,4 +1,4 @@
-"""What the files for systemd, Compose and Kubernetes have in common.
+"""The description of a `Deployment`, and what its files for systemd, Compose and Kubernetes share.
 
 All three start a replica with `leftfold run` and a leftfold.toml, using TLS and tokens. Names are
 validated before they go into a file. tools/commands/deploy.py creates the secrets and writes the
@@ -139,7 +139,7 @@ class Deployment:
         return ["work", self.app, *self.worker.modules, *options]
 
     def container_files(self, backups: str, certificate: str = "", **paths: str) -> dict[str, str]:
-        """The image's files, and the settings that all containers share."""
+        """Return the files that build the image, and the leftfold.toml that all containers share."""
         if self.backup.startswith("/"):
             raise OperatorError(
                 f"No volume is mounted at {self.backup}: give --backup s3://BUCKET/PREFIX, or "
@@ -176,7 +176,12 @@ class Deployment:
         authority: str = "ca.pem",
         tokens: str = "tokens",
     ) -> str:
-        """A replica's leftfold.toml, without the sections of its services."""
+        """Return a replica's leftfold.toml, without the sections of its services.
+
+        `data` and `backups` are the paths of its data directory and its default backup folder.
+        `per_host` is the text with this machine's own settings, and `joining` the text on how a
+        replica joins later.
+        """
         members = [f"{id}={address_text((host, 7800))}" for id, host in enumerate(self.hosts, 1)]
         mirror = f"\n[mirror]\n{_toml_lines(self.mirror)}" if self.mirror else ""
         settings = self.fill(
@@ -202,7 +207,9 @@ class Deployment:
 
 
 def wheels_folder() -> str:
-    """Where this project keeps leftfold's wheels. A build of its pages would empty `dist`."""
+    """Return where this project keeps leftfold's wheels. A project with a package.json cannot use
+    `dist`, since a build of its pages would empty that folder.
+    """
     return "wheels" if Path("package.json").exists() else WHEELS
 
 

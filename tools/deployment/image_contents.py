@@ -1,7 +1,8 @@
-"""Chooses the files of a project that go into its image.
+"""Chooses the files of a project that go into its container image, as a .dockerignore.
 
-Guarantee: a file is left out unless its kind or its use shows that the app needs it. So keys, member
-lists, backups and data directories stay out, whatever they are called.
+It is an allowlist: a file is left out unless its name marks it as code, a page or project metadata,
+or the app is known to use it. So keys, member lists, backups and data directories stay out,
+whatever they are called.
 """
 
 import contextlib
@@ -31,7 +32,9 @@ PROJECT = (
 
 
 def included(paths: Iterable[str]) -> str:
-    """The start of a .dockerignore that admits code, pages, the project's files and these paths."""
+    """Return the start of a .dockerignore that admits only code, pages, the project's metadata and
+    these paths.
+    """
     by_suffix = (f"**/*.{suffix}" for suffix in (*CODE, *PAGES))
     patterns = dict.fromkeys((*by_suffix, *PROJECT, *map(os.path.normpath, paths)))
     return "\n".join((HEADING, "*", *(f"!{pattern}" for pattern in patterns), "", ""))

@@ -3,12 +3,13 @@
     python -m leftfold.tools.deployment.install_project libraries TOOLS
     python -m leftfold.tools.deployment.install_project code TOOLS
 
-The Containerfile runs both steps. The first reads only the declarations, so that a change of code does
-not repeat it. The second installs the project's own packages as editable, so that each module exists
-once. TOOLS is a folder for uv, which stays out of the image.
+The Containerfile runs both steps. The first reads only the files that declare dependencies, so that
+its layer stays cached when the code changes. The second installs the project's own packages as
+editable, so that each module exists once. TOOLS is a folder for uv, which stays out of the image.
 
-A requirements.txt overrides the other files, and the project is then not built. It may have been
-exported with extras, or for a project that cannot be built without its git history.
+A requirements.txt overrides the other files, and the project is then not built. The reason is that
+the file may have been exported with extras, or for a project that cannot be built without its git
+history.
 """
 
 import os
@@ -26,7 +27,7 @@ UV = "uv>=0.9,<1"
 
 
 def obstacle_to_installing() -> str:
-    """Why an image would not get the libraries that the project declares; empty if it would."""
+    """Say why an image would not get the libraries that the project declares, or return ""."""
     if UV_LOCK.exists() or REQUIREMENTS.exists():
         return ""
     if lock := next(filter(os.path.exists, OTHER_LOCKS), None):
@@ -35,14 +36,15 @@ def obstacle_to_installing() -> str:
         sources = _declared().get("tool", {}).get("uv", {}).get("sources", {})
     except ValueError as error:
         return f"{PYPROJECT} is not valid TOML: {error}."
-    # pip would fetch other people's packages of the same names.
+    # Without a lock file pip does the installing. It ignores these sources, and would fetch other
+    # people's packages of the same names.
     if sources.keys() - {"leftfold"}:
         return f"{PYPROJECT} has [tool.uv.sources], but there is no {UV_LOCK}: run `uv lock`."
     return ""
 
 
 def install_libraries(tools: Path) -> None:
-    """The first step."""
+    """Install the libraries that the project depends on. This is the first step."""
     if obstacle := obstacle_to_installing():
         raise SystemExit(obstacle)
     tools.mkdir(exist_ok=True)
@@ -56,7 +58,7 @@ def install_libraries(tools: Path) -> None:
 
 
 def install_code(tools: Path) -> None:
-    """The second step."""
+    """Install the project's own packages. This is the second step."""
     if not REQUIREMENTS.exists():
         if UV_LOCK.exists():
             _sync(tools)
@@ -80,7 +82,7 @@ def _require_current_lock() -> None:
         if folder := package["source"].get("editable") or package["source"].get("virtual"):
             exempt.add(package["name"])
             requirements += _declared(folder / PYPROJECT).get("project", {}).get("dependencies", [])
-    # pip would download what a URL names.
+    # Leave out requirements with a URL, which pip would download even in a dry run.
     wanted = [each for each in requirements if "@" not in each and _name_in(each) not in exempt]
     try:
         if wanted:
@@ -96,6 +98,7 @@ def _name_in(requirement: str) -> str:
 
 
 def _declared(file: Path = PYPROJECT) -> dict[str, Any]:
+    """Return the contents of a pyproject.toml, or {} if there is none or it is leftfold's own."""
     declared = tomllib.loads(file.read_text("utf-8")) if file.exists() else {}
     is_leftfold = declared.get("project", {}).get("name") == "leftfold"
     return {} if is_leftfold else declared

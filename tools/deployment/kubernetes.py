@@ -1,4 +1,6 @@
-"""The files for `kubectl apply -k`: a StatefulSet with its release script, a worker, and monitoring."""
+"""Generates the files of `leftfold deploy` for `kubectl apply -k`: a StatefulSet with its release
+script, a worker, and monitoring.
+"""
 
 import json
 import re
@@ -16,10 +18,14 @@ from .services import FIX_MEMBERS
 Spread = Literal["hosts", "zones", "none"]
 POD_MEMORY_GIB = 1
 STATE_COPIES, OTHER_PROCESSES_MIB, WEB_PROCESS_MIB = 3, 512, 256
-"""What a pod needs: see templates/kubernetes.yaml."""
+"""A pod's memory: this many times the state's limit, plus the other processes, plus each web
+process if there are several. See templates/kubernetes.yaml.
+"""
 STORAGE_GIB = 30
 PARTITION = "100"
-"""Above the number of every pod, so that none is updated."""
+"""The StatefulSet's update partition. It is above the number of every pod, so that Kubernetes
+updates no pod until the release script says so.
+"""
 ALERTS = HERE.parent / "metrics/alerts.yml"
 PREFER_ZONES = "whenUnsatisfiable: ScheduleAnyway"
 REQUIRE_ZONES = "whenUnsatisfiable: DoNotSchedule\n          minDomains: 3"

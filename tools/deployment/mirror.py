@@ -1,7 +1,8 @@
 """The mirrors of a deployment: one beside each replica, if leftfold.toml has a [mirror] section.
 
-Each has a unit or a container of its own, so that it cannot take the replica down when memory runs
-out. It gets the secrets of the replica's environment, where the database's password belongs.
+A *mirror* keeps PostgreSQL tables equal to the actors' state (tools/mirror/). Each has a unit or a
+container of its own, so that it cannot take the replica down when memory runs out. It gets the
+secrets of the replica's environment, where the database's password belongs.
 """
 
 from collections.abc import Mapping
@@ -19,7 +20,9 @@ ENVIRONMENTS = {
 
 
 def mirror_settings(table: Mapping[str, Any]) -> dict[str, Any]:
-    """What is carried over from the project's [mirror]. Raises OperatorError."""
+    """Return the settings of the project's [mirror] that the deployment keeps. Raises
+    OperatorError.
+    """
     if table and not (table.get("classes") and table.get("to")):
         raise OperatorError("Under [mirror] in leftfold.toml, set both `classes` and `to`.")
     if has_password(table.get("to", "")):

@@ -1,8 +1,9 @@
 """The configuration of nginx, in front of the web servers and the app's own routes.
 
-nginx passes a request on to the next server if one is down, but never a POST that it has sent. It
-reaches the servers over TLS, so a connection that no server has accepted fails before it carries a
-request. That includes the connections that Docker accepts for a container that is still starting.
+nginx passes a request on to the next server if one is down, but never a POST that it has sent.
+nginx reaches the servers over TLS, so a connection that no server has accepted fails in the
+handshake, before it carries a request, and even a POST can go to the next server. That includes the
+connections that Docker accepts for a container that is still starting.
 """
 
 from collections.abc import Sequence
@@ -31,7 +32,7 @@ def nginx_files(
         upstream = deployment.fill("nginx-routes-upstream.conf", servers=_server_lines(servers))
         for path in routes.paths:
             locations += deployment.fill("nginx-routes-location.conf", path=path, scheme=scheme)
-    # A quiet page is pinged within this time.
+    # The web server pings a quiet page within this time, so nginx must wait at least as long.
     silence_s = ceil(deployment.web.settings.get("silence-s", 0))
     text = deployment.fill(
         NGINX_FILE,

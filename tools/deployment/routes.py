@@ -1,4 +1,8 @@
-"""How uvicorn runs the app's own routes in production, on any platform."""
+"""How uvicorn runs the app's own routes in production, on any platform.
+
+The app's *own routes* are paths of its site, such as /auth/, that an ASGI app of the author's
+answers instead of leftfold's web server (tools/replicas/own_routes.py).
+"""
 
 from .files import Deployment
 
@@ -7,11 +11,13 @@ GRACE_S = 30
 STOP_S = GRACE_S + 10
 """How long after SIGTERM the platform kills uvicorn."""
 KEEP_ALIVE_S = 650
-"""Longer than proxies keep a connection, or they could send a request while it is being closed."""
+"""How long uvicorn keeps an idle connection. That must be longer than proxies do, or a proxy could
+send a request while uvicorn is closing the connection.
+"""
 
 
 def uvicorn_arguments(deployment: Deployment) -> list[str]:
-    """The command without `uvicorn`. It trusts the same proxies as the web servers."""
+    """Return uvicorn's arguments. They make it trust the same proxies as the web servers."""
     assert deployment.routes is not None
     arguments = [
         deployment.routes.app,

@@ -1,7 +1,8 @@
 """The servers that a deployed replica runs beside itself, such as the web server.
 
-A project has one if its leftfold.toml has that section. The deployment keeps the section's
-settings, except for secrets, and for where to listen and connect on the developer's machine.
+A project has a server if its leftfold.toml has that server's section, [web] or [fix]. The
+deployment keeps the section's settings, except for secrets, and for where to listen and connect on
+the developer's machine.
 """
 
 import json
@@ -105,7 +106,8 @@ class Service:
         if self.name == FIX.name:
             yield "# Passwords are not copied: add the members to this file."
             yield f'members = "{PurePosixPath(secrets, FIX_MEMBERS)}"'
-        elif SECRET & self.settings.keys():  # Leaving it out would open the server to everybody.
+        # Without a token file, the server would be open to everybody.
+        elif SECRET & self.settings.keys():
             yield "# The secret for development is not copied: provide this file."
             yield f'token-file = "{self.name}-tokens"'
         for name, value in self.settings.items():
@@ -132,7 +134,9 @@ SERVICES = (WEB, FIX)
 
 
 def services_of(tables: Mapping[str, Any], chosen: Mapping[str, bool | None]) -> Iterator[Service]:
-    """The services of a project with these settings. `chosen` overrides them by name."""
+    """Yield the services of a project whose leftfold.toml has these tables. `chosen` can force a
+    service on or off by its name; None leaves it to the tables.
+    """
     for service in SERVICES:
         is_chosen = chosen.get(service.name)
         if is_chosen or (is_chosen is None and service.name in tables):

@@ -1,4 +1,6 @@
-"""The files for systemd: the units, each machine's settings, and the proxy's configuration."""
+"""Generates the files of `leftfold deploy` for systemd: the units, each machine's settings, and the
+proxy's configuration.
+"""
 
 import shlex
 

@@ -1,4 +1,8 @@
-"""Whether a deployment needs a worker, which only the imported app can tell."""
+"""Finds out whether a deployment needs a worker, which only the imported app can tell.
+
+A *worker* (`leftfold work`) runs the app's effects, such as HTTP calls, with the functions that are
+marked `@runs`. It takes a *lease* on an effect for each attempt.
+"""
 
 import contextlib
 import sys
@@ -15,7 +19,9 @@ from ...runtime.worker.functions import marked_functions
 
 GRACE_S = 60
 EXIT_S = 10
-"""What the platform adds to a worker's grace period, so that it can hand its attempts back."""
+"""The time that the platform adds to a worker's grace period, so that the worker can hand its
+unfinished attempts back to the cluster.
+"""
 
 
 @frozen

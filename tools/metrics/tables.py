@@ -1,6 +1,8 @@
 """The metrics of a window as terminal tables, for `stat` and `top`.
 
-Each table has a narrow form with fewer columns, so that 80 columns truncate no number.
+A `Window` is the difference between two readings of a replica's metrics (sample.py). With
+`wide=False`, a table has fewer columns, so that no number is truncated in a terminal of 80
+characters.
 """
 
 import time
@@ -42,7 +44,9 @@ NAME_CHARACTERS = 28
 
 
 def headline(window: Window) -> Text:
-    """The replica, its state, and its rates."""
+    """Return the lines above the tables: the replica's state, its problems, its rates, and a
+    diagnosis.
+    """
     after = window.after
     status = after.status
     lines = [f"{status['app']} in {after.directory}: {after.state}"]
@@ -121,7 +125,9 @@ def servers_table(window: Window, *, wide: bool = True) -> Table:
 
 
 def hops_table(window: Window, *, wide: bool = True) -> Table:
-    """A command's path: the wait and service time of each hop, and times across several hops."""
+    """Tabulate a command's path through the processes: how long it waited for each (a *hop*), how
+    long that process took, and the times across several hops.
+    """
     if wide:
         waiting, serving = (
             ("wait p50", "p99", "p99.9", "max"),

@@ -1,10 +1,17 @@
 """Changes the stored tables into the tables that a build needs, within the caller's transaction.
 
-Guarantee: nothing that a user has made is dropped. Tables and columns are renamed and retyped in
-place, so views, indexes and grants survive. A column that is no longer mirrored is emptied, and
-stays for as long as something refers to it. What cannot bear a change is an `Obstacle`, until its
-owner drops it. Planning finds the obstacles, and only reads. The caller must write all rows
-afterwards.
+The mirror keeps PostgreSQL tables equal to the actors' state. A release of a new *build* of the app
+may add, remove, rename or retype fields, so the tables must change with it. A `Layout` describes a
+table that the build needs, and a `StoredTable` one that exists. They are matched by their *labels*:
+their current and former names in the app (layout.py).
+
+Guarantee: nothing that a user of the database has made is dropped. Tables and columns are renamed
+and retyped in place, so views, indexes and grants survive. A column that is no longer mirrored is
+emptied, and stays for as long as something refers to it. If a user's object cannot survive a
+change, the mirror raises `Obstacle`, and makes no progress until the object's owner drops it.
+
+`Alteration.plan` finds the obstacles and changes nothing. `Alteration.apply` makes the changes, and
+the caller must write all rows afterwards.
 """
 
 import secrets
@@ -30,7 +37,9 @@ SELECT string_agg(DISTINCT {GRANTEE}, ', ') FROM pg_class, aclexplode(relacl)
 WHERE oid = to_regclass(%s) AND privilege_type = 'SELECT' AND grantee <> relowner"""
 NUMBERS = "numeric", "double precision"
 FILL_PERCENT = 80
-"""An update that finds room in its page touches no index."""
+"""The fillfactor of the tables. The rest of each page is left free, since an update that finds room
+in its own page need not touch the indexes.
+"""
 
 
 class StoredTable(msgspec.Struct, omit_defaults=True):
@@ -51,7 +60,7 @@ def guard_table(session: Session, name: str) -> None:
 
 
 def create_guard(session: Session) -> None:
-    """Define the function of that trigger."""
+    """Define the function that the trigger of `guard_table` calls."""
     session.run(f"""
         CREATE OR REPLACE FUNCTION {session.qualified(OWN)}() RETURNS trigger
         LANGUAGE plpgsql AS $$ BEGIN
@@ -75,7 +84,9 @@ def create_indexes(session: Session, layout: Layout) -> None:
 
 @define(eq=False)
 class TableChange:
-    """The change of one table that stays. Columns have their stored names."""
+    """The change of one existing table that is still mirrored. `name` and the columns in the other
+    attributes are the names in the database before the change.
+    """
 
     session: Session
     name: str
@@ -93,7 +104,9 @@ class TableChange:
     _not_null: set[str] = field(factory=set[str], init=False)
 
     def plan(self, views: dict[int, View]) -> None:
-        """Add the views that have to be created again. Raises Obstacle."""
+        """Work out which columns to rename, retype, drop or keep. Add to `views` the views that
+        must be dropped and created again for that. Raises Obstacle.
+        """
         for name, kind, is_not_null in self.session.run(COLUMNS, [self.oid]):
             self.types[name] = kind
             if is_not_null:
@@ -139,14 +152,17 @@ class TableChange:
         return StoredTable(self.layout.labels, columns, list(self.kept))
 
     def feign_retyping(self) -> None:
-        """Give the columns their new types without touching a row, for a trial."""
+        """Give the columns their new types without touching a row, by putting empty columns in
+        their place. This is for a trial that is rolled back.
+        """
         for number, (name, column) in enumerate(self.retyped.items()):
             self._alter(f"RENAME COLUMN {quoted(name)} TO {OWN}_{number}")
             self._alter(f"ADD COLUMN {quoted(name)} {column.type.name}")
 
     def retype(self) -> None:
-        """Change the types of the retyped columns. The values are written anew, but a user's
-        constraint may refuse NULL meanwhile."""
+        """Change the types of the retyped columns. All values are written anew afterwards. Still,
+        they are cast where that cannot fail, because a user's constraint may refuse NULL meanwhile.
+        """
         steps: list[str] = []
         for name, column in self.retyped.items():
             kind = column.type.name
@@ -158,7 +174,7 @@ class TableChange:
             self._alter(", ".join(steps))
 
     def change_columns(self) -> None:
-        """Remove, rename and add them."""
+        """Empty, drop, rename and add columns, as planned."""
         for name in self._not_null.intersection(self.emptied):
             self._alter(f"ALTER COLUMN {quoted(name)} DROP NOT NULL")
         # DROP only hides a column. Its values would stay in the live rows, which no vacuum erases.
@@ -220,6 +236,9 @@ class TableChange:
             )
 
     def _loses_rows(self, name: str, column: Column) -> bool:
+        """Return whether retyping a column deletes all rows. It does for a primary key whose values
+        cannot be cast, since that cannot be NULL meanwhile.
+        """
         return column == self.layout.keys[0] and not _converts(self.types[name], column.type.name)
 
 
@@ -311,6 +330,7 @@ class Alteration:
             )
 
     def _additions(self) -> Iterator[tuple[Layout, str, str]]:
+        """Yield the layout, the label and a description of each newly mirrored table and column."""
         for layout in self.created:
             yield layout, layout.labels[0], f"the new table {layout.name}"
         for change in self._changes:
@@ -345,7 +365,9 @@ class Alteration:
         return StoredTable(layout.labels, {one.name: one.labels for one in layout.columns})
 
     def _require_unused(self, name: str, oid: int, stored: StoredTable) -> None:
-        """PostgreSQL would refuse a view itself, but drop an index or a trigger in silence."""
+        """Raise Obstacle if a user has built anything on a table that is to be dropped. PostgreSQL
+        would itself refuse because of a view, but would silently drop an index or a trigger.
+        """
         columns = {column for column, _, _ in self.session.run(COLUMNS, [oid])}
         users = [each.description for each in dependents_of(self.session, oid)]
         users += [f"column {column}" for column in sorted(columns - stored.columns.keys())]
@@ -367,7 +389,9 @@ def _converts(old: str, new: str) -> bool:
 
 
 def _renames(former: Mapping[str, str]) -> list[tuple[str, str]]:
-    """The steps go through temporary names, since one may take the name that another gives up."""
+    """Return the (old, new) steps that rename each value of `former` to its key. They go through
+    temporary names, since a column or table may take the name that another gives up.
+    """
     pairs = [(old, new) for new, old in former.items() if old != new]
     away = [(old, f"{OWN}_{number}") for number, (old, _) in enumerate(pairs)]
     return away + [(f"{OWN}_{number}", new) for number, (_, new) in enumerate(pairs)]

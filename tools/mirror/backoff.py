@@ -1,8 +1,11 @@
-"""When to try again after a batch has failed, so that a lasting obstacle costs next to nothing.
+"""Decides when the mirror tries again after a failed write, so that a lasting obstacle costs
+little.
 
-Some obstacles show only when the rows are written, and each such attempt leaves dead rows and WAL
-behind. So the pauses grow until attempts take a hundredth of the time. A pause ends early when the
-*circumstances* change: the build, the last batch, or the objects that users have put on the tables.
+The mirror writes to PostgreSQL in *batches*, each one transaction. An *obstacle* is something in
+the database that makes a batch fail, such as a user's constraint. Some obstacles show only when the
+rows are written, and each such attempt leaves dead rows and WAL behind. So the pauses grow until
+attempts take a hundredth of the time. A pause ends early when the *circumstances* change: the
+build, the last batch, or the objects that users have put on the tables.
 """
 
 import time
@@ -13,6 +16,8 @@ from .session import Session, quoted
 
 RETRY_S, PAUSE_MAX_S = 2.0, 600.0
 GROWTH, PAUSE_PER_ATTEMPT = 4, 100
+# Changing a row of the catalog gives it a new xmin, so the sum changes with any change of these
+# objects.
 OBJECTS = """
 WITH tables AS (SELECT oid, xmin FROM pg_class WHERE relnamespace = to_regnamespace(%s))
 SELECT sum(xmin::text::bigint) FROM (
@@ -43,7 +48,9 @@ class Backoff:
     _due_s: float = 0.0
 
     def note_failure(self, problem: str, circumstances: object, attempt_s: float) -> None:
-        """Begin a pause."""
+        """Begin a pause after a failed attempt that took `attempt_s`. The pause is GROWTH times the
+        last one, but at most PAUSE_PER_ATTEMPT times the attempt.
+        """
         affordable_s = min(PAUSE_PER_ATTEMPT * attempt_s, PAUSE_MAX_S)
         self._pause_s = max(RETRY_S, min(GROWTH * self._pause_s, affordable_s))
         self._due_s = time.monotonic() + self._pause_s

@@ -1,10 +1,12 @@
 """The PostgreSQL type of each declared type, and its values in the text format of COPY.
 
 Guarantee: PostgreSQL accepts every text that is made here, and rounds none. A value that it cannot
-hold is a *misfit*, and becomes NULL. Text is never a misfit because of its characters: NUL and lone
-surrogates are written as U+FFFD and four hexadecimal digits, and so is U+FFFD itself, which makes
-that reversible. Unlike in an export, it is always escaped, so that no key can pass for a shortened
-one (rows.py).
+hold is a *misfit*, and becomes NULL.
+
+A string is never a misfit because of its characters. PostgreSQL cannot store NUL or a lone
+surrogate, so each is written as U+FFFD and four hexadecimal digits. U+FFFD itself is escaped in the
+same way, which makes the escaping reversible. Unlike in `leftfold export`, it is always escaped. So
+no real key can equal a shortened long key, which has U+FFFD followed by `#` (rows.py).
 """
 
 import re
@@ -31,12 +33,15 @@ from ..sql.declared_types import attribute, common_type, simplified
 
 NULL = r"\N"
 INTEGER_DIGITS_MAX = 1_000
-"""The most digits that a `numeric` can declare. With `bigint`, one large value would change the
-type."""
+"""The most digits that a `numeric` can declare. An int column has that type, because with `bigint`
+one large value would force a change of type.
+"""
 DIGITS_MAX, PLACES_MAX = 131_072, 16_383
 """The most digits before and after the point in a `numeric` that declares no precision."""
 VALUE_LENGTH_MAX = 32 << 20
-"""A `jsonb` holds 256 MiB, and takes up to six times the length of its text."""
+"""The longest text of a value. A `jsonb` holds 256 MiB, and takes up to six times the length of its
+text.
+"""
 _INTEGER_LIMIT = 10**INTEGER_DIGITS_MAX
 _NUMBERS = frozenset((int, float, Decimal))
 _SPECIAL = re.compile("[\\\\\t\n\r\0\ufffd\ud800-\udfff]")
@@ -59,14 +64,20 @@ class ColumnType:
     text_of: Callable[[Any], str]
     """Converts a value to its text. Raises Misfit."""
     in_bulk: Callable[[Sequence[Any]], Iterable[str] | None] = lambda values: None
-    """A shortcut for values of exactly the first class; None if some of them need `text_of`."""
+    """Converts a whole column whose values are all exactly of `classes[0]`. It returns None if some
+    value needs `text_of` after all.
+    """
     as_trees: Callable[[Sequence[Any], PlaceOf], Sequence[Any]] = lambda values, place_of: values
-    """What `text_of` gets of values that may lead to each other."""
+    """Prepares values for `text_of`. Objects that are shared or form cycles must first be unfolded
+    into trees, which JSON can hold.
+    """
 
     def texts(
         self, values: Sequence[Any], place_of: PlaceOf = lambda position: ""
     ) -> tuple[Iterable[str], list[int]]:
-        """The text of each value, and the positions of the misfits."""
+        """Return the text of each value, and the positions of the misfits. `place_of` returns the
+        path of the value at a position within its actor.
+        """
         values = self.as_trees(values, place_of)
         is_uniform = set(map(type, values)) == {self.classes[0]}
         if is_uniform and (quick := self.in_bulk(values)) is not None:
@@ -140,7 +151,9 @@ def _float(value: float) -> str:
 
 
 def _instant(value: datetime) -> str:
-    """Python allows offsets that PostgreSQL refuses. A value without one counts as UTC."""
+    """Format a datetime in UTC, since Python allows offsets that PostgreSQL refuses. A value
+    without an offset counts as UTC.
+    """
     try:
         return at_fixed_offset(value).astimezone(UTC).isoformat()
     except OverflowError:  # The value's year in UTC is 0 or 10000.
@@ -148,7 +161,7 @@ def _instant(value: datetime) -> str:
 
 
 def _time_of_day(value: time) -> str:
-    if value.tzinfo is not None:  # PostgreSQL would drop it.
+    if value.tzinfo is not None:  # PostgreSQL would drop the zone.
         raise Misfit
     return value.isoformat()
 
@@ -176,6 +189,7 @@ def _json_by_msgspec(value: object) -> str:
 
 
 def _storable(text: str) -> str:
+    """Escape JSON text for `jsonb`, which cannot hold NUL, and then for COPY."""
     storable = _SPECIAL_IN_JSON.sub(lambda match: _JSON_ESCAPES[match[0]], text)
     return storable.replace("\\", r"\\")
 
@@ -207,7 +221,9 @@ def _is_of_subclass(value: object, kind: info.DataclassType) -> bool:
 def _trees(
     kind: info.Type, values: Sequence[Any], place_of: PlaceOf, outer: tuple[type, ...] = ()
 ) -> list[Any]:
-    """A record gets only the fields of `kind`, since its dicts have tables of their own."""
+    """Unfold the values of a JSON column into trees. A record gets only the fields that `kind`
+    lists, since its dicts have tables of their own.
+    """
     kind = simplified(kind)
     if not isinstance(kind, info.DataclassType) or kind.cls in outer:
         return unfolded_cells(values, kind, place_of)

@@ -1,8 +1,11 @@
 """The foreign keys, unique indexes, triggers and policies that users have put on mirrored tables.
 
-They are read anew for each batch, under its locks. A batch leads from one state to another, so a
-constraint that both satisfy must not fail halfway: foreign keys are checked at the commit, and
-statements.py lets unique values change hands.
+The mirror writes its changes in *batches*, each one transaction that takes the tables from one
+state of the actors to another. The constraints are read anew for each batch, under its locks. A
+constraint that both states satisfy must not fail halfway through. So foreign keys are deferred
+until the commit, and statements.py lets a unique value move from one row to another.
+
+A foreign key is *inner* if both of its tables are mirrored.
 """
 
 from collections.abc import Collection
@@ -14,6 +17,7 @@ from attrs import frozen
 from .session import OWN, Obstacle, Session, quoted
 from .table_locks import ExclusiveLocks
 
+# The codes of these actions in pg_constraint.
 NO_ACTION, RESTRICT = "a", "r"
 COLUMN_NAMES = """ARRAY(
     SELECT attname::text FROM unnest({}) WITH ORDINALITY k(attnum, place)
@@ -114,12 +118,14 @@ def nullable_unique_columns(session: Session, table: str) -> set[str]:
 
 
 def _acts(action: str) -> bool:
+    """Return whether a foreign key's action changes rows, as CASCADE and SET NULL do."""
     return action not in (NO_ACTION, RESTRICT)
 
 
 def _defer(session: Session, locks: ExclusiveLocks, inner: list[ForeignKey]) -> None:
-    """Make these foreign keys deferrable, and defer them. For all other sessions, a deferrable key
-    is the same as before."""
+    """Make these foreign keys deferrable, and defer them. Other sessions notice no difference,
+    since a deferrable key is still checked at once by default.
+    """
     for key in inner:
         if _acts(key.on_update) and not key.refers_to_primary_key:
             raise Obstacle(
@@ -136,7 +142,9 @@ def _defer(session: Session, locks: ExclusiveLocks, inner: list[ForeignKey]) -> 
 
 
 def _children_first(tables: Collection[str], inner: list[ForeignKey]) -> list[str]:
-    """ON DELETE acts at once, so it must find the rows that refer to a table in their new state."""
+    """Order the tables so that each comes after those that refer to it with an ON DELETE action.
+    That action cannot be deferred, so it must find the referring rows in their new state already.
+    """
     children: dict[str, set[str]] = {name: set() for name in tables}
     for key in inner:
         if key.child and key.child != key.parent and key.on_delete != NO_ACTION:

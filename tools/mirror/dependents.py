@@ -1,7 +1,11 @@
-"""What users have built on a table or a column, and which changes of that column it can bear.
+"""Finds what users have built on a mirrored table or column, and which changes that can survive.
 
-It only reads PostgreSQL's catalog. In doubt, a dependent bears nothing: a report that is stale is
-noticed, and one that is wrong, or shows rows that it used to hide, is not.
+A *dependent* is a view, an index, a trigger, a policy or the like. Before the mirror empties or
+retypes a column (alterations.py), it asks here whether a dependent would break. This module only
+reads PostgreSQL's catalog.
+
+When in doubt, a dependent counts as breaking, which stops the mirror. Somebody will notice a report
+that is stale. Nobody may notice one that is wrong, or that shows rows that it used to hide.
 """
 
 import re
@@ -68,7 +72,7 @@ class Kind(StrEnum):
 
 @frozen
 class Dependent:
-    """An object of a user's."""
+    """A database object that a user has built on a table or a column."""
 
     description: str
     """A description such as `view finance.debtors`."""
@@ -94,8 +98,9 @@ def described(dependents: list[Dependent]) -> str:
 
 
 def needing_values(session: Session, oid: int, column: str) -> list[Dependent]:
-    """The dependents that would go wrong if the column were empty. A view that only shows the column
-    does not, unless something that is built on that view does."""
+    """Return the dependents that would go wrong if the column were all NULL. A view that only shows
+    the column is not among them, but whatever is built on that view is checked in turn.
+    """
     needing: list[Dependent] = []
     for each in dependents_of(session, oid, column):
         if each.kind is Kind.OTHER:
@@ -111,10 +116,13 @@ def needing_values(session: Session, oid: int, column: str) -> list[Dependent]:
 
 
 def _names_shown(session: Session, view: int, column: str) -> list[str]:
-    """The names under which a view shows a column; none if it also filters or computes with it.
+    """Return the names under which a view shows a column, or [] if it also filters or computes with
+    it.
 
-    The catalog does not tell these uses apart, but PostgreSQL prints each item of a select list on a
-    line of its own. An inner list counts only if each use of its items has to name them.
+    The catalog does not tell these uses apart, so this reads the view's definition, in which
+    PostgreSQL prints each item of a select list on a line of its own. The column is only shown if
+    neither its name nor its aliases appear anywhere else. A subquery's select list is accepted too,
+    unless the view can use that list's items without naming them (HIDES_NAMES).
     """
     [(definition, tree)] = session.run(VIEW, [view])
     if COMPARES_ROWS.search(definition):

@@ -1,11 +1,13 @@
 """A copy of a replica's state at a committed position, and the actors that have changed in it.
 
-It only reads the replica's directory. It applies no entry before the replica has, so a command that
-hangs or kills logic never runs here.
+The mirror writes its PostgreSQL tables from this copy. The follower only reads the replica's
+directory, and replays the log that it finds there. It applies no entry before the replica has, so a
+command that hangs or kills the replica's logic process never runs here.
 
-Two checks compare it with the replica. The log's digests cover all replies and events, at once. A
-handler may also store what no reply shows, so the copy stops at the entry of each snapshot that the
-replica begins, hashes its actors, and compares them with the file when that is complete.
+Two checks compare the copy with the replica. The log has digests of all replies and events, which
+show a difference at once. But a handler may also store something that no reply shows. So the copy
+pauses at the entry of each snapshot that the replica begins, hashes its own actors, and compares
+the hashes with the snapshot once that file is complete.
 """
 
 import os
@@ -37,7 +39,7 @@ from .layout import Layout, layouts_of
 CHANGED_MAX = 500_000
 """Beyond this many actors, all count as changed."""
 WRITTEN_MAX = 2_000_000
-"""The same limit for their objects."""
+"""Beyond this many written objects, all actors count as changed."""
 AWAITED_SNAPSHOTS_MAX = 4
 Actor = tuple[int, bytes]
 Digests = dict[int, bytes]
@@ -70,12 +72,17 @@ class Follower:
         self.checked_index = self.machine.state.index
         """The last entry at which all actors equaled the replica's snapshot."""
         self.has_checked = False
-        """Whether that has been shown by a comparison, rather than by loading the snapshot."""
+        """Whether `checked_index` was established by a comparison, rather than by loading the
+        snapshot.
+        """
         self._digests: dict[int, Digests] = {}
         self._observed: set[Actor] = set()
+        # None means that all actors count as changed.
         self._changed: set[Actor] | None = None
         self.writes: Writes = {}
-        """The objects of those actors that were written, once `follow_objects` has been called."""
+        """The objects that were written in the changed actors, once `follow_objects` has been
+        called.
+        """
         self.machine.observe(changed=self._observed)
 
     def follow_objects(self) -> None:
@@ -91,13 +98,15 @@ class Follower:
                 raise StartOver("an operator has skipped a command")
             self.machine.extend(history)
             last = self._last_applied()
-            # Logic publishes this before it applies a later entry.
+            # The logic process publishes this before it applies a later entry. It is read after
+            # `last`, so no snapshot up to `last` is begun unseen.
             snapshot = self._counter("snapshot_begun_index")
             if self.machine.state.index <= snapshot <= last:
                 self._replay_to(snapshot)
                 self._note_digests()
             self._replay_to(last)
-        except (LogReplaced, CorruptJournal) as error:  # If it is damage, the next start says so.
+        # If the log is really damaged, the next start reports that.
+        except (LogReplaced, CorruptJournal) as error:
             raise StartOver(str(error)) from None
         close_removed(history, self.machine.state.index)
         self._compare_with_snapshots()
@@ -121,7 +130,9 @@ class Follower:
         self._changed = None
 
     def contradicts(self, index: int, time_ns: int) -> bool:
-        """Whether the log has this entry with another time, and is thus another log."""
+        """Return whether this log has the entry `index` with another time. That proves that `index`
+        and `time_ns` come from another log.
+        """
         return any(entry.time_ns != time_ns for entry, _ in self._history.entries(index, index))
 
     def _counter(self, name: str) -> int:
@@ -129,6 +140,7 @@ class Follower:
         return 0 if logic is None else logic.counters.get(name, 0)
 
     def _last_applied(self) -> int:
+        """Return the last committed entry that the replica is known to have applied."""
         history = self._history
         acknowledged = history.acknowledged.index_up_to(history.last)
         applied = max(acknowledged, self._counter("applied_index"))
@@ -153,6 +165,7 @@ class Follower:
         machine.replay(entry, body)
         is_release = machine.state is not state or machine.build != build
         is_repair = entry.kind == EntryKind.QUARANTINE or len(state.quarantined) != quarantined
+        # The machine lists the changed actors only if it uses transactions, and only up to a limit.
         is_observed = machine.active_rules.transactions and len(observed) < OBSERVED_MAX
         if is_release or is_repair or not is_observed:
             self._changed = None

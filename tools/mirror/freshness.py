@@ -1,7 +1,9 @@
-"""Up to which moment a replica's applied entries are known to be all that the cluster has.
+"""Finds how fresh a mirror's copy of the state is: the latest moment up to which it lacks no
+change.
 
-The time of the last entry is always such a moment. On an idle cluster it grows old, so the present
-counts instead, but only while the replica demonstrably runs and has a leader.
+The copy is always complete up to the time of its last entry. On an idle cluster that time grows old
+although nothing is missing. So the present counts instead, but only while the replica is *in
+touch*: it demonstrably runs, has a leader, and keeps up with it.
 """
 
 import time
@@ -23,7 +25,7 @@ shorter."""
 
 @define(eq=False)
 class Freshness:
-    """Call `observe` before each reading of the log."""
+    """Tracks whether a replica is in touch. Call `observe` before each reading of the log."""
 
     directory: Path
     _observed_s: float = field(default=0.0, init=False)
@@ -52,16 +54,17 @@ class Freshness:
         is_idle, self._time_ns = time_ns == self._time_ns, time_ns
         if is_idle and not self._trouble:
             return self._observed_s
-        # This applies while entries arrive too, since a slow follower's entries are old when they
-        # do.
+        # Use the last entry's time even while entries keep arriving, since a slow follower's
+        # entries are already old when they arrive.
         return time.monotonic() - max(0.0, time.time() - time_ns / NS_PER_S)
 
     def _find_trouble(self) -> str:
         consensus = read_process(self.directory, CONSENSUS)
         if consensus is None:
             return "it has not started"
-        # Consensus wakes up for its timers even when idle. Unlike a process id, that is visible from
-        # another container, and tells a frozen replica from a running one.
+        # The consensus process wakes up for its timers even when idle, and its "doorbell" counters
+        # count that. Unlike a process id, this activity is visible from another container, and
+        # tells a frozen replica from a running one.
         before = self._activity
         self._activity = consensus.words.get("doorbell"), consensus.counters.get("commit_index")
         if before in (None, self._activity):

@@ -1,8 +1,12 @@
-"""The tables that mirror a build: the tables of `leftfold sql`, in lower case, each with a primary
-key.
+"""Describes the PostgreSQL tables that mirror a build of the app.
 
-Each table and column also has *labels*: its names in the app, the current one first and then the
-former ones. By these it is selected, and recognized after a release has renamed it.
+They are the tables of `leftfold sql`, in lower case, each with a primary key. An actor class has a
+table, and so has each of its dicts. If actors may hold objects of undeclared types, each class of
+such *stored objects* has a table too, and so do the containers in them (objects/cells.py).
+
+Each table and column also has *labels*: its names in the app, such as `Ledger.accounts`, the
+current name first and then the former ones. Users select or omit it by a label, and the mirror
+recognizes it by a label after a release has renamed it.
 """
 
 from collections import Counter
@@ -41,7 +45,9 @@ class Column:
     field: str = ""
     """The attribute of a row that it shows; empty for the row itself, or for a key."""
     is_reference: bool = False
-    """Whether it shows an actor's field as the tables of objects would."""
+    """Whether it shows an actor's field as the tables of objects would: an object as its id,
+    instead of as JSON. This is the option --references.
+    """
 
 
 OTHERS = UNNAMED
@@ -55,7 +61,9 @@ class ObjectTable:
 
     cls: type
     path: tuple[str, ...] = ()
-    """That attribute."""
+    """For a table of items, the name of the attribute that holds them. Empty for the class's own
+    table.
+    """
     kind: info.Type = JSON
 
 
@@ -68,7 +76,9 @@ class Layout:
     scopes: tuple[Labels, ...]
     """The labels of the class, and then the labels of each field on the way to the dict."""
     keys: tuple[Column, ...]
-    """`key`; for a dict, `id`, `key` and `item_key`. The first is the primary key."""
+    """The columns that identify a row: `key`, or for a dict `id`, `key` and `item_key`. The first
+    is the primary key.
+    """
     values: tuple[Column, ...]
 
     @property
@@ -156,7 +166,9 @@ def _own_column(name: str) -> Column:
 
 
 def _class_layout(app: App, name: str, cls: type, labels: Labels) -> Layout:
-    """Its columns are text until object_rows.py has seen their values."""
+    """Return the table of a stored class. Its columns are text until object_rows.py has seen their
+    values.
+    """
     names = Names(EVERYTHING, [])
     for own in "_id", "_key", OTHERS, *SYSTEM_COLUMNS:
         names.spare(own, f"({own})")
@@ -182,7 +194,7 @@ def predecessors(wanted: Mapping[str, Labels], stored: Mapping[str, Labels]) -> 
     the former ones, so a rollback undoes a rename."""
     found: dict[str, str] = {}
     free = dict(stored)
-    for count in (1, None):  # Current labels take precedence.
+    for count in (1, None):  # Match by the current labels first, and then by any.
         for name, labels in wanted.items():
             same = [old for old in free if not set(labels[:count]).isdisjoint(free[old][:count])]
             if same and name not in found:

@@ -1,7 +1,13 @@
 """Follows the objects of the mirrored actors, and turns what has changed into pending rows.
 
-A batch costs in proportion to the objects and items that its commands have written, added or dropped
-(objects/graph.py). The price is memory: a node for each object and container, and an id for each item.
+An actor may hold ordinary Python objects. The mirror gives each class of them a table, and each
+attribute that holds a container a table of its items (objects/cells.py). A row is *pending* until
+the next batch has written it to PostgreSQL. A container inside a container is *flattened*: each of
+its own items has a row.
+
+Each actor has a `Graph`, which remembers its objects as they were. So a batch costs in proportion
+to the objects and items that its commands have written, added or dropped (objects/graph.py). The
+price is memory: a node for each object and container, and an id for each item.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -28,7 +34,9 @@ Written = tuple[Node, str, tuple[Any, ...]]
 
 @define(eq=False)
 class ObjectCopy:
-    """Creating it makes all rows pending."""
+    """The graphs of all mirrored actors, and the pending rows of their objects. Creating it makes
+    all rows pending.
+    """
 
     layouts: ObjectLayouts
     state: State
@@ -77,6 +85,9 @@ class ObjectCopy:
         return escaped(plain if type(plain) is str else msgspec.json.encode(plain).decode())
 
     def _follow(self, actor: ActorType, key: bytes, writes: Writes) -> None:
+        """Make the rows of one actor's changes pending. The graph is updated if the actor is still
+        the same instance, and is otherwise removed or built anew.
+        """
         instance, cells = self.state.actors[actor.id].get(key), self._cells.get((actor.id, key))
         if cells is not None and cells.graph.root.value is instance:
             update = cells.graph.update(writes)
@@ -111,6 +122,10 @@ class ObjectCopy:
                 self._put_items(cells, node, name, rows)
 
     def _refresh(self, cells: Cells, node: Node, name: str, keys: tuple[Any, ...]) -> None:
+        """Make the rows pending for a change in the attribute `name` of an object. With no `keys`,
+        the attribute itself has changed. With one, an item of its container has, and with two, an
+        item inside that item.
+        """
         rows, container = self._of_items.get(node.cls, {}).get(name), cells.container_in(node, name)
         if rows is None or container is None or not keys:
             self._put_object(cells, node)
@@ -189,7 +204,7 @@ def _written_attributes(changes: list[Change]) -> Iterator[Written]:
     """Follow each change in a container up to the attributes that hold that container."""
     waiting: list[tuple[Place, tuple[Any, ...]]] = [(change.place, ()) for change in changes]
     seen: set[tuple[Place, tuple[Any, ...]]] = set()
-    for (node, is_attribute, label), keys in waiting:  # It grows.
+    for (node, is_attribute, label), keys in waiting:  # The loop appends to this list.
         if is_attribute:
             yield node, label, keys
             continue

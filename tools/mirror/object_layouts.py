@@ -1,7 +1,12 @@
 """Which tables the stored objects get, and which of their attributes stay hidden. No I/O.
 
-Guarantee: an omitted attribute is in no column. It is hidden in its class, in the subclasses, and in
-every class of the same name. A column that would show whole objects with such an attribute is refused.
+*Stored objects* are the ordinary Python objects that actors hold. The user's `Selection` names the
+classes to mirror, and the attributes to *omit*, such as secrets. With --references, an actor's
+field of an undeclared type shows its objects as ids instead of as JSON.
+
+Guarantee: an omitted attribute is in no column. It is hidden in its class, in the subclasses, and
+in every class of the same name. A column that would show whole objects with such an attribute is
+refused.
 """
 
 from collections.abc import Iterator
@@ -63,6 +68,8 @@ class ObjectLayouts:
         """Return the attributes of a class that are not mirrored, and not followed."""
         fields = {name for owner, name in self._hidden_fields if issubclass(cls, owner)}
         hidden = self._omitted_attributes(cls) | fields
+        # In a pydantic model, a hidden attribute that is no field would show inside one of these
+        # dicts.
         if not hidden.issubset(kinds.stored_fields(cls)):
             return hidden.union(BESIDE_FIELDS)
         return hidden
@@ -89,7 +96,9 @@ class ObjectLayouts:
         return evolve(layout, values=tuple(one for one in layout.values if one.field not in hidden))
 
     def _with_references(self, layout: Layout) -> Layout | None:
-        """Give each field with undeclared values a column of references, in place of all others."""
+        """Give each field that may hold undeclared values a column of references, in place of its
+        JSON column. Return None for the table of a dict inside such a field.
+        """
         source = _source(layout)
         cls = source.actor.cls
         open_fields = _open_fields(cls) if source.actor in self.actors else ()
@@ -115,6 +124,9 @@ class ObjectLayouts:
                 yield items_layout(layout, cls, column, f"_{layout.name}", names)
 
     def _refuse_whole_objects(self) -> None:
+        """Raise OperatorError if a column of an actor's table may show an omitted attribute, as
+        JSON of a whole object would.
+        """
         classes = [each.source.cls for each in self.all if isinstance(each.source, ObjectTable)]
         omitting = [cls for cls in classes if self._omitted_attributes(cls)]
         for layout in self.of_actors if omitting else ():
@@ -169,6 +181,7 @@ def _may_be(kind: info.DataclassType, cls: type) -> bool:
 
 
 def _open_fields(cls: type) -> tuple[str, ...]:
+    """Return the fields of an actor class that may hold undeclared values."""
     kind = info.type_info(cls)
     assert isinstance(kind, info.DataclassType)
     return tuple(
@@ -179,7 +192,9 @@ def _open_fields(cls: type) -> tuple[str, ...]:
 
 
 def _fields_in(layouts: list[Layout]) -> set[tuple[tuple[str, ...], type, str]]:
-    """Return each field that the actors' tables show or lead through: where, its class and its name."""
+    """Return each field that the actors' tables show or lead through, as the labels of its holder,
+    its class and its name.
+    """
     fields: set[tuple[tuple[str, ...], type, str]] = set()
     for layout in layouts:
         if not isinstance(source := layout.source, ActorTable):

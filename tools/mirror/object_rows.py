@@ -1,8 +1,9 @@
 """The rows of one table of objects or of their items, as lines for COPY.
 
-Only the values say what type a column has. A column keeps its type while its values fit. A value
-that does not fit never stops the copy: it waits in the column `_other`, under its column's name, until
-the column can be given another type.
+These tables show the ordinary Python objects that actors hold (object_copy.py), whose attributes
+have no declared types. So only the values say what type a column has. A column keeps its type while
+its values fit. A value that does not fit never stops the copy: it waits in the column `_other`,
+under its column's name, until the column can be given another type.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -19,7 +20,7 @@ from .layout import Column, Layout
 from .rows import CHUNK_ROWS, Removals
 
 Cells = tuple[Any, ...]
-"""A cell for each column. That of `_other` is a dict."""
+"""A cell for each column. The last, for `_other`, is a dict."""
 UNKNOWN = ""
 """The stored type of a column that has had no values yet. It is `text` meanwhile."""
 TYPES = {kind.name: kind for kind in (*SCALARS.values(), TEXT, JSONB)}
@@ -49,7 +50,7 @@ class ObjectRows:
     item_ids: set[str] = field(factory=set[str], init=False)
     """The ids of all rows, if this is a table of items."""
     long_keys: dict[str, str] = field(factory=dict[str, str], init=False)
-    """It stays empty, since an id is never long."""
+    """Always empty, since an id is never long. statements.py expects it, as in `Rows`."""
     misfits: set[str] = field(factory=set[str], init=False)
     """The labels of the columns that have had to leave a value out."""
     _suffixes: Iterator[int] = field(factory=count, init=False)
@@ -77,7 +78,9 @@ class ObjectRows:
     ) -> dict[str, str]:
         """Give each column a type for the pending rows, and return the types' names by label.
 
-        `stored` is the result of the last call. The columns in `mixed` become JSON.
+        `stored` is the result of the last call. A column in `mixed` has had values of two types,
+        and becomes JSON if its type does not fit. Without `may_change`, each stored column keeps
+        its type.
         """
         chosen: dict[str, str] = {}
         columns = [*self.layout.values]
@@ -124,10 +127,15 @@ class ObjectRows:
     def _texts(
         self, column: Column, cells: Sequence[Any], others: list[dict[str, Any]]
     ) -> list[str]:
+        """Return the texts of one column. A cell that does not fit becomes NULL, and is added to
+        its row's dict in `others`.
+        """
         kind, fitting = column.type, cells
         if kind is JSONB:
             fitting = [*map(as_plain, cells)]
-        elif not _fits(kind, classes_of(cells)):  # `texts` would take a bool for an int.
+        # `texts` would take a bool for an int, so replace each cell of another class with a sure
+        # misfit.
+        elif not _fits(kind, classes_of(cells)):
             fitting = [
                 cell if cell is None or type(cell) in kind.classes else Json(0) for cell in cells
             ]

@@ -1,8 +1,12 @@
 """The loop of a mirror: catch up with the replica, write a batch or stand by, and report.
 
-A mirror that cannot write says why, in `_mirror` and in its record beside the replica. It then gives
-up its claim, so that a standby gets its turn, and tries again. It exits only for what an operator has
-to decide.
+A mirror replays a replica's log (follower.py), and writes what has changed to PostgreSQL in
+*batches*, each one transaction (writer.py). Several mirrors may serve the same tables. The one that
+holds the *claim* writes, and the others stand by (claim.py).
+
+A mirror that cannot write says why, in the table `_mirror` and in its record beside the replica. It
+then gives up its claim, so that a standby gets its turn, and tries again. It exits only for what an
+operator has to decide.
 """
 
 import gc
@@ -49,7 +53,9 @@ Report = Callable[[str, str], None]
 
 @define(eq=False)
 class Mirror:
-    """One process's work."""
+    """The mirror that this process runs. `replace` is the value of --replace: the id of tables that
+    may be overwritten although they mirror another log.
+    """
 
     directory: Path
     scratch: Path
@@ -104,7 +110,8 @@ class Mirror:
             self._save_record()
 
     def _load(self) -> Writer:
-        # Loading takes long, and a service manager restarts a mirror that was refused.
+        # Check whose tables these are before loading the state. Loading takes long, and a service
+        # manager would restart a refused mirror again and again.
         with suppress(psycopg.Error):
             position = self._read_position()
             check_cluster(position, load_identity(self.directory), self.replace)
@@ -153,6 +160,8 @@ class Mirror:
         if position is not None and position.lag_s is not None:
             record.fresh_s = time.time() - position.lag_s
         has_written = writer.has_written(position)
+        # The follower's list of changes starts from this mirror's last batch, so it says nothing
+        # about tables that another mirror has written since.
         if not has_written:
             writer.follower.forget_changes()
         if self._backoff.problem and not self._backoff.is_due(
@@ -198,6 +207,9 @@ class Mirror:
         note_problem(session, record.problem)
 
     def _circumstances(self, writer: Writer, position: Position | None) -> object:
+        """Return a value that changes whenever a failed batch is worth trying again at once
+        (backoff.py).
+        """
         objects = version_of_objects(self._connected().session)
         return writer.follower.machine.build, position and position.batch, objects
 

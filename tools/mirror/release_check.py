@@ -1,7 +1,13 @@
 """What a release would do to the mirrored tables, as warnings of `leftfold upgrade --check`.
 
+The mirror copies actors' fields to PostgreSQL, where others may read them. So a new field *widens
+access*, and a removed or retyped field may stop the mirror if a view depends on its column. This
+module compares the tables of the active build with those of the new one. Tables and columns are
+matched by their *labels*, which are their current and former names in the app (layout.py).
+
 It learns what is mirrored from [mirror] in the settings, and from the records of the mirrors beside
-the replica. It does not connect to PostgreSQL, so it names columns, and not the views that use them.
+the replica. It does not connect to PostgreSQL, so it names columns, and not the views that use
+them.
 """
 
 from collections.abc import Iterator
@@ -47,7 +53,9 @@ def mirror_warnings(history: History, active: str, app: str) -> list[str]:
 def changes_between(old_app: App, new_app: App, selection: Selection) -> Iterator[str]:
     """Yield a sentence for each change that widens access, or may stop the mirror."""
     old, new = layouts_of(old_app), layouts_of(new_app)
-    # Only the database knows the names that no build declares any more.
+    # `learning` refuses a name that has never meant anything. A name that neither build declares
+    # may still be valid, as an alias that only the database remembers. So treat each given name as
+    # known.
     as_given = {name: [name] for name in (*selection.classes, *selection.omitted)}
     selection = selection.learning(as_given, old + new)
     try:
@@ -66,6 +74,7 @@ def changes_between(old_app: App, new_app: App, selection: Selection) -> Iterato
             yield from _of_table(before[former[name]], layout, object_classes)
             continue
         label = layout.labels[0]
+        # Only a table with a path, which shows a field, can be left out with `omit`.
         advice = f" {TO_OMIT.format(label)}" if layout.source.path else ""
         yield f"Access widens for {label}: the mirror copies it to the new table {name}.{advice}"
     for name in sorted(before.keys() - former.values()):
@@ -74,6 +83,7 @@ def changes_between(old_app: App, new_app: App, selection: Selection) -> Iterato
             "the mirror stops until that is dropped."
         )
     for name in sorted(set(selection.absent(new)).difference(selection.absent(old))):
+        # The field's values may have moved to a new field, which the mirror refuses to publish.
         if name in selection.omitted:
             yield (
                 f"The mirror omits {name}, which is gone. If its class has gained a field, the "
@@ -89,6 +99,7 @@ def _mirrored(app: App, selection: Selection, layouts: list[Layout]) -> dict[str
 
 
 def _of_table(old: Layout, new: Layout, object_classes: tuple[type, ...]) -> Iterator[str]:
+    """Yield the warnings for a table that both builds have."""
     before = {column.name: column for column in old.columns}
     after = {column.name: column for column in new.columns}
     former = predecessors(_labels(after), _labels(before))
@@ -150,6 +161,7 @@ def _labels(named: dict[str, Layout] | dict[str, Column]) -> dict[str, tuple[str
 
 
 def _declared(layout: Layout, column: Column) -> info.Type:
+    """Return the declared type of what a column shows. For a key, return a type without fields."""
     kind = simplified(layout.source.kind)
     if column.is_reference:  # It covers the whole field, with the dicts that `kind` leaves out.
         assert isinstance(layout.source, ActorTable)
@@ -172,6 +184,8 @@ def _nested_fields(
             renames = former_names_of(getattr(cls, "__origin__", cls))
             for each in fields:
                 paths = [(*path, name) for name in (each.name, *renames.get(each.name, ()))]
+                # `paths` has the field's current and former names, and `same` those to descend
+                # under. A field that the earlier build lacks is yielded, but not entered.
                 same = paths if known is None else [one for one in paths if one in known]
                 if known is None or not same:
                     yield paths[0]

@@ -1,7 +1,7 @@
 """Turns an error of PostgreSQL's into one line that names its cause and the remedy.
 
-Everyone who may read `_mirror` sees that line. So it leaves out the detail and the context of an
-error wherever they may quote a row.
+The mirror stores that line in the table `_mirror`, where the database's users can read it. So the
+line leaves out the detail and the context of an error wherever they may quote a row.
 """
 
 import re

@@ -1,8 +1,12 @@
 """The rows of one table, as lines for COPY, for all actors or only for some that may have changed.
 
-The machine names the actors that have changed, but not the items of their dicts. So the rows of a
-small dict are all sent, and PostgreSQL compares them. The rows of a large dict are compared here,
-by their hashes, which still takes a pass over the dict.
+A *line* is one row in the text format of PostgreSQL's COPY. A *misfit* is a value that its column
+cannot hold, and becomes NULL (column_types.py). A key that is too long for an index is shortened,
+and the whole key is stored in a table of long keys.
+
+The state machine names the actors that have changed, but not the items of their dicts. So the rows
+of a small dict are all sent, and PostgreSQL compares them. The rows of a large dict are compared
+here, by their hashes, which still takes a pass over the dict.
 """
 
 from collections import Counter
@@ -26,7 +30,7 @@ from .layout import Column, Layout
 CHUNK_ROWS = 5_000
 LARGE_ITEMS = 256
 KEY_BYTES_MAX = 2_000
-"""An entry of a B-tree holds about 2,700."""
+"""The longest key that is not shortened. An entry of a B-tree index holds about 2,700 bytes."""
 KEY_PREFIX_LENGTH = 100
 
 
@@ -35,7 +39,7 @@ def _at_actor(_position: int) -> str:
 
 
 class Owner(NamedTuple):
-    """An actor with one of its dicts."""
+    """An actor with one of its dicts. `text` is the actor's key as COPY takes it."""
 
     key: bytes
     text: str
@@ -44,7 +48,9 @@ class Owner(NamedTuple):
 
 @define
 class Removals:
-    """Where a table may have rows that are not among the lines. All are texts for COPY."""
+    """The rows that may have to be deleted: all rows of these `actors`, and the rows with these
+    `ids`. A row that is among the new lines stays. All values are texts for COPY.
+    """
 
     actors: list[str] = field(factory=list[str])
     ids: list[str] = field(factory=list[str])
@@ -84,7 +90,9 @@ class Rows:
     def changed_lines(
         self, actors: Mapping[bytes, Any], keys: list[bytes], removals: Removals
     ) -> Iterator[str]:
-        """The lines of these actors, which may have been deleted. It also fills `removals`."""
+        """Yield the lines of the actors with these keys, which may have been deleted, and fill
+        `removals`.
+        """
         self.long_keys.clear()
         for key in self._misfits.keys() & keys if self._misfits else ():
             del self._misfits[key]
@@ -125,7 +133,11 @@ class Rows:
         return list(map(self._indexable, encoded, texts))
 
     def _indexable(self, key: bytes, text: str) -> str:
-        """A shortened key equals no other: its escape is invalid, or its bytes are too many."""
+        """Return a key's text, shortened if it is too long for an index.
+
+        A shortened key cannot equal a real one. For text, it has an escape that `escaped` never
+        writes. For bytes, it is longer than any key that is left as it is.
+        """
         if self.actor.key is bytes:
             if len(key) <= KEY_BYTES_MAX:
                 return text
@@ -146,6 +158,9 @@ class Rows:
             yield Owner(key, text, items or {})  # pyright: ignore[reportUnknownArgumentType]
 
     def _changed_dicts(self, owners: Iterable[Owner], removals: Removals) -> Iterator[str]:
+        """Yield the lines of these actors' dicts, and fill `removals`. A large dict whose hashes
+        are known yields only the lines that differ.
+        """
         small: list[Owner] = []
         for owner in owners:
             stored = self._hashes.pop(owner.key, {})
@@ -192,7 +207,9 @@ class Rows:
         rows: list[Any],
         place_of: PlaceOf = _at_actor,
     ) -> Iterator[str]:
-        """`keys` has the actor of each row, and `first` the texts of its key columns."""
+        """Return the lines of these rows. `keys` has the actor of each row, and `first` the texts
+        of the key columns.
+        """
         columns = [
             self._texts(column, keys, attribute(rows, column.field), within(place_of, column.field))
             if column.field

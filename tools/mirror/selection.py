@@ -1,8 +1,9 @@
 """Which classes are mirrored, and which of their fields are omitted.
 
-Guarantee: a rename never publishes an omitted field. A name stands for everything that was ever
-declared to be the same, and these *aliases* are stored with the tables. So they outlast the
-declaration, and hold after a rollback too.
+Guarantee: a rename never publishes an omitted field. If the user omits `User.ssn`, and a release
+declares that it is now `User.tax_id`, then `User.tax_id` is omitted too. A name stands for all
+names that were ever declared to be the same, and these *aliases* are stored in PostgreSQL with the
+tables. So they still hold after the declaration is removed from the app, and after a rollback.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -45,7 +46,7 @@ class Selection:
         return evolve(self, aliases=aliases)
 
     def chosen(self, layouts: list[Layout]) -> list[Layout]:
-        """The tables of the named classes, without what is omitted."""
+        """Return the tables of the named classes, without the omitted tables and columns."""
         classes, omitted = self._expanded(self.classes), self._expanded(self.omitted)
         chosen: list[Layout] = []
         for layout in layouts:
@@ -56,7 +57,7 @@ class Selection:
         return chosen
 
     def absent(self, layouts: list[Layout]) -> list[str]:
-        """The names that mean nothing in these tables."""
+        """Return the user's names that mean nothing in these tables, under any alias."""
         present = set[str]().union(*(layout.labels for layout in layouts), *_field_labels(layouts))
         return [name for name, aliases in self.aliases.items() if present.isdisjoint(aliases)]
 

@@ -1,8 +1,8 @@
 """A mirror's connection to PostgreSQL, directly or through a pooler.
 
 Its settings override any that an administrator has made for the database's readers. A pooler may
-give each transaction another server process, and that process to other clients. So there, the
-session leaves no setting and no lock behind.
+give each transaction another server process, and that process to other clients. So behind a pooler,
+the session leaves no setting and no lock behind.
 """
 
 from collections.abc import Generator, Iterable, Mapping, Sequence
@@ -20,7 +20,7 @@ from .target import Target
 OWN = "_mirror_own"
 """Begins the name of each trigger, index and constraint that the mirror makes."""
 SERVER_VERSION_MIN = 15
-"""The first with MERGE."""
+"""The first version of PostgreSQL with MERGE."""
 CONNECT_TIMEOUT_S, NETWORK_TIMEOUT_S = 5, 30
 LOCK_TIMEOUT_MS = 250
 SETTINGS = {
@@ -45,7 +45,7 @@ class Obstacle(Exception):
 
 
 def quoted(name: str) -> str:
-    """An identifier."""
+    """Quote a name as an SQL identifier."""
     return '"' + name.replace('"', '""') + '"'
 
 
@@ -98,12 +98,14 @@ class Session:
             )
         self.connection.isolation_level = psycopg.IsolationLevel.READ_COMMITTED
         self.connection.read_only = False
-        # A pooler makes up the process id that it gives its client.
+        # A pooler makes up the process id that it gives its client, so that differs from the
+        # server's.
         self.is_pooled = self.value("SELECT pg_backend_pid()") != server.backend_pid
         if not self.is_pooled:
             self._configure()
 
     def _configure(self) -> None:
+        """Apply SETTINGS: to the whole session, or behind a pooler only to the current transaction."""
         version = self.connection.info.server_version // 10_000
         names = [name for name in SETTINGS if SINCE_VERSION.get(name, 0) <= version]
         self.run(SET_ALL, [self.is_pooled, names, [SETTINGS[name] for name in names]])
@@ -135,7 +137,7 @@ class Session:
 
     @contextmanager
     def transaction(self) -> Generator[None]:
-        """Commits unless the block raises."""
+        """Run the block in a transaction, which commits unless the block raises."""
         with self.connection.transaction():
             if self.is_pooled:
                 self._configure()

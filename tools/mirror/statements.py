@@ -1,10 +1,14 @@
 """The SQL that stores the lines of one table, within the caller's transaction.
 
-Lines are copied to a temporary table and merged from there. A row that equals its line is not
-rewritten, so comparing all rows leaves no dead ones behind, and readers never wait.
+A *line* is one wanted row, in the text format of COPY. The lines are *staged* in a temporary table
+and merged from there. In the SQL, `s` is the staged table and `t` the mirrored one. A row that
+equals its line is not rewritten, so comparing all rows leaves no dead rows behind, and readers
+never wait.
 
-PostgreSQL checks a unique index row by row, so a value that changes hands may be there twice for a
-moment. Then all rows that give up a value do so first, in a way that no row of a user's notices.
+PostgreSQL checks a unique index row by row. If two rows swap their values, one value is there twice
+for a moment, and the merge fails. In that case all rows that give up a value do so first, and the
+merge is repeated. The rows are deleted and inserted again, or, if a user's trigger or foreign key
+would notice a deletion, their unique values are set to NULL.
 """
 
 from collections.abc import Iterable, Sequence
@@ -61,8 +65,9 @@ class Statements:
 
     @property
     def _staged(self) -> str:
-        # A table of the same name would hide the real one from a user's trigger.
-        # Behind a pooler, a server process may still have the table of an earlier build.
+        # The temporary table must not have the real table's name, or it would hide that from a
+        # user's trigger. The name depends on the columns too, since behind a pooler a server
+        # process may still have the temporary table of an earlier build.
         layout = self.rows.layout
         digest = sha256(f"{self._table} {definitions(layout)}".encode()).hexdigest()
         return f"pg_temp._mirror_{digest[:16]}"
@@ -119,6 +124,7 @@ class Statements:
             )
 
     def _stage_pairs(self, lines: Iterable[str]) -> None:
+        """Fill the temporary table `_mirror_pairs` with lines of two text columns."""
         self.session.run(
             "CREATE TEMP TABLE IF NOT EXISTS _mirror_pairs (key text, value text) "
             "ON COMMIT DELETE ROWS; DELETE FROM pg_temp._mirror_pairs"
@@ -148,7 +154,9 @@ class Statements:
 
     def _clear_unique_values(self) -> None:
         """Set the unique values to NULL in the rows where they change. Columns that a foreign key
-        refers to are left out, since it would follow suit."""
+        refers to are left out, since the key's ON UPDATE action would pass the NULL on to other
+        rows.
+        """
         layout = self.rows.layout
         names = nullable_unique_columns(self.session, layout.name)
         names = names.difference(*(key.parent_columns for key in self.constraints.references))
@@ -207,7 +215,9 @@ class Statements:
 
 
 def _differ(columns: Sequence[Column]) -> str:
-    """Whether a row differs from its line. Unlike <>, this tells 1.0 from 1.00."""
+    """Return the SQL condition that a row differs from its line in these columns. Unlike <>, it
+    tells 1.0 from 1.00.
+    """
     return f"record_image_ne(ROW({_listed(columns, 't.')}), ROW({_listed(columns, 's.')}))"
 
 

@@ -1,8 +1,9 @@
-"""Takes the locks of a batch before it writes anything, so that waiting for them costs nothing.
+"""Takes the locks of a mirror's batch before it writes anything, so that a failed wait wastes no
+work.
 
-While the mirror waits for an exclusive lock, new readers queue behind it. So it never waits twice for
-the same transaction, which may be a dump that takes hours. But it waits longer for each new one, or
-short queries that overlap would keep it out forever.
+While the mirror waits for an exclusive lock, new readers queue behind it. So the mirror never waits
+twice for the same transaction, which may be a dump that takes hours. But each further wait, for
+other transactions, is longer. Otherwise short queries that overlap would keep it out forever.
 """
 
 from collections.abc import Collection, Generator, Iterable
@@ -41,15 +42,18 @@ def lock_for_writing(session: Session, tables: Collection[str]) -> None:
 
 @define(eq=False)
 class ExclusiveLocks:
-    """What the attempts since the last batch have shown."""
+    """Takes exclusive locks, and remembers the failed waits since the last successful batch."""
 
     _patience_ms: int = field(default=LOCK_TIMEOUT_MS, init=False)
     _outlasting: set[str] = field(factory=set[str], init=False)
     """The transactions that still had a lock when the last wait ended."""
 
     def take(self, session: Session, tables: Collection[str], views: Collection[str] = ()) -> None:
-        """Lock the tables, and drop the views. These go first, as they do for a reader, and LOCK
-        would also take every table that they use. Raises Locked."""
+        """Lock the tables, and drop the views. Raises Locked.
+
+        The views come first, because a reader also locks a view before its tables. They are dropped
+        rather than locked, because LOCK on a view would also lock every table that it uses.
+        """
         if not tables:
             return
         holders = _holders(session, tables)

@@ -1,7 +1,8 @@
 """Drops views and creates them again, since PostgreSQL retypes no column that a view uses.
 
-Guarantee: a view returns with its owner, options, grants and comments, in the same transaction. A
-view that has more than that, or that the mirror's role does not own, is never touched.
+Guarantee: a view is created again with its owner, options, grants and comments, in the same
+transaction. A view that has more than that, such as a security label, or that the mirror's role
+does not own, is never touched.
 """
 
 from collections.abc import Iterable
@@ -72,7 +73,7 @@ class View:
                 f"A column changes its type, and the view {self.name} cannot be created again: "
                 f"{error.diag.message_primary}. Drop that view, and the mirror goes on."
             ) from None
-        # Default privileges may have let in others than before.
+        # Default privileges may have granted the new view to other roles than the old one had.
         grants = session.run(GRANTS, {"oid": session.oid(self.name)})
         grantees = ", ".join({grantee for _, grantee, _ in grants})
         session.run(f"REVOKE ALL ON {self.name} FROM {grantees}")
@@ -83,8 +84,9 @@ class View:
 def collect_views(
     session: Session, dependents: Iterable[Dependent], views: dict[int, View]
 ) -> list[Dependent]:
-    """Add these dependents to `views`, each after the views that are built on it. Return whatever
-    among or above them is not a view that the mirror can restore."""
+    """Add these dependents to `views`, each after the views that are built on it. Return the
+    dependents, direct or indirect, that are not views that the mirror can restore.
+    """
     others: list[Dependent] = []
     for each in dependents:
         if each.view in views:

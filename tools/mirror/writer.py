@@ -1,8 +1,12 @@
 """Writes one batch: the rows of the changed actors and the position that they are at, together.
 
-Guarantee: the tables only ever move forward in one log. The row of `_mirror` says which log that is,
-and which batch was written last. Unless that was this writer's last batch, it compares all rows.
-After a batch that has failed, the next one has its actors too.
+A *batch* is one PostgreSQL transaction that brings the mirrored tables to the state of the
+`Follower`, the mirror's copy of the replica. The table `_mirror` has a single row, the `Position`.
+It says which log the tables follow, up to which entry, and the random name of the last batch.
+
+Guarantee: the tables only ever move forward in one log. A writer sends only the changed actors if
+the last batch in the tables is its own. Otherwise, and after a release, it alters the tables to fit
+the build and compares all rows. If a batch fails, its actors still count as changed for the next.
 """
 
 import secrets
@@ -48,7 +52,9 @@ TABLES_CHANGED = (
     psycopg.errors.UndefinedColumn,
     psycopg.errors.DatatypeMismatch,
 )
-"""Somebody may have dropped or retyped what is the mirror's, which writing all rows undoes."""
+"""The errors which suggest that somebody has dropped or retyped one of the mirror's tables or
+columns. The next batch then writes everything, which restores them.
+"""
 NEW_TYPE_REFUSED = Obstacle, psycopg.ProgrammingError, psycopg.DataError, psycopg.IntegrityError
 
 
@@ -65,7 +71,9 @@ class Position:
     """The row of `_mirror`. Before the first batch, it has only an id."""
 
     id: str
-    """Random, and new after each --replace. So an operator's consent is good for one time."""
+    """The value that --replace must name to overwrite these tables. It is random, and changes after
+    each such replacement, so an operator's consent is good only once.
+    """
     cluster: str | None
     history: str | None
     index: int | None
@@ -149,7 +157,8 @@ class Writer:
         return position is not None and position.batch in (self._stored_batch, self._tried_batch)
 
     def write(self, session: Session, complete_at_s: float, problem: str, warning: str) -> None:
-        """Bring the tables to the follower's state.
+        """Bring the tables to the follower's state. `complete_at_s` is the monotonic time up to
+        which that state is complete. `problem` and `warning` are stored for the tables' readers.
 
         Raises AnotherWrites, TablesAhead, Obstacle, OperatorError and psycopg.Error.
         """
@@ -206,7 +215,10 @@ class Writer:
         session.run(WRITE_POSITION.format(session.qualified(POSITION_TABLE)), values)
 
     def _check_history(self, position: Position) -> None:
-        """A directory that was copied back, or emptied, keeps its cluster's id."""
+        """Raise unless the tables are at an entry of the follower's own log that it has reached.
+        The cluster's id does not prove that: a directory that was copied back, or emptied, keeps
+        the id.
+        """
         state = self.follower.machine.state
         check_cluster(position, self.follower.identity, self.replace)
         if position.index is None or position.time_ns is None:
@@ -232,6 +244,9 @@ class Writer:
         return not outgrown and len(tables) == len(self._object_tables)
 
     def _write_all(self, session: Session) -> None:
+        """Work out the tables of the active build, alter the stored tables to match, and compare
+        all rows.
+        """
         machine, position = self.follower.machine, session.qualified(POSITION_TABLE)
         encoded = session.value(f"SELECT layout::text FROM {position}")
         stored = msgspec.json.decode(encoded or "{}", type=StoredLayout)
@@ -252,7 +267,9 @@ class Writer:
         except NEW_TYPE_REFUSED:
             if not is_retyped:
                 raise
-            types = self._choose_types(stored, may_change=False)  # No value may stop the copy.
+            # A user's object refuses a new type. Keep the old types, so that no value can stop the
+            # mirror.
+            types = self._choose_types(stored, may_change=False)
             alteration = self._store_all(session, stored, selection, absent, types)
         self._mixed.clear()
         self.notices = [("info", text) for text in alteration.removals()]

@@ -4,9 +4,13 @@
     _id            name  price  size    _holder        item_key  inner_key  value
     Venue/ACME#2   a     100    5       Venue/ACME#1   100       0          Venue/ACME#2
 
-Each class has a table, and so has each attribute that holds a container. A container inside that one
-is flattened, and anything deeper is JSON. A serial is unique only within its actor. So an id begins
-with the actor's class and key, and a join on ids alone is right for any number of actors.
+A *graph* has the objects and containers of one actor (graph.py). Each class of objects has a table,
+and so has each attribute that holds a container, such as `OrderBook.levels` above. A container
+directly inside that container is *flattened*: each of its items has a row, with both keys. Anything
+deeper is JSON. A reference to an object is shown as the object's id.
+
+An object's *serial*, the number after `#`, is unique only within its actor. So an id begins with
+the actor's class and key, and a join on ids alone is right for any number of actors.
 """
 
 from collections.abc import Iterable, Iterator
@@ -29,16 +33,19 @@ TYPED_CLASSES = SCALAR_CLASSES | {Decimal, UUID, date, datetime, time, timedelta
 """The classes for which SQL has a type."""
 NUMBERS = frozenset((int, float, Decimal))
 KEY_LENGTH_MAX = 200
-"""An id has to fit into an index of PostgreSQL, so it ends a longer key with its hash."""
+"""An id has to fit into an index of PostgreSQL, so a longer key is cut, and followed by its hash.
+"""
 DEPTH_MAX = 30
 REPEATED_MAX = 10_000
-"""How often one cell may repeat a container. Shared ones could otherwise double it at each level."""
+"""How often one cell may repeat a container. Shared containers could otherwise double the cell's
+size at each level.
+"""
 CUT = "..."
 
 
 @frozen
 class Json:
-    """A cell that is no single value."""
+    """A cell with a composite value, converted to values that JSON has."""
 
     plain: Any
 
@@ -143,6 +150,10 @@ class Cells:
 
 @define
 class _Conversion:
+    """The conversion of one cell to JSON's values. `enclosing` has the ids of the values around the
+    current one, to cut cycles, and `shown` the ids of all that were converted.
+    """
+
     cells: Cells
     enclosing: set[int]
     shown: set[int]

@@ -1,12 +1,19 @@
 """The objects and containers of one actor, with the references between them.
 
-A graph keeps a copy of the parts of each, so it can say what commands have changed. Guarantee: after
-`update`, it has exactly what the actor leads to. An update visits only what was written, added or
-removed. Only a written list, and every bytearray or NumPy array, is compared as a whole.
+The mirror and the console need to know what a command has changed among an actor's Python objects,
+without walking all of them. So a `Graph` has a `Node` for each object and container, with a copy of
+its attributes and items. A *place* is one attribute or item of a node, which is its *holder*. The
+state machine says which objects were written (`Writes`), and `update` compares those with their
+copies.
 
-To notice that a cycle has been dropped, each node keeps the *parent* reference by which the actor
-reaches it. A node that loses its parent takes another reference from a node that is still reached.
-If it has none, its children try the same, and whatever finds no new parent is removed.
+Guarantee: after `update`, the graph has exactly the nodes that the actor leads to. An update visits
+only what was written, added or removed. Only a written list, and every bytearray or NumPy array, is
+compared as a whole.
+
+Counting references would miss a dropped cycle: after `actor.a = None`, the objects in `a.b.a` still
+refer to each other. So each node keeps the *parent* reference by which the actor reaches it. A node
+that loses its parent (an *orphan*) takes another reference from a node that is still reached. If it
+has none, its children try the same, and whatever finds no new parent is removed.
 """
 
 from collections.abc import Generator, Iterable, Iterator, Mapping
@@ -33,13 +40,16 @@ from .values import (
 )
 
 Writes = dict[int, list[Any] | None]
-"""By the `id` of a written object: the keys that were written, or None if they are unknown. Ellipsis
-stands for a key that was added (machine/recording/written_objects.c)."""
+"""Maps the `id` of each written object to the keys that were written in it, or to None if they are
+unknown. Ellipsis stands for a key that was added (machine/recording/written_objects.c).
+"""
 ANY_OBJECT = 0
 """The address in `Writes` which says that any object may have been replaced."""
 FormerParts = dict[int, tuple[dict[str, Any], Items | None]]
 Place = tuple["Node", bool, Any]
-"""A holder, whether the place is an attribute, and its name, key or position."""
+"""An attribute or an item: its holder, whether it is an attribute, and its *label*, which is its
+name, key or position.
+"""
 
 
 @contextmanager
@@ -60,8 +70,9 @@ class Node:
     value: Any
     cls: type
     number: int
-    """An object's serial, or 0 for the actor. What has no serial gets a negative number, which
-    lasts only as long as its graph."""
+    """An object's serial, which is its lasting number within its actor, or 0 for the actor itself.
+    A value without a serial gets a negative number, which lasts only as long as its graph.
+    """
     parent: Place | None
     referrers: dict[Place, None] = field(factory=dict[Place, None])
     attributes: dict[str, Any] = field(factory=dict[str, Any])
@@ -111,6 +122,7 @@ class Graph:
         self._buffers: dict[Place, Any] = {}
         """A copy of each value that is a buffer, or a tuple with one. The undo log does not name
         buffers."""
+        # The negative numbers for objects and for containers that have no serial.
         self._spare_numbers = count(-1, -1), count(-1, -1)
         self._expand([self.root])
 
@@ -148,6 +160,7 @@ class Graph:
     # Adding nodes
 
     def _expand(self, new_nodes: list[Node]) -> None:
+        """Copy the parts of new nodes, and add nodes for all that they lead to."""
         for node in new_nodes:  # It grows.
             node.attributes, node.items = self._read_attributes(node), self.values.items(node.value)
             for name, value in node.attributes.items():
@@ -174,6 +187,9 @@ class Graph:
         return [*self.values.held_by(place[2]), *self.values.held_by(value)]
 
     def _link(self, place: Place, value: object, new_nodes: list[Node]) -> None:
+        """Record the references of a place that holds `value`. Append the nodes that this creates
+        to `new_nodes`, without reading their parts yet.
+        """
         is_direct = type(place[2]) in SCALAR_CLASSES and self.values.has_identity(value)
         if not is_direct and buffers_in(value):
             self._buffers[place] = with_copied_buffers(value, {})
@@ -191,6 +207,9 @@ class Graph:
     def _written(
         self, writes: Mapping[int, list[Any] | None] | None
     ) -> dict[Node, list[Any] | None]:
+        """Return the nodes to compare, each with its written keys, or with None to compare all of
+        its items. A write to an object's `__dict__` changes only attributes, so it has no keys.
+        """
         if writes is None or ANY_OBJECT in writes:
             return dict.fromkeys(self.nodes.values())
         written: dict[Node, list[Any] | None] = {
@@ -217,6 +236,9 @@ class Graph:
             update.changes += _mapping_changes(node, False, items, node.items)
 
     def _buffer_changes(self, others: list[Change]) -> list[Change]:
+        """Return the changes of bytearrays and arrays, except in the places that the `others`
+        already cover.
+        """
         for place, _, _ in others if self._buffers else ():
             self._buffers.pop(place, None)
         for place in [place for place in self._buffers if id(place[0].value) not in self.nodes]:
@@ -307,7 +329,8 @@ def _mapping_changes(
     if not SCALAR_CLASSES.issuperset(map(type, old)):
         old = dict(old)
         new_keys = dict(zip(new, new, strict=True))
-        for key in [key for key in old if new_keys.get(key, key) is not key]:  # An equal key.
+        # The key was replaced by an equal but distinct object.
+        for key in [key for key in old if new_keys.get(key, key) is not key]:
             yield Change((node, is_attribute, key), old.pop(key), ABSENT)
     for key in compress(old, map(is_not, map(new.__contains__, old), repeat(True))):
         yield Change((node, is_attribute, key), old[key], ABSENT)
@@ -317,7 +340,9 @@ def _mapping_changes(
 
 
 def _with_newest_keys(container: Any, keys: list[Any]) -> list[Any] | None:
-    """Add the keys that may be new. Returns None for a set that does not keep its order."""
+    """Replace each Ellipsis among the written keys with the keys that may have been added, which
+    are the last ones in the container. Return None for a set that does not keep its order.
+    """
     order = _native.known_order(container) if is_set(container) else container
     if not isinstance(order, dict):
         return None

@@ -1,4 +1,12 @@
-"""Takes stored values apart. No code of the app runs, except to hash and compare keys."""
+"""Takes the values in an actor's state apart, for SQL, the mirror and the console.
+
+A value's *parts* are its attributes and items. An *object* is an instance of a class, and a
+*container* is a list, a deque, a set, a dict or a Table. Both have an *identity*: they can change,
+and be referred to from several places. A tuple or an immutable record has none, and counts as a
+part of whatever holds it. A *buffer* is a bytearray or a NumPy array.
+
+No code of the app runs here, except to hash and compare keys.
+"""
 
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
@@ -77,7 +85,7 @@ def labeled(items: Items | None) -> Iterable[tuple[Any, Any]]:
 
 
 class Values:
-    """The values of one App."""
+    """Classifies and takes apart the values of one App."""
 
     def __init__(self, app: App, hidden: Callable[[type], frozenset[str]] | None = None) -> None:
         """`hidden` returns the attributes of a class that are treated as if they did not exist."""
@@ -105,7 +113,9 @@ class Values:
         return self._have_identity[cls]
 
     def is_object(self, value: object) -> bool:
-        """Return whether a value with an identity is an object. A library's dict is not."""
+        """Return whether a value with an identity is an object. An instance of the app's own
+        subclass of dict is one, but a library's dict is only a container.
+        """
         cls = type(value)
         if cls not in self._are_objects:
             is_own = self._shapes.names.is_own(value.__class__)
@@ -172,8 +182,9 @@ class Values:
             yield from self.held_by(part, seen)
 
     def name_of(self, value: object) -> str:
-        """Return the name of a constant, an enum's member, a class or a function. Return the text of
-        any other value without parts. That of a secret is masked."""
+        """Return the name of a constant, an enum's member, a class or a function. Return the text
+        of any other value without parts. A secret's text is masked.
+        """
         if not isinstance(value, Enum):
             with suppress(TypeError):  # It is not stored by a name.
                 return self._shapes.names.name_of(value).partition(":")[2]

@@ -4,8 +4,8 @@ A terminal may be paused with Ctrl-S, a pipe's reader may hang, and a log's disk
 EVENTS_MAX events are then queued. Later ones are dropped, and their number is reported once there
 is a reader again. A closed or full stream loses only the lines written in the meantime.
 
-A burst of log lines can arrive before the thread has had a turn, so the queue is long. Waiting for it
-instead would hold up the handler that logs.
+A burst of log lines can arrive before the thread has had a turn, so the queue is long. Waiting for
+room in the queue instead would hold up the handler that logs.
 """
 
 import os
@@ -88,7 +88,8 @@ class BackgroundOutput:
                 self._busy = True
                 event, fields, at_s = self._events.popleft()
                 self._characters -= _characters_in(fields)
-            # An OSError or a ValueError means closed or full. A later line may succeed.
+            # An OSError or a ValueError means that the stream is closed or its disk is full. A
+            # later line may succeed.
             with reporting("A line of output"), suppress(OSError, ValueError):
                 self.show(event, fields, at_s)
 

@@ -18,7 +18,9 @@ _forking = threading.local()
 
 @contextmanager
 def restored_in_children(signals: Collection[signal.Signals]) -> Generator[None]:
-    """A process that is forked in the block handles these signals as this one did before it."""
+    """Give a process that is forked within the block the handlers that these signals had before the
+    block.
+    """
     _handlers.update({signum: signal.getsignal(signum) or signal.SIG_DFL for signum in signals})
     try:
         yield

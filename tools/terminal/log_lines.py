@@ -60,7 +60,9 @@ def time_text(at_s: float) -> str:
 
 @frozen
 class LogLines:
-    """Writes to one stream unbuffered, so that a failed write leaves nothing behind."""
+    """A writer of log lines to one stream. It is unbuffered, so that a failed write leaves nothing
+    behind to fail again.
+    """
 
     stream: TextIO
     journal: bool

@@ -1,4 +1,7 @@
-"""Periods as options give them: 90s, 15m, 1h, 14d, 2w, 6mo, 1y. One option also takes a size."""
+"""Parses the periods that options take: 90s, 15m, 1h, 14d, 2w, 6mo, 1y.
+
+--keep-history, which limits the old log that a replica keeps for debugging, also takes a size.
+"""
 
 import re
 from typing import NamedTuple
@@ -44,7 +47,7 @@ def parse_period_or_never(text: str) -> int:
 
 
 def parse_keep_history(text: str | None) -> HistoryOption:
-    """An age, a size or `never`. Raises OperatorError."""
+    """Parse the value of --keep-history: an age, a size or `never`. Raises OperatorError."""
     if text is None:
         return HistoryOption()
     if text == "never":
@@ -61,5 +64,7 @@ def parse_keep_history(text: str | None) -> HistoryOption:
 
 
 def period_text(seconds: int) -> str:
-    """The inverse of `parse_period`."""
+    """Format seconds as a period that `parse_period` reads, in the largest unit up to days that
+    divides them.
+    """
     return next(f"{seconds // size}{unit}" for unit, size in UNITS_S.items() if not seconds % size)

@@ -110,7 +110,8 @@ class ProgressBar:
         now_s = time.monotonic()
         if now_s < self.next_s:
             return
-        # The total was an estimate, such as the size of the previous snapshot.
+        # The total may have been an estimate, such as the size of the previous snapshot. Once it is
+        # exceeded, treat it as unknown.
         if done > self.total:
             self.total = 0
         if self.as_json:
@@ -126,7 +127,7 @@ class ProgressBar:
         remaining = ""
         if (
             self.total and done > 1 and done * 100 >= self.total
-        ):  # Until then, it is mostly startup.
+        ):  # Before 1 % is done, the rate mostly reflects startup.
             remaining = f", {max(0, self.total - done) / rate:.0f} s left"
         if not sys.stderr.isatty():
             print(f"{self.what}: {text}{remaining}", file=sys.stderr, flush=True)

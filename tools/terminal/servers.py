@@ -1,4 +1,4 @@
-"""What a command that serves many sockets sets up for itself."""
+"""Prepares the process of a command that serves many sockets: the web server or the FIX acceptor."""
 
 import resource
 from collections.abc import Callable

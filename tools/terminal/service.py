@@ -1,9 +1,10 @@
 """Runs a worker, an exporter or an importer in the foreground, and handles output and shutdown.
 
 Each line has a timestamp, or is a JSON object; output never blocks. Ctrl-C, SIGTERM and a closed
-terminal cancel the work, and the command exits with code 0, or 130 with --once. Only Ctrl-C
-cancels it a second time: a service manager and a parent process may each send SIGTERM, and a terminal
-and its shell each send SIGHUP.
+terminal cancel the work, and the command exits with code 0, or 130 with --once. A second Ctrl-C
+cancels the work again, which interrupts its cleanup. Other repeated signals are ignored, because a
+service manager and a parent process may each send SIGTERM, and a terminal and its shell each send
+SIGHUP.
 """
 
 import asyncio

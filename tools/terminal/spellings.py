@@ -1,8 +1,8 @@
-"""The options for the data directory and the cluster's address, which commands declare from here.
+"""Defines the options --dir and --connect, so that all commands spell them alike.
 
-A command that takes one of them by position accepts the option too. Cyclopts refuses a positional
-argument after the option for an earlier one, as in `backup --dir d target`. So the option's value is
-moved to its position before parsing.
+A command that takes one of them by position accepts the option too. But Cyclopts, the command line
+parser, refuses a positional argument after the option for an earlier one, as in `backup --dir d
+target`. So the option's value is moved to its position before parsing.
 """
 
 import inspect
@@ -24,7 +24,9 @@ Connect = Annotated[str | None, Parameter(name=ADDRESS)]
 
 
 def with_positionals(cli: App, arguments: Sequence[str]) -> list[str]:
-    """The arguments, with the values of these options where their command takes them by position."""
+    """Return the arguments, with the value of --dir or --connect moved to its position if the
+    command takes it by position.
+    """
     end = arguments.index("--") if "--" in arguments else len(arguments)
     used = {token.partition("=")[0] for token in arguments[:end]} & {*DIRECTORY, *ADDRESS}
     if not used:
@@ -38,12 +40,12 @@ def with_positionals(cli: App, arguments: Sequence[str]) -> list[str]:
     tokens, verbatim = list(arguments[len(chain) : end]), arguments[end:]
     for parameter, spellings in POSITIONAL.items():
         if parameter in positional and (value := _pop_option(tokens, spellings)):
-            # Otherwise it would be taken for an option or a command.
+            # Without ./ in front, such a path would be taken for an option or a subcommand.
             if value.startswith("-") or value in apps[-1]:
                 value = f"./{value}"
             if positional[0] == parameter:
                 tokens.insert(0, value)
-            else:  # No command has it in the middle.
+            else:  # The parameter is the first or the last in every command.
                 verbatim = [*verbatim, value]
     return [*chain, *tokens, *verbatim]
 
