@@ -9,19 +9,22 @@ dumps.py         DUMP and RESTORE                       diagnostics.py   MEMORY 
 plain_sets.c     SET without options                    dict_keys.c      the steps of SCAN
 tables.py        a database with its values in a Table
 
-One `Cache` actor holds 16 databases. The Redis commands that a client pipelines become one command
-in the log, `Execute`, whose reply is all their replies as bytes. If all of them only read, they
-become the query `Read`. This amortizes the cost of a session, a log entry and a reply over many
-Redis commands, but none is answered until the slowest is done. A transaction is `EXEC n`, followed
-by its n commands; `EXEC n watch` executes only if the watched keys are unchanged.
+The *gateway*, the process of a replica that owns the sockets, parses Redis's protocol (RESP) and
+sends the commands here. One `Cache` actor holds 16 databases. The Redis commands that a client
+pipelines become one command in the log, `Execute`, whose reply is all their replies as bytes. If
+all of them only read, they become the query `Read`. This amortizes the cost of a session, a log
+entry and a reply over many Redis commands, but none is answered until the slowest is done. A
+transaction is `EXEC n`, followed by its n commands; `EXEC n watch` executes only if the watched
+keys are unchanged. A *word* is a command's name or one of its arguments.
 
 A request that is too large for one log command arrives as several `Piece`s. Replies are limited
 too: near the limit, the actor stops and reports in `Replies.done` how many commands it executed,
 and the gateway resends the others. A transaction is never split. An overlong reply carries its
 first part, and the gateway fetches the rest with `More`.
 
-Commands use log time. Queries use the gateway's time, which runs ahead while nothing is written. An
-expired key is invisible to every command; a timer frees its memory.
+Commands use *log time*, the leader's clock as the log records it. Queries use the gateway's time,
+since log time stands still while nothing is written. An expired key is invisible to every command,
+and a timer later frees its memory.
 """
 
 from typing import cast
@@ -46,9 +49,11 @@ MS_NS = 1_000_000
 ENOUGH_BYTES = 8 << 10
 """No further command is started once the replies reach this size."""
 SETS_MAX = ENOUGH_BYTES // len(resp.OK)
+"""The most plain SETs that C executes at once. Their replies then reach ENOUGH_BYTES."""
 ANSWER_BYTES_MAX = 56 << 10
-"""The limit for one answer."""
+"""The most bytes of replies in one `Replies` message. Anything longer is sent in parts."""
 COLLECT_MAX = 1_000
+"""The most expired keys that one run of the timer removes from each database."""
 COLLECT_PAUSE_MS = 20
 """The minimum time between collections, so that keys that expire in quick succession do not cost a
 log entry each.
@@ -102,7 +107,7 @@ class Read(Command[Replies]):
 
     commands: list[list[bytes]]
     database: int = 0
-    # When it was sent, since 1970.
+    # When the gateway sent it, in nanoseconds since 1970.
     time_ns: int = 0
 
 
@@ -159,7 +164,7 @@ class Cache:
     """The databases."""
 
     keyspace: tables.Keyspace = Factory(tables.Keyspace)
-    # When the timer is due, and its id. 0: there is none.
+    # When the timer that removes expired keys is due, and its id. `timer_ms` is 0 if there is none.
     timer_ms: int = 0
     timer: int = 0
     # The next collection comes after this time, which is usually that of the last one.
@@ -215,7 +220,8 @@ class Cache:
     @query
     def read(self, query: Read, context: Context) -> Replies:
         """Execute read-only commands."""
-        # The gateway sends its clock. Asking the context would have a quiet cluster write an entry.
+        # Prefer the gateway's clock. Asking the context for the time would make an idle cluster
+        # write a log entry, to bring log time up to date.
         time_ns = query.time_ns or context.time_ns
         last_ns = context._state.time_ns  # pyright: ignore[reportPrivateUsage]
         if time_ns < last_ns:  # noqa: PLR1730 - max() would add a tenth to each GET
@@ -224,7 +230,7 @@ class Cache:
 
     @query
     def more(self, query: More, context: Context) -> Replies:
-        """The next part of a reply. `done` is 1 if nothing is left of it."""
+        """Return the next part of a reply. `done` is 1 if the remainder is no longer kept."""
         last_ns = context._state.time_ns  # pyright: ignore[reportPrivateUsage]
         part = RESTS.more(query.rest, max(query.time_ns, last_ns) // MS_NS)
         return Replies(1, b"") if part is None else Replies(0, *part)
@@ -253,6 +259,7 @@ class Cache:
             return Replies(len(commands), resp.BAD_INDEX * len(commands))
         space = self.database(database, reads=reads) if database else self.keyspace
         done = 0
+        # C executes any leading plain SETs, unless a write has to be reported to a WATCH.
         if not reads and not space.watched:
             done = plain_sets(
                 commands, space.values, space.deadlines, SETS_MAX, KEYS_MAX, VALUE_BYTES_MAX
@@ -262,6 +269,8 @@ class Cache:
         exact = EXACT_READS if reads else EXACT
         execution: Execution | None = None
         replies: list[resp.Reply] = []
+        # `within` counts the commands that are left of the current transaction, and `is_dropped`
+        # says that they are skipped, since a watched key has changed.
         size = within = 0
         if done:
             replies += [resp.OK] * done
@@ -292,12 +301,14 @@ class Cache:
             size += len(reply)
         if size <= ANSWER_BYTES_MAX:
             return Replies(done, b"".join(replies), 0)  # type: ignore[arg-type]
+        # Number the remainder by the command's position in the log, so that every replica puts the
+        # same number into its reply. A query passes 0, and gets a local number.
         index, ordinal = context.position if context else (0, 0)
         number = 0 if reads else (index << 20 | ordinal) % QUERIES
         return Replies(done, *RESTS.begin(replies, size, now_ms, number))
 
     def database(self, number: int, *, reads: bool = False) -> Keyspace:
-        """The database with this number, which must be valid."""
+        """Return the database with this number, which must be valid."""
         if not number:
             return self.keyspace
         if number > self.highest and not reads:
@@ -305,7 +316,7 @@ class Cache:
         return getattr(self.others, f"database_{number}")
 
     def databases(self) -> list[Keyspace]:
-        """The databases up to the highest one used."""
+        """Return the databases up to the highest one used."""
         return [self.database(number) for number in range(self.highest + 1)]
 
     def collect_after(self, time_ms: int, context: Context | None) -> None:

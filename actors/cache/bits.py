@@ -17,7 +17,8 @@ BAD_TYPE = b"-ERR Invalid bitfield type. Use something like i16 u8. Note that u6
 
 
 def _text(space: Keyspace, key: bytes, now_ms: int) -> bytes | None:
-    """The bytes; None if the key holds another type."""
+    """Return the bytes of a string, which are empty for a missing key, or None if the key holds a
+    hash."""
     value = space.find(key, now_ms)
     if isinstance(value, dict):
         return None
@@ -61,9 +62,8 @@ def setbit(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
 
 
 def _bit_range(options: list[bytes], length: int) -> tuple[int, int] | bytes | None:
-    """The half-open bit range for [start [end [BYTE | BIT]]]; None if it is empty; or an error
-    reply.
-    """
+    """Parse the options [start [end [BYTE | BIT]]] for a string of `length` bytes. Returns a
+    half-open range of bits, None if the range is empty, or an error reply."""
     if len(options) > 3:
         return resp.SYNTAX
     start = parse_integer(options[0]) if options else 0
@@ -79,7 +79,7 @@ def _bit_range(options: list[bytes], length: int) -> tuple[int, int] | bytes | N
 
 
 def _number(text: bytes, begin: int, end: int) -> int:
-    """The bits from `begin` to before `end` as one number."""
+    """Return the bits from `begin` up to, but not including, `end` as one number."""
     whole = int.from_bytes(text[begin // 8 : (end + 7) // 8], "big")
     return whole >> -end % 8 & ((1 << (end - begin)) - 1)
 
@@ -110,6 +110,7 @@ def bitpos(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
     if text is None:
         return resp.WRONG_TYPE
     if not space.has(arguments[1], now_ms):
+        # A missing key is all zeros: the first 0 is at position 0, and there is no 1 (-1).
         return resp.integer(-bit)
     bounds = _bit_range(arguments[3:], len(text))
     if isinstance(bounds, bytes):
@@ -172,7 +173,8 @@ class Operation:
     overflow: bytes
 
     def fit(self, number: int) -> int | None:
-        """The number in this type's range; None if it overflows and the policy is FAIL."""
+        """Fit a number into this type's range by the overflow policy. Returns None if it overflows
+        and the policy is FAIL."""
         low, high = (
             (-1 << self.bits - 1, 1 << self.bits - 1) if self.signed else (0, 1 << self.bits)
         )
@@ -184,7 +186,7 @@ class Operation:
 
 
 def _operations(words: Iterator[bytes]) -> Iterator[Operation | bytes]:
-    """The operations, or an error."""
+    """Parse the words of a BITFIELD. Yields each operation, or an error reply."""
     overflow = b"WRAP"
     for word in words:
         name = word.upper()
@@ -246,6 +248,7 @@ def bitfield(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
 
 
 def _apply(operation: Operation, text: bytearray) -> bytes:
+    """Apply one operation to the bytes of a string, and return its reply."""
     begin, end = operation.offset, operation.offset + operation.bits
     covered = bytes(text[begin // 8 : (end + 7) // 8]).ljust((end + 7) // 8 - begin // 8, b"\0")
     whole, shift = int.from_bytes(covered, "big"), -end % 8

@@ -1,4 +1,7 @@
-"""The cache's command table and dispatcher."""
+"""The cache's table of Redis commands, and the function that dispatches them.
+
+A command is a list of *words*: its name, and then its arguments.
+"""
 
 from collections.abc import Callable
 
@@ -11,7 +14,9 @@ from .execution import Execution
 from .keyspace import Keyspace
 
 Function = Callable[[Keyspace, list[bytes], int], resp.Reply]
+"""A command's implementation, which takes its database, its words and the time in milliseconds."""
 WideFunction = Callable[[Execution, list[bytes]], resp.Reply]
+"""The implementation of a command that needs more, such as other databases or random numbers."""
 
 
 @frozen
@@ -22,11 +27,12 @@ class Entry:
     # The number of words, including the name. A negative value is a minimum.
     arity: int
     reads: bool = False
+    """Whether the command only reads, and so may run in a query."""
     # Takes the place of `function` where a command needs more than its database.
     wide: WideFunction | None = None
 
     def takes(self, words: int) -> bool:
-        """Whether the command accepts this many words."""
+        """Return whether the command accepts this many words."""
         return words == self.arity if self.arity > 0 else words >= -self.arity
 
 
@@ -143,7 +149,8 @@ COMMANDS: dict[bytes, Entry] = {
     b"SELECT": Entry(None, 2, True, databases.select),
 }
 
-# Finds nearly every command in one lookup, by upper-case name and minimum number of words.
+# The fast path, which finds nearly every command in one lookup, by its upper-case name and its
+# minimum number of words. Any other spelling or length goes through `carry_out`.
 EXACT: dict[tuple[bytes, int], Function] = {
     (name, abs(entry.arity)): entry.function
     for name, entry in COMMANDS.items()

@@ -1,4 +1,5 @@
-"""MEMORY and DEBUG: a key's size, its digest, and pausing active expiry.
+"""The cache's commands MEMORY and DEBUG, which give a key's size or its digest, and pause the
+removal of expired keys.
 
 Replies must be deterministic across Python versions, so sizes are computed from lengths and never
 taken from the interpreter.
@@ -19,7 +20,8 @@ HASH_BYTES = 152
 DEADLINE_BYTES = 136
 SAMPLES = 5
 HOLD_MS = 3_600_000
-"""The longest pause of active expiry, since a restart would not end a forgotten one."""
+"""The longest pause in removing expired keys. A pause is a part of the state, so not even a restart
+would end one that an operator has forgotten."""
 
 
 def _unknown(arguments: list[bytes], offered: bytes) -> bytes:
@@ -80,14 +82,15 @@ def _mixed(digest: int, text: bytes) -> int:
 
 
 def _digests(values: list[tuple[Value | None, bool]]) -> Iterator[bytes]:
-    """Redis's digests of these values, each given with whether it expires."""
+    """Yield the reply with Redis's digests of these values, each of which is given with whether it
+    expires. An empty part is a pause for other clients (long_replies.py)."""
     yield b"*%d\r\n" % len(values)
     for number, (value, expires) in enumerate(values):
         if number:
             yield b""
         digest = 0
         if isinstance(value, dict):
-            digest = _mixed(0, b"\0\0\0\4")
+            digest = _mixed(0, b"\0\0\0\4")  # Redis's type of a hash is 4, and of a string 0.
             names = iter(value)
             for step, batch in enumerate(in_steps(value.values())):
                 if step:

@@ -39,11 +39,12 @@ EXISTS = resp.error(b"Target key name already exists.", b"BUSYKEY ")
 
 
 class _Unreadable(Exception):
-    """Its argument is the reply."""
+    """A dump cannot be restored. The exception's argument is the error reply."""
 
 
 @cache
 def _remainders() -> list[int]:
+    """Compute the CRC's lookup table, with an entry for each byte."""
     table = [*range(256)]
     for _ in range(8):
         table = [bits >> 1 ^ (POLYNOMIAL if bits & 1 else 0) for bits in table]
@@ -51,7 +52,7 @@ def _remainders() -> list[int]:
 
 
 def checksum(data: bytes, so_far: int = 0) -> int:
-    """The checksum of these bytes, continuing from the checksum `so_far`."""
+    """Return the checksum of these bytes, continuing from the checksum `so_far`."""
     remainders = _remainders()
     for byte in data:
         so_far = remainders[so_far & 0xFF ^ byte] ^ so_far >> 8
@@ -75,12 +76,15 @@ def dump(space: Keyspace, arguments: list[bytes], now_ms: int) -> resp.Reply:
 
 
 def _length(length: int) -> bytes:
+    """Encode a length as Redis does, in 6, 14 or 32 bits."""
     if length < 1 << 6:
         return length.to_bytes(1)
     return (1 << 14 | length).to_bytes(2) if length < 1 << 14 else b"\x80" + length.to_bytes(4)
 
 
 def _dumped(head: bytes, texts: Iterable[bytes]) -> Iterator[bytes]:
+    """Yield the reply with a dump of `head` and these strings. An empty part is a pause for other
+    clients (long_replies.py)."""
     parts, so_far = [head], checksum(head)
     for batch in in_steps(texts):
         parts.append(b"".join([_length(len(text)) + text for text in batch]))
@@ -127,7 +131,7 @@ def restore(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
 
 
 def _options(arguments: list[bytes]) -> set[bytes] | bytes:
-    """The names of RESTORE's options, or the error."""
+    """Return the names of RESTORE's options, or an error reply."""
     options: set[bytes] = set()
     words = map(bytes.upper, arguments)
     for option in words:
@@ -152,6 +156,8 @@ def _options(arguments: list[bytes]) -> set[bytes] | bytes:
 
 
 def _value_of(dumped: bytes) -> Value:
+    """Check a dump's version and checksum, which are its last 10 bytes, and decode its value.
+    Raises `_Unreadable`."""
     if (
         len(dumped) < 10
         or int.from_bytes(dumped[-10:-8], "little") > VERSION_MAX
@@ -207,17 +213,19 @@ class _Reader:
         return self.take(1)[0]
 
     def numeral(self, count: int) -> bytes:
-        """An integer of `count` bytes, as decimal digits."""
+        """Read an integer of `count` bytes, and return its decimal digits."""
         return b"%d" % int.from_bytes(self.take(count), "little", signed=True)
 
     def length(self, first: int) -> int:
-        """The length that begins with this byte."""
+        """Read the length that begins with the byte `first`."""
         if first < 0x80:
             return first if first < 0x40 else (first & 0x3F) << 8 | self.byte()
         _require(first == 0x80)
         return int.from_bytes(self.take(4))
 
     def string(self) -> bytes:
+        """Read a string. After 0xC0 to 0xC2 it is an integer of 1, 2 or 4 bytes, after 0xC3 it is
+        compressed, and otherwise it has a length and its bytes."""
         first = self.byte()
         if 0xC0 <= first <= 0xC2:
             return self.numeral(1 << (first & 3))
@@ -231,7 +239,7 @@ class _Reader:
 
 
 def _unpacked(reader: _Reader, size: int) -> bytes:
-    """LZF: literal runs and back-references."""
+    """Decompress LZF, which consists of literal runs and back-references, to `size` bytes."""
     text = bytearray()
     while len(text) < size:
         count, low = divmod(reader.byte(), 32)
@@ -249,6 +257,8 @@ def _unpacked(reader: _Reader, size: int) -> bytes:
 
 
 def _ziplist(reader: _Reader) -> Iterator[bytes]:
+    """Yield the items of a ziplist as strings. Each item begins with the size of the one before
+    it."""
     reader.take(10)  # Its size, the offset of its last item, and the item count.
     while (size_before := reader.byte()) != END:
         reader.take(4 if size_before == 0xFE else 0)
@@ -263,6 +273,8 @@ def _ziplist(reader: _Reader) -> Iterator[bytes]:
 
 
 def _listpack(reader: _Reader) -> Iterator[bytes]:
+    """Yield the items of a listpack as strings. By its first byte, an item is an integer of 7 bits,
+    a short string, an integer of 13 bits, a longer string, or a wider integer."""
     reader.take(6)  # Its size, and the number of its items.
     while (first := reader.byte()) != END:
         start = reader.at - 1

@@ -1,4 +1,5 @@
-"""What a command needs besides its database: the other databases, watches and randomness.
+"""The cache's `Execution`, which gives a command more than its own database, and the commands that
+work across databases.
 
 Most commands take a Keyspace, their words and the time; they are in strings.py, numbers.py,
 bits.py, hashes.py and keys.py. Those here and in scans.py, transactions.py and scripts.py take an
@@ -32,7 +33,7 @@ class Execution:
     space: Keyspace
     now_ms: int
     reads: bool
-    """True in a query: nothing may change, and only one replica answers."""
+    """Whether this is a query, in which nothing may change, and which only one replica answers."""
     context: Context | None
     seed: int
     """The seed of a query's random numbers: the time."""
@@ -48,7 +49,7 @@ class Execution:
         return self.random
 
     def named(self, written: bytes) -> Keyspace | bytes:
-        """The database with this number, or the error."""
+        """Return the database whose number a client has written, or an error reply."""
         number = parse_integer(written)
         if number is None:
             return resp.NOT_INTEGER
@@ -151,7 +152,8 @@ def swapdb(execution: Execution, arguments: list[bytes]) -> bytes:
 
 
 def info(execution: Execution, arguments: list[bytes]) -> bytes:
-    """INFO's lines about the databases; the gateway adds the rest (resp_status.c)."""
+    """Return INFO's lines about the databases. The first line has the numbers of expired keys, hits
+    and misses. The gateway adds the rest (resp_status.c)."""
     lines: list[bytes] = []
     expired = 0
     for number, space in enumerate(execution.cache.databases()):

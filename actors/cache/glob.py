@@ -1,4 +1,5 @@
-"""Redis's glob patterns: `*`, `?`, `[abc]`, `[^a-z]`, and backslash escapes.
+"""Matches Redis's glob patterns, for KEYS and SCAN: `*`, `?`, `[abc]`, `[^a-z]`, and backslash
+escapes.
 
 A pattern comes from a client, so matching must not take exponential time: it takes at most as many
 steps as the length of the pattern times that of the text.
@@ -9,7 +10,8 @@ from collections.abc import Callable
 from functools import lru_cache
 
 Token = bytes | None
-"""The matching characters, as a table of 256 flags; None is `*`."""
+"""One element of a pattern: a table of 256 flags that say which bytes it matches, or None for
+`*`."""
 
 ANY = b"\1" * 256
 
@@ -75,7 +77,8 @@ def _literal(character: int) -> bytes:
 
 
 def _class(pattern: bytes, at: int) -> tuple[bytes, int]:
-    """A class that is never closed ends with the pattern, as in Redis."""
+    """Parse a class such as `[a-z]`, from just after its `[`. Returns its flags and the position
+    after it. A class that is never closed ends with the pattern, as in Redis."""
     flags = bytearray(256)
     excludes = pattern[at : at + 1] == b"^"
     at += excludes

@@ -1,6 +1,5 @@
-"""The cache's hash commands, compatible with Redis 7.0; see strings.py. An empty hash does not
-exist.
-"""
+"""The cache's hash commands, compatible with Redis 7.0. strings.py describes the arguments that
+they all take. A hash is removed with its last field."""
 
 from collections.abc import Iterator, Sequence
 
@@ -20,13 +19,15 @@ Hash = dict[bytes, bytes]
 
 
 def _hash(value: Value | None) -> Hash | None:
-    """The fields: empty if there is no such key, None if it holds another type."""
+    """Return a value's fields: an empty dict if the key does not exist, or None if it holds another
+    type."""
     if value is None:
         return {}
     return value if isinstance(value, dict) else None
 
 
 def _room(space: Keyspace, key: bytes, fields: Hash, more: int) -> bool:
+    """Return whether the limits allow `more` fields in a hash, and its key if that is new."""
     return len(fields) + more <= FIELDS_MAX and (key in space.values or space.has_room())
 
 

@@ -1,4 +1,5 @@
-"""The cache's commands on keys of any type, compatible with Redis 7.0; see strings.py."""
+"""The cache's commands on keys of any type, compatible with Redis 7.0. strings.py describes the
+arguments that they all take."""
 
 from . import replies as resp
 from .keyspace import INT64_MAX, INT64_MIN, Keyspace, parse_integer
@@ -70,7 +71,8 @@ def expire(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
 
 
 def _may_expire(conditions: set[bytes], current_ms: int | None, deadline_ms: int) -> bool:
-    """A key without a deadline is treated as expiring infinitely late."""
+    """Return whether the conditions of an EXPIRE allow the new deadline. A key without a deadline
+    is treated as expiring infinitely late."""
     if b"NX" in conditions:
         return current_ms is None
     if b"XX" in conditions and current_ms is None:
@@ -94,6 +96,8 @@ def pttl(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
 
 
 def _left_ms(space: Keyspace, key: bytes, now_ms: int) -> int:
+    """Return the time until a key expires. As in Redis, that is -2 for a missing key, and -1 for a
+    key without a deadline."""
     if space.find(key, now_ms) is None:
         return -2
     deadline_ms = space.deadlines.get(key)
@@ -147,6 +151,7 @@ def rename(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
 
 
 SHORT_BYTES = 44
+"""The longest string for which Redis uses the encoding "embstr"."""
 SHARED = (1 << 31) - 1
 """The reference count with which Redis marks its shared small integers."""
 HELP = (
@@ -161,9 +166,8 @@ HELP = (
 
 
 def object_(space: Keyspace, arguments: list[bytes], now_ms: int) -> resp.Reply:
-    """OBJECT ENCODING | REFCOUNT | IDLETIME key: these do not exist here, so reply as Redis usually
-    would.
-    """
+    """OBJECT ENCODING | REFCOUNT | IDLETIME key. The cache has no such properties, so it replies as
+    Redis usually would."""
     subcommand = arguments[1].upper()
     if subcommand == b"HELP" and len(arguments) == 2:
         return resp.array(HELP)

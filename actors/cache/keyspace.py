@@ -1,4 +1,5 @@
-"""The keys of one database: strings, integers and hashes, and the log times at which they expire.
+"""One database of the cache: its strings, integers and hashes, and the times at which they expire.
+Those are *log times*, which are the leader's clock as the log records it.
 
 INCR's result is stored as an integer, and reads back as the same bytes because only canonical
 numerals are converted. A key is gone as soon as log time passes its deadline, even if it still
@@ -22,6 +23,8 @@ FIELDS_MAX = 4_000_000
 VALUE_BYTES_MAX = 1 << 20
 INT64_MIN, INT64_MAX = -(1 << 63), (1 << 63) - 1
 SLACK = 64
+"""How many stale items the queue of deadlines may have beyond one for each deadline, before it is
+rebuilt."""
 LOOKUPS = [0, 0]
 """This process's keyspace hits and misses, for INFO. They are not replicated state, and reset when
 the process restarts.
@@ -43,7 +46,8 @@ class Keyspace:
     expired: int = 0
 
     def find(self, key: bytes, now_ms: int) -> Value | None:
-        """The value of a key, for a read."""
+        """Return the value of a key for a read, or None if it is missing or has expired. This
+        counts a hit or a miss."""
         if self.deadlines and self.deadlines.get(key, now_ms) < now_ms:
             LOOKUPS[1] += 1
             return None
@@ -52,11 +56,12 @@ class Keyspace:
         return value
 
     def has(self, key: bytes, now_ms: int) -> bool:
-        """Whether a key exists, without counting a hit or a miss; for scans."""
+        """Return whether a key exists, without counting a hit or a miss; for scans."""
         return key in self.values and self.deadlines.get(key, now_ms) >= now_ms
 
     def take(self, key: bytes, now_ms: int) -> Value | None:
-        """The value of a key, for a write: a key that has expired is removed."""
+        """Return the value of a key for a write, or None. If the key has expired, this removes
+        it."""
         if self.deadlines and self.deadlines.get(key, now_ms) < now_ms:
             self.remove(key)
             self.expired += 1
@@ -64,7 +69,7 @@ class Keyspace:
         return self.values.get(key)
 
     def has_room(self, keys: int = 1) -> bool:
-        """Whether this many keys may be added."""
+        """Return whether this many keys may be added."""
         return len(self.values) + keys <= KEYS_MAX
 
     def touch(self, key: bytes) -> None:
@@ -95,7 +100,8 @@ class Keyspace:
             self.touch(key)
 
     def next_deadline_ms(self) -> int | None:
-        """When the next key expires. Drops stale items on the way."""
+        """Return when the next key expires, or None. This drops the stale items at the front of the
+        queue."""
         queue, deadlines = self.queue, self.deadlines
         while queue:
             deadline, key = queue[0]
@@ -118,7 +124,7 @@ class Keyspace:
         """Remove all keys."""
         for key in [key for key in self.watched if key in self.values]:
             self.touch(key)
-        # New dicts: a reply that is still being sent may refer to the values.
+        # Make new containers, since a reply that is still being sent may refer to the old ones.
         self.values = type(self.values)()
         self.deadlines = {}
         self.queue = []
@@ -132,6 +138,7 @@ def parse_integer(text: bytes | int) -> int | None:
     if len(text) > 20:
         return None
     digits = text[1:] if text[:1] == b"-" else text
+    # Refuse anything but digits, and also leading zeros and "-0".
     if not digits.isdigit() or (digits[:1] == b"0" and (len(digits) > 1 or digits is not text)):
         return None
     value = int(text)
@@ -139,5 +146,5 @@ def parse_integer(text: bytes | int) -> int | None:
 
 
 def text_of(value: bytes | int) -> bytes:
-    """A string's bytes."""
+    """Return the bytes of a string, which may be stored as an integer."""
     return b"%d" % value if type(value) is int else value  # type: ignore[return-value]

@@ -1,11 +1,14 @@
-"""Replies that do not fit into one answer: the gateway fetches them part by part, with queries.
+"""Keeps the cache's replies that do not fit into one message. The gateway, which owns the client's
+socket, fetches them part by part, with queries.
 
-They are not part of the actor's state. Each replica that executes the command keeps the rest of its
-reply for a while, and the leader's gateway fetches it from its own replica. If that replica
-restarts, its gateway and the client's connection are gone too.
+What is left of such a reply is its *remainder*, and is not a part of the actor's state. Each
+replica that executes the command keeps the rest of its reply for a while, and the leader's gateway
+fetches it from its own replica. If that replica restarts, its gateway and the client's connection
+are gone too.
 
 The first part is in the command's own reply, so it is built at once and is deterministic. Later
-parts are built when they are fetched, and other clients are served in between.
+parts are built when they are fetched, and other clients are served in between. A reply's generator
+asks for such a *pause* by yielding an empty part.
 """
 
 from collections.abc import Iterable, Iterator
@@ -24,7 +27,7 @@ KEPT_MS = 60_000
 QUERIES = 1 << 62
 """Queries' remainders are numbered from here; those of commands are below."""
 STEP_BYTES = 64 << 10
-"""Yield to other clients after processing this many bytes, which is more than an answer holds."""
+"""The bytes of work between two pauses for other clients. It is more than one answer holds."""
 
 
 def in_steps(texts: Iterable[bytes]) -> Iterator[list[bytes]]:
@@ -53,7 +56,8 @@ def slow_reply(parts: Iterator[bytes], items: int, text_bytes: int = 0) -> Reply
 
 @define(eq=False)
 class Rest:
-    """The unsent remainder of some replies."""
+    """The unsent remainder of some replies. `size` is about how much memory it takes, and `used_ms`
+    is when it was last fetched from."""
 
     replies: Iterator[Reply]
     size: int
@@ -65,7 +69,8 @@ class Rest:
     ended: bool = False
 
     def take(self) -> bytes:
-        """The next part; empty if there was a pause, or at the end."""
+        """Return the next part, of up to PART_BYTES. It ends early at a pause or at the end, and
+        may then be empty."""
         chunks: list[bytes] = []
         room = PART_BYTES
         while room:
@@ -98,7 +103,8 @@ class Rests:
     queries: int = QUERIES
 
     def begin(self, replies: list[Reply], size: int, now_ms: int, number: int) -> tuple[bytes, int]:
-        """The first part of these replies, and the remainder's number, or 0 if there is none.
+        """Return the first part of these replies, and the number under which the remainder is kept,
+        or 0 if there is none.
 
         A query passes the number 0, and is assigned a new one.
         """
@@ -106,7 +112,7 @@ class Rests:
         part = rest.take()
         if rest.ended:
             return part, 0
-        replaced = self.by_number.pop(number, None)  # Of another machine in this process.
+        replaced = self.by_number.pop(number, None)  # It belongs to another machine.
         self.size -= replaced.size if replaced else 0
         self.drop(now_ms)
         if not number:
@@ -117,7 +123,8 @@ class Rests:
         return part, number
 
     def more(self, number: int, now_ms: int) -> tuple[bytes, int] | None:
-        """The next part, and the number again, or 0 at the end. None: it was dropped."""
+        """Return the next part, with the remainder's number again, or with 0 at the end. Returns
+        None if the remainder was dropped."""
         rest = self.by_number.pop(number, None)
         if rest is None:
             return None

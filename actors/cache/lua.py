@@ -333,10 +333,12 @@ return function(text, keys_count, ...)
     return reply
 end
 """
+"""The Lua that sets up a script's environment. It returns the function that runs a script, and
+gives its reply as RESP."""
 
 
 def new_state() -> Any:
-    """An empty Lua state."""
+    """Create an empty Lua state."""
     return lua51.LuaRuntime(
         encoding=None,
         register_eval=False,
@@ -348,7 +350,8 @@ def new_state() -> Any:
 
 @cache
 def compiled(source: bytes, name: bytes) -> bytes:
-    """Cached, because compiling the prelude takes longer than most scripts run."""
+    """Compile Lua to bytecode. This is cached, because compiling the prelude takes longer than most
+    scripts run."""
     bytecode = new_state().execute(b"return string.dump(loadstring(...), true)", source, name)
     assert isinstance(bytecode, bytes)
     return bytecode

@@ -7,7 +7,7 @@ pattern for years. So a script also has a budget of work, whose unit is about on
     patterns                         are first matched in Lua, which can be stopped, and only then in C
     `..`, `<` and `>`                are charged by sampling the lengths of the strings in scope
 
-The steps of the code here count as work, and not as the script's steps.
+The steps of the Lua code in this file count as work, and not as the script's steps.
 """
 
 STEPS_MAX = 5_000_000
@@ -326,3 +326,5 @@ end
 
 return limits
 """
+"""The Lua that replaces the library's functions with ones that charge for their work. lua.py runs
+it before each script."""

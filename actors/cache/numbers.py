@@ -1,4 +1,5 @@
-"""The cache's counter commands, for integers and for decimals, which are exact here."""
+"""The cache's counter commands, for integers and for fractions. Unlike in Redis, fractions are
+added as decimals, so 0.1 + 0.2 is exactly 0.3."""
 
 import re
 from decimal import ROUND_HALF_EVEN, Context, Decimal
@@ -52,7 +53,7 @@ def _add(space: Keyspace, key: bytes, amount: int, now_ms: int) -> bytes:
 
 
 def _number(space: Keyspace, value: Value | None) -> int | bytes:
-    """The number that INCR starts from, or an error reply."""
+    """Return the number that INCR starts from, or an error reply."""
     if value is None:
         return 0 if space.has_room() else resp.FULL
     if isinstance(value, dict):
@@ -65,7 +66,7 @@ FLOAT = re.compile(rb"[+-]?(?:\d+\.?\d*|\.\d+)(?:[eE][+-]?\d{1,5})?", re.ASCII)
 INFINITE = re.compile(rb"[+-]?inf(?:inity)?", re.IGNORECASE)
 FLOAT_BYTES_MAX = 256
 EXPONENT_MAX = 4_932
-"""The range of the 80-bit floats that Redis uses."""
+"""The largest exponent, which is that of the 80-bit floats that Redis uses."""
 DIGITS = Context(prec=40, rounding=ROUND_HALF_EVEN, Emax=99_999, Emin=-99_999, traps=[])
 SMALLEST = Decimal(1).scaleb(-17)
 
@@ -84,7 +85,7 @@ def parse_float(text: bytes | int) -> Decimal | None:
 
 
 def sum_of(left: Decimal, right: Decimal) -> bytes | None:
-    """The sum as text, with at most 17 decimals; None if it is infinite."""
+    """Return the sum as text, with at most 17 decimals, or None if it is infinite."""
     total = DIGITS.add(left, right)
     if not total.is_finite() or total.adjusted() > EXPONENT_MAX:
         return None

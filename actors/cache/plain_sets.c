@@ -1,7 +1,11 @@
-/* Executes `SET key value`, a cache's most common write, as strings.py does.
+/* Executes `SET key value`, the cache's most common write, with the same result as strings.py.
  *
- * It stops before the first command that needs more than an assignment: another command, options, a
- * value that is too long, or a key that has a deadline. Python continues from there.
+ * A client often pipelines many such commands, and a Python call for each would cost more than its assignment. So
+ * `Cache.run` first passes the whole list here. Each command is a list of *words*: its name and its arguments.
+ *
+ * This file stops before the first command that needs more than an assignment: another command, options, a value that
+ * is too long, or a key that has a deadline. Python continues from there. Invariant: the commands that were executed
+ * are a prefix of the list, and the reply to each of them is OK.
  */
 #include "table.h"
 
@@ -19,7 +23,7 @@ static int is_plain_set(PyObject *words, Py_ssize_t value_bytes_max)
 }
 
 /* Bring the table's memory for the next AHEAD keys into the CPU's cache. machine/prefetch.c does that for other
- * messages, and explains the method, but it cannot find the keys in these. */
+ * messages, and explains the method, but it cannot find the keys inside a list of Redis commands. */
 static void fetch_keys(const struct hash_table *table, PyObject *commands, Py_ssize_t first)
 {
     struct key keys[AHEAD];

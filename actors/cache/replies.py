@@ -1,4 +1,4 @@
-"""RESP2 replies as bytes, with Redis's own error messages.
+"""Encodes the cache's replies in RESP2, Redis's protocol, with Redis's own error messages.
 
 A reply with many items is a `LongReply`: its bytes are built part by part, as the client reads them
 (long_replies.py).
@@ -69,12 +69,12 @@ Reply = bytes | LongReply
 
 
 def integer(value: int) -> bytes:
-    """An integer."""
+    """Encode an integer."""
     return b":%d\r\n" % value
 
 
 def bulk(value: Item) -> bytes:
-    """A string; None is nil."""
+    """Encode a string, or nil for None."""
     if value is None:
         return NIL
     if type(value) is int:
@@ -83,7 +83,7 @@ def bulk(value: Item) -> bytes:
 
 
 def array(values: Iterable[Item]) -> Reply:
-    """An array of strings."""
+    """Encode an array of strings."""
     items = values if isinstance(values, Sequence) else [*values]
     if len(items) > ITEMS_MAX:
         return LongReply(_parts(items), len(items) * ITEM_BYTES)
@@ -97,12 +97,13 @@ def _parts(items: Sequence[Item]) -> Iterator[bytes]:
 
 
 def wrong_arity(name: bytes) -> bytes:
-    """The error for a wrong number of arguments."""
+    """Return the error for a wrong number of arguments."""
     return error(b"wrong number of arguments for '%b' command" % name.lower()[:QUOTED_BYTES_MAX])
 
 
 def unknown_command(arguments: list[bytes]) -> bytes:
-    """There is no such command. Redis quotes each word up to its first NUL."""
+    """Return the error for a command that does not exist. Redis quotes each word up to its first
+    NUL."""
     name, *words = [argument.partition(b"\0")[0] for argument in arguments] or [b""]
     quoted = b""
     for word in words:
@@ -115,11 +116,11 @@ def unknown_command(arguments: list[bytes]) -> bytes:
 
 
 def bad_expiry(name: bytes) -> bytes:
-    """The time is out of range."""
+    """Return the error for an expiry time that is out of range."""
     return b"-ERR invalid expire time in '%b' command\r\n" % name.lower()
 
 
 def error(text: bytes, code: bytes = b"ERR ") -> bytes:
-    """An error with this text. Line breaks, which would end the reply, become spaces."""
+    """Encode an error with this text. Line breaks, which would end the reply, become spaces."""
     text = text.rstrip(b"\r\n")
     return b"-%b%b\r\n" % (code, text.replace(b"\r", b" ").replace(b"\n", b" "))

@@ -5,8 +5,8 @@ keys are added in the part already scanned, and compacting the dict never moves 
 the cursor. So a key that exists throughout the scan is returned at least once.
 
 Positions differ between replicas, so a cursor also identifies its dict; on another dict the scan
-restarts. A command in the log must be deterministic, so a scan within a transaction or a script
-returns all keys at once.
+restarts. A command in the log must give the same reply on every replica, so a scan within a
+transaction or a script returns all keys at once.
 """
 
 from collections.abc import Iterator, Mapping
@@ -22,35 +22,37 @@ from .keyspace import Keyspace, Value, parse_integer
 
 SCAN_COUNT = 10
 SCAN_COUNT_MAX = 10_000
-"""One SCAN must not block all other commands."""
+"""The most keys that one SCAN looks at, so that it does not block all other commands."""
 KEYS_STEP = 5_000
 """KEYS yields to other clients after this many keys."""
 DRAWN_MAX = 100_000
 """Random keys are drawn from at most this many, since a dict has no fast random access."""
 
 POSITION_BITS = 38
+"""A cursor has a position in its low bits, and above those the `_mark` of its dict."""
 MARK_BITS = 24
 
 
 def _mark(table: object) -> int:
-    """A number by which this process recognizes the dict."""
+    """Return a number by which this process recognizes a dict. It comes from the dict's address."""
     return (id(table) >> 4) & ((1 << MARK_BITS) - 1)
 
 
 def _page(
     execution: Execution, table: Mapping[bytes, Any], cursor: int, count: int
 ) -> tuple[list[bytes], int]:
-    """About `count` keys from the cursor on, and the next cursor."""
+    """Return about `count` keys from the cursor on, and the next cursor, which is 0 at the end."""
     if not execution.reads:
         return [*table], 0
     mark = _mark(table)
+    # Start anew (-1) unless the cursor was made for this dict.
     end = cursor & ((1 << POSITION_BITS) - 1) if cursor and cursor >> POSITION_BITS == mark else -1
     keys, start = _native.keys_before(table, end, count)
     return keys, start and mark << POSITION_BITS | start
 
 
 def _options(arguments: list[bytes], known: tuple[bytes, ...]) -> dict[bytes, bytes] | bytes:
-    """The options by name, or the error."""
+    """Return a scan's options by name, or an error reply."""
     options: dict[bytes, bytes] = {}
     for at in range(0, len(arguments), 2):
         option = arguments[at].upper()
@@ -86,7 +88,7 @@ def _with_head(head: bytes, parts: Iterator[bytes]) -> Iterator[bytes]:
 
 
 def kind_of(value: Value | None) -> bytes:
-    """The name of a value's type."""
+    """Return the name of a value's type."""
     return b"none" if value is None else b"hash" if isinstance(value, dict) else b"string"
 
 
@@ -144,6 +146,7 @@ def keys(execution: Execution, arguments: list[bytes]) -> resp.Reply:
 def _matching(
     space: Keyspace, names: Mapping[bytes, Value], pattern: bytes, now_ms: int
 ) -> Iterator[bytes]:
+    """Yield the reply to KEYS, with a pause for other clients after each KEYS_STEP keys."""
     matches = matcher(pattern)
     matching: list[bytes] = []
     rest = iter(names)

@@ -1,5 +1,7 @@
-"""EVAL, EVALSHA and SCRIPT. The newest thousand scripts are stored by SHA-1; a client that asks for
-an older one gets NOSCRIPT and resends it. lua.py runs them.
+"""The cache's commands EVAL, EVALSHA and SCRIPT. lua.py runs the scripts.
+
+The newest thousand scripts are stored by SHA-1. A client that asks for an older one gets NOSCRIPT,
+and resends it.
 """
 
 from collections.abc import Callable, Sized
@@ -80,7 +82,7 @@ def evaluate(
         return b"".join(reply.parts)
 
     def cost(*command: bytes) -> int:
-        """The work of a command that the size of its reply does not show."""
+        """Estimate the work of a command, apart from the work that the size of its reply shows."""
         name, values = command[0].upper(), execution.space.values
         work = 4 * sum(map(len, command))
         if name in READS_ALL_KEYS:
@@ -91,6 +93,7 @@ def evaluate(
                     work += len(value) * (1 if isinstance(value, bytes | bytearray) else ITEM_WORK)
         return work
 
+    # A SELECT in the script must not outlast it.
     space, database = execution.space, execution.database
     answer = lua.run(script, words[:count], words[count:], call, _name, execution.now_ms, cost)
     execution.space, execution.database = space, database

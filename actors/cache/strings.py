@@ -40,9 +40,11 @@ class Options:
     """What follows the value in SET."""
 
     must_exist: bool | None = None
+    """True for XX, False for NX, and None for neither."""
     wants_old: bool = False
     keeps_deadline: bool = False
     unit: bytes = b""
+    """One of UNITS if an expiry is given, with its number in `amount`."""
     amount: bytes = b""
 
 
@@ -104,7 +106,7 @@ UNITS = {b"EX": (1000, True), b"PX": (1, True), b"EXAT": (1000, False), b"PXAT":
 
 
 def deadline_of(amount: bytes, unit: bytes, now_ms: int, command: bytes) -> int | bytes:
-    """The deadline that SET and related commands ask for, or an error reply."""
+    """Return the deadline that SET and related commands ask for, or an error reply."""
     value = parse_integer(amount)
     if value is None:
         return resp.NOT_INTEGER
@@ -215,6 +217,7 @@ def getex(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
     options = iter(arguments[2:])
     for option in options:
         word = option.upper()
+        # Only one option is allowed, though PERSIST may be repeated.
         if unit not in (b"", word if word == b"PERSIST" else b""):
             return resp.SYNTAX
         if word in UNITS and (argument := next(options, None)) is not None:
@@ -256,7 +259,8 @@ def getrange(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
 
 
 def range_of(start: int, end: int, length: int) -> tuple[int, int] | None:
-    """The range as a half-open interval; None if it is empty."""
+    """Convert Redis's inclusive range, whose negative ends count from the end, to a half-open
+    interval. Returns None if it is empty."""
     if start < 0 and end < 0 and start > end:
         return None
     start = max(0, start + length) if start < 0 else start
@@ -288,7 +292,8 @@ def setrange(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
 
 
 STEPS_MAX = 4_000_000
-"""LCS takes the product of both lengths in steps, on the thread that serves every client."""
+"""The limit on the product of the two lengths in LCS. It takes that many steps, on the thread that
+serves every client."""
 
 
 def lcs(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
@@ -341,7 +346,7 @@ def lcs(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
 
 
 def _lengths(left: bytes, right: bytes) -> list[list[int]]:
-    """The length of the longest common subsequence for each pair of prefixes."""
+    """Return the length of the longest common subsequence for each pair of prefixes."""
     rows = [[0] * (len(right) + 1)]
     for byte in left:
         above, row = rows[-1], [0]
@@ -352,7 +357,8 @@ def _lengths(left: bytes, right: bytes) -> list[list[int]]:
 
 
 def _runs(left: bytes, right: bytes, lengths: list[list[int]]) -> list[tuple[int, int, int]]:
-    """The common runs, last first: the offset in each string, and the length."""
+    """Return the runs of the common subsequence, last first. Each is its offset in `left`, its
+    offset in `right`, and its length."""
     runs: list[tuple[int, int, int]] = []
     i, j = len(left), len(right)
     while i and j:

@@ -1,7 +1,8 @@
 """A database as `Cache` stores it, with its values in a Table.
 
-The class in keyspace.py uses a dict, since applications may put it into messages. Schemas and
-snapshots must not distinguish the two, so this one has the same name and the same field order.
+The class in keyspace.py uses a dict, since applications may put it into messages, which cannot hold
+a Table. Schemas and snapshots must not distinguish the two classes, so this one has the same name
+and the same field order.
 """
 # pyright: reportIncompatibleVariableOverride=false
 

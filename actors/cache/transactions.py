@@ -33,13 +33,13 @@ class Watch:
 
     # Each key with the number of its database.
     keys: list[tuple[int, bytes]] = Factory(list[tuple[int, bytes]])
-    # A key had changed before the client watched another one.
+    # Whether a key had already changed when the client watched another one.
     broken: bool = False
     used_ms: int = 0
 
 
 def watch(execution: Execution, arguments: list[bytes]) -> bytes:
-    """WATCH watch key ..."""
+    """WATCH watch key ..., where `watch` is the number that the gateway has added."""
     number = parse_integer(arguments[1])
     if number is None:
         return resp.NOT_INTEGER
@@ -56,6 +56,7 @@ def watch(execution: Execution, arguments: list[bytes]) -> bytes:
         if number not in watching:
             watching.append(number)
             entry.keys.append((execution.database, key))
+    # Drop the oldest watches while they are too many, or have been idle for too long.
     while len(cache.watches) > 1:
         oldest, other = next(iter(cache.watches.items()))
         if len(cache.watches) <= WATCHES_MAX and now_ms - other.used_ms < FORGOTTEN_MS:
@@ -73,6 +74,7 @@ def unwatch(execution: Execution, arguments: list[bytes]) -> bytes:
 
 
 def _is_intact(cache: Cache, number: int, entry: Watch, now_ms: int) -> bool:
+    """Return whether none of a watch's keys has changed or expired."""
     for database, key in entry.keys:
         space = cache.database(database)
         has_expired = space.deadlines.get(key, now_ms) < now_ms

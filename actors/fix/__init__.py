@@ -11,10 +11,13 @@ closing.py   logout, and the end of the day
 session.py   `Session`: logon, the incoming sequence, and the commands of apps and operators
 handlers.py  `@on`
 
-This is the replicated half. Sockets, framing and the measuring of silence are in runtime/fix/.
+This package is the replicated half of FIX. The other half is the *acceptor* (runtime/fix/), a
+process that has the sockets, frames the messages, and notices silence. A *member* is the
+counterparty of one session.
 
-The log keeps this package's sources with each build that uses it, so it needs only public names.
-A change in behavior needs a new number in SHIPPED (runtime/builds/code_hash.py).
+The log keeps this package's sources with each build of an app that uses it, so other versions of
+leftfold may load them. The package may therefore use only leftfold's public names. A change in
+behavior needs a new number in SHIPPED (runtime/builds/code_hash.py).
 """
 
 from .handlers import on

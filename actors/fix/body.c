@@ -6,10 +6,11 @@
  * with the number of its entries, followed by the fields of each entry.
  *
  * This file converts strings, integers and decimals itself, and calls the field's `Format` for other values. If the
- * message has a mistake, or is too large to be sent, `write_fix_body` returns None. The errors are replicated, so
- * Python words them.
+ * message has a mistake, or is too large to be sent, `write_fix_body` returns None. Python then writes the message
+ * again and words the error, since that text must be the same on every replica.
  *
- * Logs keep messages.py with each build, so the layouts of all earlier releases keep arriving here.
+ * The log keeps a copy of messages.py with each build of an app. So this file also gets the `Layout` objects of all
+ * earlier versions of leftfold, and must keep reading them.
  */
 #include "fix_layout.h"
 
@@ -65,14 +66,14 @@ static int append_tag(struct body *body, PyObject *tag) { return append_number(b
 
 /* Values */
 
-/* The text of a str, unless it would end its field early. */
+/* Return a str as its own text, or NULL without an exception if it holds SOH, which would end its field early. */
 static PyObject *new_plain_string(PyObject *string)
 {
     int has_delimiter = PyUnicode_FindChar(string, SOH, 0, PY_SSIZE_T_MAX, 1) != -1;
     return has_delimiter ? NULL : Py_NewRef(string);
 }
 
-/* The text of a Decimal, if `str` writes it briefly and without an exponent. */
+/* Return the text of a Decimal, or NULL if `str` writes it at great length or with an exponent. */
 static PyObject *new_plain_decimal(PyObject *decimal)
 {
     Py_ssize_t length;
@@ -125,6 +126,7 @@ static int append_value(struct body *body, const struct tagged *field, PyObject 
 
 static int append_instance(struct body *body, PyObject *layout, PyObject *instance);
 
+/* Append a repeating group. If `entries` is no list, the count is -1, which `append_number` declines. */
 static int append_group(struct body *body, const struct tagged *field, PyObject *entries)
 {
     Py_ssize_t count = PyList_Check(entries) ? PyObject_Size(entries) : -1;

@@ -1,8 +1,13 @@
-"""How a session's connection ends, and how its trading day does.
+"""The part of a FIX session that ends its connection and its trading day.
 
-The two sides reset their numbers by different clocks, so nobody can log on within a margin of the
-day's end. Such a Logon gets no answer, which leaves the member's numbers as they are. Meanwhile both
-sides reset, and what the member has not confirmed is queued for the next day.
+The *member* is the counterparty, and the *numbers* are the sequence numbers of the two directions.
+A message is *confirmed* once the member has answered a later TestRequest. A *probe* is a
+TestRequest that is sent for that purpose.
+
+Both sides restart their numbers at the end of the day, each by its own clock. So nobody can log on
+within a margin of that time. Such a Logon gets no answer, which leaves the member's numbers as they
+are. Meanwhile both sides restart, and the messages that the member has not confirmed are queued for
+the next day.
 """
 
 from datetime import UTC, datetime, timedelta
@@ -17,7 +22,8 @@ from .tags import LOGOUT, Tag
 
 LOGOUT_WAIT = timedelta(seconds=5)
 PROBE_AFTER, LAST_PROBES_AFTER = timedelta(seconds=30), timedelta(seconds=1)
-"""From a report to the TestRequest that confirms it: during the day, and within the margin."""
+"""The time from sending a message to the probe that confirms it: during the day, and within the
+margin."""
 EPOCH, MICROSECOND = datetime(1970, 1, 1, tzinfo=UTC), timedelta(microseconds=1)
 
 
@@ -41,7 +47,8 @@ class Closing(Outbox):
 
     @timer
     def fix_probe(self) -> None:
-        """Find out what has arrived, so that the next day need not repeat it."""
+        """Ask the member to confirm what it has received, so that the next day need not repeat
+        it."""
         self.fix.is_probing = False
         if self.fix.connection and not self.fix.phase:
             self._fix_test()
@@ -49,7 +56,7 @@ class Closing(Outbox):
 
     @timer
     def fix_close(self, ends_ns: int) -> None:
-        """The day is over, unless its hours have changed."""
+        """End the day that was planned to end at `ends_ns`, unless the hours have changed since."""
         if ends_ns != self.fix.ends_ns:
             return
         if self._fix_hours() is None:
@@ -59,7 +66,7 @@ class Closing(Outbox):
 
     @timer
     def fix_give_up(self, connection: int) -> None:
-        """The member has had time to answer our Logout."""
+        """Close the connection if the member still has not answered our Logout."""
         if self._fix_is_current(connection):
             self._fix_tell_operator("It did not answer our Logout")
             self._fix_end("")
@@ -72,6 +79,7 @@ class Closing(Outbox):
     # Logout
 
     def _fix_is_leaving(self) -> bool:
+        """Return whether we have sent a Logout, and are waiting for the answer."""
         return self.fix.phase >= Phase.CLOSING
 
     def _fix_leave(self, reason: str, phase: Phase) -> None:
@@ -90,6 +98,7 @@ class Closing(Outbox):
             self._fix_end(reason)
 
     def _fix_end(self, reason: str) -> None:
+        """End the connection without a Logout, tell the app, and end the day if that is due."""
         was_logged_on = self.is_logged_on
         self._fix_note_numbers_in_use()
         self._fix_hang_up(reason)
@@ -98,6 +107,7 @@ class Closing(Outbox):
         self._fix_end_day_if_due()
 
     def _fix_hang_up(self, reason: str) -> None:
+        """Tell the acceptor to close the connection, and forget the connection."""
         fix = self.fix
         self.context.emit(FixHangUp(fix.connection, fix.logout_reason or reason[:TEXT_MAX]), to=())
         fix.connection, fix.challenger, fix.logout_reason, fix.latest, fix.test = 0, 0, "", {}, None
@@ -107,7 +117,8 @@ class Closing(Outbox):
     # The trading day
 
     def _fix_hours(self) -> Hours | None:
-        """A subclass that is older than `Hours` may have a field of that name."""
+        """Return the session's trading hours, or None. The type is checked because a subclass that
+        was written before `Hours` existed may have its own field of that name."""
         hours = self.hours
         return hours if isinstance(hours, Hours) else None
 
@@ -116,7 +127,8 @@ class Closing(Outbox):
         return duration_ns(hours.margin if hours else MARGIN)
 
     def _fix_is_closed(self) -> bool:
-        """Near the end of a day, a Logon does not show which day's numbers it has."""
+        """Return whether logons are refused now. That includes the margin around the end of a day,
+        when a Logon would not show which day's numbers it has."""
         hours, now, fix = self._fix_hours(), self.context.now, self.fix
         if self.context.time_ns < fix.closed_until_ns or fix.phase is Phase.CLOSING:
             return True
@@ -126,6 +138,7 @@ class Closing(Outbox):
         return not day.first_logon <= now < day.end - hours.margin
 
     def _fix_plan_day(self) -> None:
+        """Set the timer for the end of the current trading day, unless it is set or overdue."""
         fix, hours = self.fix, self._fix_hours()
         if hours is not None and not 0 < fix.ends_ns <= self.context.time_ns:
             ends_ns = duration_ns(hours.day(self.context.now).end - EPOCH)
@@ -134,7 +147,8 @@ class Closing(Outbox):
                 self.context.set_timer(self._fix_cls.fix_close(ends_ns), at_ns=ends_ns)
 
     def _fix_watch(self) -> None:
-        """There is something that the member must confirm before the day ends."""
+        """Plan a probe, since something has been sent that the member should confirm before the day
+        ends."""
         fix, now_ns = self.fix, self.context.time_ns
         if fix.connection or not fix.ends_ns:
             self._fix_plan_day()
@@ -146,6 +160,8 @@ class Closing(Outbox):
             self.context.set_timer(self._fix_cls.fix_probe(), at_ns=at_ns)
 
     def _fix_close(self) -> None:
+        """Begin to end the day: send a last probe and a Logout, or end it at once if nobody is
+        connected."""
         if not self.fix.connection:
             self._fix_end_day_if_due()
         elif not self._fix_is_leaving():
@@ -163,8 +179,9 @@ class Closing(Outbox):
         self.fix.closed_until_ns = max(self.fix.closed_until_ns, self.context.time_ns)
 
     def _fix_end_unplanned_day(self) -> None:
-        """A Logon has restarted the member's numbers. If the session got its hours while the member
-        was away, no timer has ended the day before, so this does."""
+        """End the previous day if no timer has done so. Call this when a Logon shows that the
+        member has restarted its numbers. No timer was set if the session got its hours while the
+        member was away."""
         fix = self.fix
         hours = self._fix_hours()
         if hours is None or self._fix_is_closed() or self._fix_has_todays_numbers(hours):
@@ -175,12 +192,15 @@ class Closing(Outbox):
             self._fix_end_day()
 
     def _fix_has_todays_numbers(self, hours: Hours) -> bool:
-        """Whether the numbers were used today, or have not been since a close restarted them."""
+        """Return whether the sequence numbers belong to the current day: they were used today, or
+        have not been used since the end of a day restarted them."""
         fix = self.fix
         noted = EPOCH + fix.closed_until_ns // 1_000 * MICROSECOND
-        traded = EPOCH + (fix.taken_us or 0) * MICROSECOND  # Release 0.3.0 noted nothing else.
+        traded = EPOCH + (fix.taken_us or 0) * MICROSECOND  # All that leftfold 0.3.0 noted.
         if max(noted, traded) >= hours.day(self.context.now).first_logon:
             return True
+        # If the noted time is a day's end plus the margin, nothing has used the numbers since that
+        # end.
         close = noted - hours.margin
         return fix.closed_until_ns != 0 and hours.day(close - MICROSECOND).end == close
 

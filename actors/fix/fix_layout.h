@@ -1,19 +1,20 @@
-/* What the C that writes FIX messages (body.c) and the C that reads them (runtime/fix/) know of messages.py. */
+/* The parts of messages.py that C needs to know, for writing FIX messages (body.c) and for reading them
+ * (runtime/fix/). */
 #pragma once
 #include "conversions.h"
 
-enum { SOH = 1 };
+enum { SOH = 1 }; /* the byte that ends each field */
 enum { DECIMAL_CHARACTERS_MAX = 40 }; /* DIGITS_MAX in values.py */
 
-/* The items of a `Tagged`, and those of its `Format`. */
+/* The positions in the named tuples `Tagged` (messages.py) and `Format` (values.py). */
 enum { TAGGED_NAME, TAGGED_TAG, TAGGED_IS_REQUIRED, TAGGED_FORMAT, TAGGED_LENGTH_TAG, TAGGED_GROUP, TAGGED_ITEMS };
 enum { FORMAT_KIND, FORMAT_WRITE };
 
-/* One field of a class. The references are borrowed from its `Tagged`. */
+/* One field of a message class. The references are borrowed from its `Tagged`. */
 struct tagged {
     PyObject *name, *tag;
     int is_required;
-    PyObject *kind, *write;
+    PyObject *kind, *write; /* those of its `Format` */
     PyObject *length_tag, *group; /* NULL if it has none */
 };
 
@@ -36,7 +37,7 @@ static inline char *put_digits(char *to, uint64_t number, int width)
 /* body.c */
 
 extern PyObject *decimal_class;
-/* 0 with an exception unless it is a `Tagged`. */
+/* Fill a struct from a `Tagged`. Returns 0 with an exception if the object is not one. */
 int unpack_tagged(PyObject *tuple, struct tagged *tagged);
 int add_fix_writing(PyObject *module);
 

@@ -1,4 +1,4 @@
-"""`@on`, which makes a method of a session the handler of one class of messages.
+"""Defines `@fix.on`, which makes a method of a FIX session the handler of one class of messages.
 
 The method becomes a command that runs only if its message is the next in sequence, and that answers a
 rejection with a BusinessMessageReject.
@@ -44,7 +44,9 @@ def on(message: type, /) -> Callable[[F], F]:
 
 
 def _in_sequence(handler: Callable[[Any, Any], None], layout: Layout) -> Callable[..., int]:
-    """The command of a handler. Its header is None unless the message came from the member."""
+    """Wrap a handler in the command that the acceptor calls, which returns the next sequence number
+    that it expects. The command's `header` is None unless the message came from the
+    counterparty."""
     name = handler.__name__
 
     def receive(self: Any, message: Any, header: Header | None = None) -> int:
@@ -54,7 +56,9 @@ def _in_sequence(handler: Callable[[Any, Any], None], layout: Layout) -> Callabl
         if self._fix_take(header):
             try:
                 self._fix_admit(header)
-                getattr(self, name)(message)  # As a command, it has a savepoint.
+                # Call this command again, without a header. A nested command has a savepoint, so a
+                # rejection undoes the handler's writes but not the sequence number.
+                getattr(self, name)(message)
             except Rejected as rejected:
                 code = rejected.code if isinstance(rejected, BusinessReject) else OTHER
                 self._fix_refuse(
@@ -72,7 +76,8 @@ def _in_sequence(handler: Callable[[Any, Any], None], layout: Layout) -> Callabl
 
 
 def handlers_of(session: type) -> dict[str, tuple[Layout, Any]]:
-    """By MsgType: the class of the messages, and the command that handles them."""
+    """Return a session's handlers by MsgType: the layout of each message class, and the command
+    that handles it."""
     handlers: dict[str, tuple[Layout, Any]] = {}
     for name in dict.fromkeys(name for base in session.__mro__ for name in vars(base)):
         methods = [vars(base)[name] for base in session.__mro__ if name in vars(base)]

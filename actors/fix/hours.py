@@ -1,4 +1,5 @@
-"""When a session is open, and when its trading day ends. Times are local, so they follow clock changes."""
+"""The hours of a FIX session: when it is open, and when its trading day ends. Times are local, so
+they follow clock changes."""
 
 from collections.abc import Collection
 from dataclasses import KW_ONLY, dataclass
@@ -13,7 +14,7 @@ DAY, MARGIN = timedelta(days=1), timedelta(seconds=10)
 
 
 class TradingDay(NamedTuple):
-    """Its local date is that of its end. The times are in UTC."""
+    """One trading day. `date` is the local date on which it ends, and the two times are in UTC."""
 
     date: date
     first_logon: datetime

@@ -1,4 +1,4 @@
-"""FIX messages as classes, and how they are written as text.
+"""Declares FIX messages as classes, and writes their instances as text.
 
 A class declares the tags that the app cares about, and reading skips only those that the class says
 it ignores. Writing follows the order of the class, with header fields first. The instances are
@@ -31,8 +31,10 @@ C = TypeVar("C", bound=type)
 Fields = Sequence[tuple[int, str]]
 
 ADMINISTRATIVE = frozenset("012345A")
+"""The MsgTypes of the session layer: Heartbeat, TestRequest, ResendRequest, Reject, SequenceReset,
+Logout and Logon."""
 SESSION_TAGS = frozenset((8, 9, 10, 34, 35, 43, 49, 52, 56, 122))
-"""The session writes these itself."""
+"""The tags that the session writes itself, such as BeginString (8) and MsgSeqNum (34)."""
 READABLE_TAGS = frozenset((43, 52, 122))
 """The session's tags that a class may declare, to read them."""
 TRAILER_TAGS = frozenset((89, 93))
@@ -47,7 +49,8 @@ for a quote, and a quote."""
 SUPPORTED = "str, int, bool, Decimal, datetime, date, bytes, an Enum or a Literal"
 
 _write_body = getattr(_native, "write_fix_body", None)
-"""None in release 0.9 and earlier, whose replicas may load this file from the log of a mixed cluster."""
+"""The writer in C. It is None in leftfold 0.9 and earlier, whose replicas may load this file from
+the log while a cluster is being upgraded."""
 
 
 class Tagged(NamedTuple):
@@ -57,27 +60,32 @@ class Tagged(NamedTuple):
     tag: int
     is_required: bool
     format: Format
-    """For a group, that of its count."""
+    """The format of the field's values, or for a repeating group, the format of its count."""
     length_tag: int | None
+    """For a `bytes` field, the tag of the field that has its length."""
     group: Layout | None
+    """For a repeating group, the layout of its entries."""
 
 
 @attrs.frozen(eq=False)
 class Layout:
-    """How the instances of one class travel."""
+    """The description of how the instances of one class are written and read."""
 
     cls: type
     type: str
     """MsgType; empty for a group."""
     is_resent: bool
+    """Whether a message is kept, so that it can be resent."""
     tagged: dict[int, Tagged]
-    """By tag, in the order in which they are written."""
+    """The fields by tag, in the order in which they are written."""
     tags: frozenset[int]
-    """Including those of lengths, and those within groups."""
+    """All tags of the class, including those of lengths and those within groups."""
     written: tuple[Tagged, ...]
+    """The fields that are sent, which leaves out READABLE_TAGS."""
     allowed: frozenset[int] | None
     """The tags that a received message may have; None for any."""
     declares_ignores: bool
+    """Whether the class has given the option `ignores`."""
 
     @property
     def first_tag(self) -> int:
@@ -86,7 +94,8 @@ class Layout:
         return first.length_tag or first.tag
 
     def write(self, instance: object) -> str:
-        """The fields, each ended by SOH. Raises ValueError for a value that FIX cannot carry."""
+        """Write an instance's fields, each ended by SOH. Raises ValueError for a value that FIX
+        cannot carry."""
         if _write_body and (written := _write_body(self, instance)):
             return written
         if type(instance) is not self.cls:
@@ -101,6 +110,7 @@ class Layout:
                     text = write(value)
                 else:
                     entries = "".join(map(group.write, value))
+                    # Leave out the last SOH, which is added again below.
                     text = f"{len(value)}{SOH}{entries}"[:-1] if value or is_required else ""
                 if text and length_tag:
                     written += f"{length_tag}={len(text)}{SOH}"
@@ -113,13 +123,13 @@ class Layout:
         return written
 
     def reference(self, instance: object) -> str:
-        """The sender's own id of a message; empty if it has none."""
+        """Return the id that the sender has given a message, or "" if it has none."""
         tagged = (self.tagged[tag] for tag in REFERENCE_TAGS if tag in self.tagged)
         values = (getattr(instance, each.name) for each in tagged)
         return next((str(value) for value in values if isinstance(value, str | int)), "")
 
     def data_tags(self) -> dict[int, int]:
-        """For the tag of each length, that of its data."""
+        """Map the tag of each length field to the tag of the data that it measures."""
         found: dict[int, int] = {}
         for each in self.tagged.values():
             found |= each.group.data_tags() if each.group else {}
@@ -128,7 +138,7 @@ class Layout:
 
 
 def layout_of(cls: type) -> Layout:
-    """Raises DefinitionError unless the class is a FIX message."""
+    """Return the layout of a FIX message class. Raises DefinitionError for any other class."""
     layout: Layout | None = getattr(cls, "__fix__", None)
     if layout is None or layout.cls is not cls or not layout.type:
         raise DefinitionError(f'{cls!r} is not a FIX message: decorate it with @fix.message("...")')
@@ -136,7 +146,7 @@ def layout_of(cls: type) -> Layout:
 
 
 def header_fields(body: str) -> dict[int, str]:
-    """The fields of the header with which a written message begins."""
+    """Parse the header fields with which a written message begins."""
     found: dict[int, str] = {}
     for part in body.split(SOH, len(HEADER_TAGS)):
         name, _, value = part.partition("=")
@@ -220,6 +230,8 @@ def group(cls: C, /) -> C:
 def _declare(
     written: C, type: str, is_resent: bool, ignored: tuple[int, ...] | EllipsisType | None
 ) -> C:
+    """Make a class a `@state` class with a layout. `type` is empty for a group, and `ignored` is
+    `...` if the option was not given."""
     cls: Any = state(written)
     try:
         hints = get_type_hints(cls)
@@ -274,7 +286,7 @@ def _member(cls: type, field: attrs.Attribute[Any], hint: Any) -> Tagged:
 
 
 def _value_type(hint: Any) -> Any:
-    """The type without None, aliases and annotations."""
+    """Return the type without None, aliases and annotations."""
     if type(hint).__name__ == "TypeAliasType":
         return _value_type(hint.__value__)
     parts = [part for part in get_args(hint) if part is not NoneType]

@@ -1,8 +1,13 @@
-"""The sending half of a session: it numbers messages, keeps them for resending, and restarts the numbers.
+"""The sending half of a FIX session: it numbers messages, keeps them for resending, and restarts
+the sequence numbers.
 
-A message of the app is either queued or kept until `kept_max` later ones displace it. It counts as
-received once the member has answered a later TestRequest. A restart of the numbers queues the others
-again, or reports how many it has discarded.
+The *member* is the counterparty, and the *acceptor* is the process that has its socket. A message
+leaves as an event, which the acceptor writes.
+
+A message of the app is *queued* while it cannot get a number yet. Once it is numbered, it is *kept*
+for resending. In both cases, `kept_max` later messages displace it. A message is *confirmed* once
+the member has answered a later TestRequest. When the numbers restart, the unconfirmed messages are
+either queued again, or discarded and counted.
 """
 
 from datetime import timedelta
@@ -18,7 +23,8 @@ from .values import SOH, printable
 
 TEXT_MAX = 512
 DELIVERY_MAX, DELIVERY_BYTES, DELIVERY_PAUSE = 500, 128 << 10, timedelta(milliseconds=50)
-"""Queued messages leave at this pace, which an acceptor's output buffer can follow."""
+"""The most messages and bytes that leave the queue at once, and the pause before the next ones. An
+acceptor's output buffer can follow that pace."""
 TEST_ID = "TEST"
 
 
@@ -36,12 +42,14 @@ class Outbox(Actor[str]):
 
     def _fix_post(self, type: str, body: str) -> None:
         """Send a message that must arrive, or queue it."""
+        # Any phase but OPEN is true.
         if self.fix.phase or self.fix.queued:
             self._fix_queue((type, body, self.context.time_ns))
         else:
             self._fix_send(type, body, is_kept=True)
 
     def _fix_send(self, type: str, body: str, *, is_kept: bool = False) -> None:
+        """Number a message and send it. Without a connection, it is dropped unless `is_kept`."""
         fix, context = self.fix, self.context
         number = fix.next_out
         if fix.connection:
@@ -52,7 +60,9 @@ class Outbox(Actor[str]):
         if is_kept:
             fix.kept[number] = type, body, context.time_ns
             while len(fix.kept) > self.kept_max:
-                fix.forgotten = next(iter(fix.kept))  # Millions of prices may lie between two.
+                # Take the oldest key instead of counting up: millions of numbers, used by prices
+                # that are not kept, may lie between two kept messages.
+                fix.forgotten = next(iter(fix.kept))
                 del fix.kept[fix.forgotten]
 
     def _fix_queue(self, message: Kept) -> None:
@@ -75,29 +85,34 @@ class Outbox(Actor[str]):
             self.context.set_timer(self._fix_cls.fix_deliver(), after=DELIVERY_PAUSE)
 
     def _fix_fill_gap(self, first: int, end: int) -> None:
+        """Tell the member to skip the numbers from `first` up to, but not including, `end`."""
         if first < end:
             body, context = fields((Tag.NEW_SEQ_NO, end), (Tag.GAP_FILL_FLAG, "Y")), self.context
             fill = FixOutgoing(self.fix.connection, first, SEQUENCE_RESET, body, context.time_ns)
             context.emit(fill, to=())
 
     def _fix_test(self) -> None:
-        """The id differs from all that are unanswered, so an answer cannot confirm too much."""
+        """Send a TestRequest. Its id differs from those of all unanswered ones, so that a late
+        answer cannot confirm messages that were sent after its own request."""
         fix = self.fix
         fix.test = f"{TEST_ID}-{fix.next_out}" if fix.test else TEST_ID, fix.next_out
         self._fix_send(TEST_REQUEST, fields((Tag.TEST_REQ_ID, fix.test[0])))
 
     def _fix_kept_after(self, number: int) -> list[Kept]:
-        """Without Rejects, which mean nothing under other numbers."""
+        """Return the kept messages with higher numbers than this. Rejects are left out, since they
+        refer to a sequence number, and would mean nothing once the numbers have changed."""
         return [kept for own, kept in self.fix.kept.items() if own > number and kept[0] != REJECT]
 
     def _fix_queue_again(self, messages: list[Kept]) -> None:
-        """Put them at the front of the queue, and mark all of it as possible resends."""
+        """Put these messages at the front of the queue, and mark all queued messages as possible
+        resends."""
         messages, self.fix.queued = [*messages, *self.fix.queued.values()], Table()
         for type, body, time_ns in messages:
             self._fix_queue((type, _as_possible_resend(body), time_ns))
 
     def _fix_restart(self, *, carries: bool) -> int:
-        """Start both sequences at 1. Returns how many messages the member may now never get."""
+        """Start both sequences at 1. With `carries`, the unconfirmed messages are queued again, and
+        otherwise they are discarded. Returns how many messages the member may now never get."""
         fix, missed = self.fix, self._fix_kept_after(self.fix.confirmed)
         discarded = 0 if carries else len(missed) + len(fix.queued)
         if carries:
@@ -110,7 +125,9 @@ class Outbox(Actor[str]):
         return discarded
 
     def _fix_expect(self, number: int) -> None:
-        """If that is a step back, the member may resend what has already run."""
+        """Set the number that is expected of the member's next message. If that is a step back, the
+        member may resend messages that have already run, so note the time up to which resent
+        messages must be refused."""
         fix = self.fix
         if number < fix.next_in:
             if fix.taken_us is None:
@@ -119,7 +136,7 @@ class Outbox(Actor[str]):
         fix.next_in = number
 
     def _fix_latest_sent_us(self) -> int:
-        """No message that has arrived can have a later SendingTime."""
+        """Return the latest SendingTime that any message which has arrived can have."""
         return self.context.time_ns // 1_000 + CLOCK_SKEW_MAX_S * 1_000_000
 
     def _fix_tell_operator(self, sentence: str) -> None:
@@ -127,12 +144,12 @@ class Outbox(Actor[str]):
 
     @property
     def _fix_cls(self) -> Any:
-        """For the messages of timers."""
+        """The session's class, through which the messages of its timers are made."""
         return self.__class__
 
 
 def fields(*pairs: tuple[int, object]) -> str:
-    """Administrative fields, without those that have no value."""
+    """Write the fields of an administrative message, without those that have no value."""
     present = ((tag, str(value)) for tag, value in pairs if value not in (None, ""))
     return "".join(f"{tag}={printable(text[:TEXT_MAX])}{SOH}" for tag, text in present)
 

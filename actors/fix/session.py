@@ -1,14 +1,21 @@
 """A FIX session as an actor: its logon, its incoming sequence, and what apps and operators can do.
 
+The *member* is the counterparty. An *acceptor* (runtime/fix/) is a process that has the member's
+socket, and turns its messages into the `fix_` commands below. Most of those return the next
+sequence number that the session expects, or ENDED or WAIT (records.py).
+
 Accepting a member's message, acting on it and numbering the answers are one transaction, so nothing
 is taken or numbered twice, whichever acceptor or leader dies. Only the message that is next in
-sequence has any effect. The acceptor (runtime/fix/) holds those that come early, and sends them again
-in their turn. Once the numbers have gone back, the member's own timestamps show which of its resent
-messages may have run.
+sequence has any effect. The acceptor (runtime/fix/) holds those that come early, and sends them
+again in their turn. If the sequence numbers are reset, the member may resend messages that have
+already run. Its own timestamps show which those may be, and they are refused.
 
 Each connection has an id, and commands from any but the current one are ignored. Messages leave as
-private events, to which the acceptor adds the rest of the header and the checksum. Acceptors of other
-releases send these commands too, so their arguments never change.
+private events, to which the acceptor adds the rest of the header and the checksum. Acceptors of
+other versions of leftfold send these commands too, so their arguments never change.
+
+If a second connection logs on, the first may be dead without anyone knowing. So the session sends a
+*challenge* to the first connection's acceptor, and turns the second away only if that is answered.
 """
 
 from datetime import timedelta
@@ -50,8 +57,8 @@ PAGE_NUMBERS, PAGE_BYTES = 1_000, 256 << 10
 """One command resends at most this much."""
 NUMBER_MAX, LISTED_MAX = 10**9, 200
 CHALLENGES_MAX = 10
-"""A connection whose acceptor ignores this many gives way. They are counted rather than timed, since
-log time also passes while no acceptor can reach the cluster."""
+"""How many challenges an acceptor may ignore before its connection gives way to a new one. They are
+counted rather than timed, since log time also passes while no acceptor can reach the cluster."""
 
 
 class Session(Closing):
@@ -207,28 +214,33 @@ class Session(Closing):
         self._fix_tell_operator(f"The operator changed the next numbers from {before} to {after}")
 
     def _fix_check_known(self) -> None:
-        """A mistyped CompID must not become a session."""
+        """Reject an operator's command for a session that was never used, so that a mistyped CompID
+        does not create one."""
         fix = self.fix
         if fix.next_in == fix.next_out == 1 and fix.taken_us is None and not fix.is_new_day:
             raise Rejected(f"{self.key} has no session")
 
-    # For acceptors. Those that keep nothing are taken even while memory is full.
+    # For acceptors. The commands with `frees=True` keep nothing, so they are taken even while
+    # memory is full.
 
     @command
     def fix_logon(self, header: Header, heartbeat_s: int, reset: bool, is_asked: bool) -> int:
-        """`is_asked`: the member set ResetSeqNumFlag, rather than the acceptor's options."""
+        """Handle a Logon. `reset` restarts the numbers, and `is_asked` says that the member has
+        asked for that with ResetSeqNumFlag, rather than the acceptor's options."""
         return self._fix_log_on(header, heartbeat_s, reset, is_asked, 0)
 
     @command
     def fix_resume(
         self, header: Header, heartbeat_s: int, reset: bool, is_asked: bool, next_expected: int
     ) -> int:
-        """A Logon with NextExpectedMsgSeqNum. The acceptor asks for what the member lacks."""
+        """Handle a Logon with NextExpectedMsgSeqNum. The acceptor then asks for what the member
+        lacks."""
         return self._fix_log_on(header, heartbeat_s, reset, is_asked, next_expected)
 
     @command(frees=True)
     def fix_refuse_logon(self, header: Header, reason: str) -> int:
-        """An invalid Logon from a member. It must not use up a number of another connection."""
+        """Refuse an invalid Logon. If another connection is open, the refusal must not use up one
+        of its sequence numbers, and so is no Logout."""
         if self.fix.connection or self._fix_is_closed():
             return self._fix_turn_away(header, reason)
         return self._fix_refuse_logon(header, reason)
@@ -237,7 +249,7 @@ class Session(Closing):
     def fix_open(
         self, header: Header, heartbeat_s: int, reset: bool, is_asked: bool, next_expected: int = 0
     ) -> None:
-        """The part of a logon that `connected` can roll back."""
+        """Do the part of a logon that is rolled back if `connected` raises."""
         fix, is_new = self.fix, not self.fix.connection
         if fix.taken_us is None and fix.next_in == 1:
             fix.taken_us = 0
@@ -264,7 +276,8 @@ class Session(Closing):
 
     @command(frees=True)
     def fix_alive(self, connection: int) -> int:
-        """The answer to a challenge."""
+        """Take an acceptor's answer to a challenge, and turn away the connection that was
+        waiting."""
         fix = self.fix
         if not self._fix_is_current(connection):
             return ENDED
@@ -275,7 +288,7 @@ class Session(Closing):
 
     @command(frees=True)
     def fix_heartbeat(self, header: Header, test_id: str | None = None) -> int:
-        """A TestRequest, or any message that only uses up its number."""
+        """Handle a TestRequest, or any message that only uses up its number."""
         if self._fix_take(header):
             self._fix_fall_in_step()
             if test_id is not None:
@@ -284,7 +297,8 @@ class Session(Closing):
 
     @command(frees=True)
     def fix_confirm(self, header: Header, test_id: str) -> int:
-        """A Heartbeat that answers a TestRequest."""
+        """Handle a Heartbeat that answers a TestRequest, and so confirms the messages before
+        that."""
         fix = self.fix
         if self._fix_take(header):
             if fix.test and fix.test[0] == test_id:
@@ -295,7 +309,8 @@ class Session(Closing):
 
     @command(frees=True)
     def fix_sequence_reset(self, header: Header, number: int, is_gap_fill: bool) -> int:
-        """A gap fill must come in its turn, and a reset may have any number."""
+        """Handle a SequenceReset. A gap fill must come in its turn, while a reset may have any
+        number."""
         if self._fix_take(header) if is_gap_fill else self._fix_is_current(header.connection):
             if number < self.fix.next_in:
                 self._fix_send(REJECT, _reject(header, SEQUENCE_RESET, Reason.OUT_OF_RANGE))
@@ -306,7 +321,8 @@ class Session(Closing):
 
     @command(frees=True)
     def fix_logout(self, header: Header) -> int:
-        """A Logout is answered whatever its number: the acceptor has tried to fill a gap before it."""
+        """Answer a Logout, whatever its number. The acceptor has already tried to fill any gap
+        before it."""
         if self._fix_is_current(header.connection):
             self.fix.next_in += header.number == self.fix.next_in
             self._fix_drop("")
@@ -316,11 +332,14 @@ class Session(Closing):
     def fix_reject(
         self, header: Header, type: str, reason: int, tag: int | None, route: dict[int, str]
     ) -> int:
-        """A message that breaks the session's rules. `route`: header fields for the Reject."""
+        """Reject a message that breaks the session's rules. `route` has header fields for the
+        Reject."""
         fix = self.fix
         if not self._fix_is_current(header.connection):
             return ENDED
         is_fatal, is_reset = reason in (Reason.COMP_ID, Reason.SENDING_TIME), type == SEQUENCE_RESET
+        # These cases get their Reject even if the message is out of sequence. Any other message
+        # must be the next one.
         if is_fatal or is_reset or (tag == Tag.ORIG_SENDING_TIME and header.number < fix.next_in):
             fix.next_in += header.number == fix.next_in and not is_reset
         elif not self._fix_take(header):
@@ -333,7 +352,8 @@ class Session(Closing):
 
     @command
     def fix_refuse(self, header: Header, type: str, reference: str, reason: int, text: str) -> int:
-        """A message that has no handler, or whose command failed and so left its number unused."""
+        """Refuse a message that has no handler, or whose command failed and so left its number
+        unused."""
         if self._fix_take(header):
             self._fix_refuse(header, type, reference, reason, text)
         return self._fix_expected(header)
@@ -377,14 +397,15 @@ class Session(Closing):
 
     @command(frees=True)
     def fix_disconnect(self, connection: int, reason: str, log_out: bool = False) -> int:
-        """The connection is gone, or the acceptor is about to close it."""
+        """End a connection that is gone, or that the acceptor is about to close."""
         if self._fix_is_current(connection):
             (self._fix_drop if log_out else self._fix_end)(reason)
         return ENDED
 
     @command(frees=True)
     def fix_abandon(self, connection: int) -> int:
-        """End a connection without `disconnected`, whose failure must not lock the member out."""
+        """End a connection without calling `disconnected`, so that a failure in that method cannot
+        lock the member out."""
         if self._fix_is_current(connection):
             self._fix_send(LOGOUT, fields((Tag.TEXT, "Internal error")))
             self._fix_hang_up("A command of the session failed")
@@ -392,7 +413,7 @@ class Session(Closing):
 
     @timer
     def fix_flush(self) -> None:
-        """A conflation interval has ended."""
+        """Send the published messages that have waited for the end of a conflation interval."""
         self.fix.is_conflating = False
         if self.fix.latest:
             self._fix_conflate()
@@ -414,6 +435,7 @@ class Session(Closing):
             fault = self._fix_too_low(header)
         elif next_expected > (most := 1 if reset else fix.next_out):
             fault = f"NextExpectedMsgSeqNum too high, expecting {most} but received {next_expected}"
+        # On an open connection, the only valid Logon is one that resets the numbers.
         if fix.connection == header.connection:
             if fault or self._fix_is_leaving() or not is_asked:
                 self._fix_drop(fault if is_asked else "Already logged on")
@@ -433,9 +455,12 @@ class Session(Closing):
         return self._fix_refuse_logon(header, fault)
 
     def _fix_defend(self, header: Header, reset: bool, fault: str) -> int | None:
-        """The reply to a second connection's Logon; None if the first gives way."""
+        """Challenge the current connection, since a second one has sent a Logon. Returns the reply
+        to that Logon, or None if the current connection gives way."""
         fix = self.fix
-        # An acceptor of release 0.2 neither answers a challenge nor waits for the outcome of one.
+        # An acceptor of leftfold 0.2, which sends no `sent_us`, neither answers a challenge nor
+        # waits for the outcome of one. If the new acceptor is that old, it cannot wait. If the
+        # current one is, it gives way only to a Logon that continues the numbers.
         if fault or (not header.sent_us if fix.answers_challenges else reset):
             return self._fix_turn_away(header, "Already logged on")
         if fix.challenger != header.connection:
@@ -447,7 +472,8 @@ class Session(Closing):
         return WAIT
 
     def _fix_turn_away(self, header: Header, reason: str) -> int:
-        """Without a Logout: engines count one, whatever its number."""
+        """Close a connection without a Logout. The member's FIX engine would count a Logout in its
+        sequence, whatever its number."""
         self.context.emit(FixHangUp(header.connection, reason[:TEXT_MAX]), to=())
         return ENDED
 
@@ -458,7 +484,8 @@ class Session(Closing):
         return ENDED
 
     def _fix_fall_in_step(self) -> None:
-        """The member follows our numbers. Before, it might have skipped what is queued."""
+        """Note that the member follows our numbers, and send what is queued. Until now, the member
+        might have skipped those messages."""
         fix = self.fix
         if fix.phase is Phase.STARTING:
             fix.phase = Phase.OPEN
@@ -471,11 +498,14 @@ class Session(Closing):
     # The incoming sequence
 
     def _fix_expected(self, header: Header) -> int:
+        """Return the reply to an acceptor: the next number, or ENDED if its connection is not the
+        current one."""
         fix = self.fix
         return fix.next_in if header.connection == fix.connection != 0 else ENDED
 
     def _fix_take(self, header: Header) -> bool:
-        """Use up the message's number, if it is the next one."""
+        """Use up a message's number, and return True, if it is the next one. A number that is too
+        low ends the connection, unless the message is marked as a duplicate."""
         fix = self.fix
         if not header.connection == fix.connection != 0:
             return False
@@ -487,7 +517,7 @@ class Session(Closing):
         return False
 
     def _fix_admit(self, header: Header) -> None:
-        """Raises Rejected unless a handler may run for this message."""
+        """Raise Rejected unless a handler may run for this message."""
         fix = self.fix
         if fix.phase and fix.phase is Phase.DISMISSED:
             raise BusinessReject("Not executed: it arrived after our Logout", code=UNAVAILABLE)
@@ -528,7 +558,8 @@ class Session(Closing):
 
 
 def _body(layout: Layout, message: object) -> str:
-    """The size is checked now, since a message that fails only when it is resent would block all."""
+    """Write a message, and check its size. That must be done now: a message that failed only when
+    it is resent would block all later ones."""
     body = layout.write(message)
     if len(body) > BODY_BYTES_MAX:
         name = layout.cls.__qualname__

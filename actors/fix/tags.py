@@ -1,8 +1,8 @@
-"""The tags and MsgTypes of the session layer, by their names in the specification."""
+"""The tags and MsgTypes of FIX's session layer, by their names in the specification."""
 
 
 class Tag:
-    """Plain integers, since they are looked up for every message."""
+    """The tags. They are plain integers and no enum, since they are looked up for every message."""
 
     BEGIN_SEQ_NO = 7
     END_SEQ_NO = 16

@@ -1,7 +1,8 @@
-"""The text of each type of field. A byte on the wire is one character, as in ISO 8859-1.
+"""Writes each type of value as the text of a FIX field. A byte on the wire is one character, as in
+ISO 8859-1.
 
-Writers never produce text that would end a field early. Only the acceptor reads, so that is in
-runtime/fix/reading.c.
+The writers never produce text that would end a field early. Only the acceptor process reads FIX, so
+the readers are in runtime/fix/reading.c.
 """
 
 from collections.abc import Callable
@@ -67,13 +68,15 @@ class Format(NamedTuple):
     """How the values of one type travel."""
 
     kind: type | dict[str, Any]
-    """The type, or the values that are listed, by their text."""
+    """The class of the values. For an enum or a Literal, it is a dict of the allowed values by
+    their text."""
     write: Callable[[Any], str]
-    """Raises ValueError or TypeError."""
+    """The function that writes a value. It raises ValueError or TypeError for a wrong one."""
 
 
 def write_timestamp(value: datetime, microseconds: bool = False) -> str:
-    """FIX 4.4 has at most milliseconds. More digits need the other side's agreement."""
+    """Write a UTCTimestamp. FIX 4.4 has at most milliseconds, so `microseconds` needs the other
+    side's agreement."""
     if _checked(value, datetime).tzinfo is None:
         raise ValueError("a datetime needs a time zone")
     text = value.astimezone(UTC).isoformat("-", "microseconds")
@@ -81,7 +84,7 @@ def write_timestamp(value: datetime, microseconds: bool = False) -> str:
 
 
 def printable(text: str) -> str:
-    """Any text as the value of a field, with "?" for what FIX cannot carry."""
+    """Make any text fit to be the value of a field, with "?" for what FIX cannot carry."""
     return text.replace(SOH, "?").encode(ENCODING, "replace").decode(ENCODING)
 
 
@@ -134,7 +137,7 @@ MICROSECONDS = Format(datetime, partial(write_timestamp, microseconds=True))
 
 
 def format_of(hint: Any) -> Format | None:
-    """None if FIX has no text for this type."""
+    """Return the format of a type, or None if FIX has no text for it."""
     if get_origin(hint) is Literal:
         return _choice({value: value for value in get_args(hint)})
     if isinstance(hint, EnumType):
