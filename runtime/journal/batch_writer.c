@@ -1,4 +1,5 @@
-/* batch_writer: see batch_writer.h. */
+/* batch_writer: writes ordinary batches of log entries to disk and syncs them, without returning to
+ * Python. batch_writer.h says which batches qualify, and defines the terms. */
 #ifndef _GNU_SOURCE
 #define _GNU_SOURCE /* pwritev2 */
 #endif
@@ -38,6 +39,13 @@ static int write_all(int file, struct iovec *parts, int count, uint64_t offset)
     return 0;
 }
 
+/* Write a record at `b->offset`: its header, and the batch `run` as its body. Returns 0 or an
+ * errno.
+ *
+ * O_DIRECT allows only whole, aligned blocks. So the buffer `b->blocks` always begins with the
+ * `before` bytes that the file's last, partial block holds already. The record is appended to them,
+ * and padded with zeros to a whole block. Afterwards the new partial block moves to the buffer's
+ * start. */
 static int write_record(struct batch *b, struct record_header *header, const uint8_t *run)
 {
     if (!b->blocks) {
@@ -55,6 +63,7 @@ static int write_record(struct batch *b, struct record_header *header, const uin
     return error;
 }
 
+/* Returns 0 or an errno. */
 static int sync_file(int file)
 {
     int failed;
@@ -64,12 +73,14 @@ static int sync_file(int file)
     return failed ? errno : 0;
 }
 
-/* Relaxed: readers need whole words, but no order between them (shm/histogram.h). */
+/* Add to a counter that only this process writes. The accesses are relaxed: readers need whole
+ * words, but no order between them (shm/histogram.h). */
 static void add(uint64_t *word, uint64_t amount)
 {
     __atomic_store_n(word, __atomic_load_n(word, __ATOMIC_RELAXED) + amount, __ATOMIC_RELAXED);
 }
 
+/* Update the metrics for a batch that has been written. */
 static void count(const struct batch *b, uint64_t bytes, uint64_t write_ns, uint64_t fsync_ns)
 {
     if (!b->write_ns)
@@ -85,12 +96,16 @@ static void count(const struct batch *b, uint64_t bytes, uint64_t write_ns, uint
 
 int64_t batch_take(struct batch *b)
 {
+    /* The high 32 bits are the offset of the unread bytes in the ring, and the low 32 their
+     * length. */
     uint64_t peeked = b->calls->peek_upto(b->persist, UINT64_MAX);
     uint64_t bytes = (uint32_t)peeked; /* UINT32_MAX after an error */
     if (!peeked || bytes > b->bytes_max || b->place_count == BATCH_PLACES ||
         RECORD_HEADER_BYTES + bytes > b->end - b->offset)
         return 0;
     const uint8_t *run = b->calls->data(b->persist) + (peeked >> 32);
+    /* Check that the batch simply continues the log, and find the log's new end. The commit index
+     * must not lie beyond that end. */
     struct wire_fold fold = {
         .run = run, .run_bytes = bytes, .last = b->last, .last_term = b->last_term};
     if (!wire_fold(&fold) || (fold.hard_states ? fold.commit : b->commit) > fold.last) /* I6 */
@@ -121,6 +136,7 @@ int64_t batch_take(struct batch *b)
     int64_t synced_ns = b->calls->monotonic_ns();
     if (b->calls->release(b->persist, bytes) < 0)
         return BATCH_BROKEN;
+    /* `fold.first` is 0 for a batch without entries, which needs no place in the index. */
     if (fold.first && b->offset >= b->place_at) {
         b->place_indexes[b->place_count] = fold.first;
         b->place_offsets[b->place_count++] = b->offset;

@@ -1,5 +1,9 @@
 /* batch_writer: the journal's main loop in C, for the common case.
  *
+ * The *journal* is the process that writes the Raft log to disk, into files called *segments*. A *ring* is a queue in
+ * shared memory between two processes, here to and from *consensus*, which runs Raft. The journal sleeps on a
+ * *doorbell*, which consensus rings. Labels such as I4 refer to the invariants in ARCHITECTURE.md.
+ *
  * It takes a batch of entries from the ring `persist`, writes it to disk, syncs it, reports it on the ring `persisted`,
  * and sleeps until the next. A batch qualifies if it is short, continues the log in its last term (wire_fold), changes
  * neither term nor vote, and fits into the segment. Any other batch stays in the ring, and the function returns,
@@ -33,8 +37,8 @@ struct batch {
     uint32_t seed;
     uint64_t offset, end;
     uint8_t *blocks; /* the buffer of direct_io.py, with room for two blocks more than `bytes_max`; NULL: no O_DIRECT */
-    /* New places for log_index.py: the first record at or after `place_at` gets one, and then one
-     * record in every `place_every` bytes. */
+    /* New *places*, which are the points in log_index.py's sparse index from entries to file offsets: the first record
+     * at or after `place_at` gets one, and then one record in every `place_every` bytes. */
     uint64_t place_at, place_every;
     uint32_t place_count;             /* this and the two arrays are results */
     uint32_t unused;
@@ -52,7 +56,7 @@ struct batch {
  * BATCH_BROKEN if a ring returned an error. */
 int64_t batch_take(struct batch *batch);
 
-/* batch_run returns after the batch that reaches one of the first three. */
+/* batch_run returns after the batch that reaches one of the first three limits. */
 struct batch_limits {
     uint64_t offset;                  /* here the journal must prepare more of its files */
     uint64_t persist_bytes;           /* here the journal must check the free space on disk */

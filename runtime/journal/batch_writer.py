@@ -1,5 +1,9 @@
 """Python's interface to the C fast path for batch writes. See batch_writer.h.
 
+A *batch* is the log entries that the journal process writes with one sync. Batches arrive on the
+ring `persist`, a queue in shared memory, and each is confirmed with a PERSISTED message on the ring
+`persisted`. A *segment* is one file of the log.
+
 The C code writes only ordinary batches. It leaves a batch in the ring for journal.py if the batch
 is long, contains a request or a truncation, begins a new term, or does not fit into the segment. If
 a test has replaced the system calls of `Disk`, journal.py writes every batch.
@@ -142,6 +146,7 @@ class BatchWriter:
         return taken
 
     def _fail(self, error: int) -> None:
+        """Raise JournalFailed for the errno of a failed write or sync."""
         assert error != -lib.BATCH_BROKEN, "a ring refused"
         path, cause = self.journal.current.path, OSError(error, os.strerror(error))
         if self._batch.failed_sync:

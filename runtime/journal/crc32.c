@@ -1,4 +1,4 @@
-/* crc32: see crc32.h.
+/* crc32: computes the CRC-32 of zlib and Ethernet, the checksum of the journal's records.
  *
  * The CRC of a message is the remainder of its polynomial over GF(2), divided by Ethernet's
  * polynomial. The portable code divides eight bytes at a time, by tables (slicing-by-8).
@@ -14,6 +14,7 @@
 
 enum { SLICES = 8 };
 
+/* table[n][b] is the remainder of the byte b followed by n zero bytes. */
 static uint32_t table[SLICES][256];
 
 __attribute__((constructor)) static void fill_table(void)
@@ -30,6 +31,7 @@ __attribute__((constructor)) static void fill_table(void)
                 table[slice - 1][byte] >> 8 ^ table[0][table[slice - 1][byte] & 255];
 }
 
+/* The portable division. `crc` is the remainder so far, without the inversions of crc32_of. */
 static uint32_t divide(uint32_t crc, const uint8_t *bytes, uint64_t size)
 {
     for (; size >= 8; bytes += 8, size -= 8) {
@@ -60,7 +62,7 @@ __attribute__((target("pclmul"))) static __m128i fold(__m128i lane, __m128i dist
 
 static __m128i lane_at(const uint8_t *bytes) { return _mm_loadu_si128((const __m128i *)bytes); }
 
-/* `size` is a multiple of FOLDED_BYTES and not 0. */
+/* Like `divide`, but by folding. `size` is a multiple of FOLDED_BYTES and not 0. */
 __attribute__((target("pclmul"))) static uint32_t divide_folded(uint32_t crc, const uint8_t *bytes,
                                                                 uint64_t size)
 {

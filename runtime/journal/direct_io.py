@@ -1,5 +1,7 @@
 """Writes segments with O_DIRECT, which saves a copy and keeps the log out of the page cache.
 
+A *segment* is one file of the log on disk, and a *record* is one batch of log entries in it.
+
 Such writes must be block-aligned, both in the file and in memory. The segment's last, partial block
 therefore stays at the start of a buffer. Each record is copied in after it, and whole zero-padded
 blocks are written. The earlier bytes of the first block are rewritten unchanged, just as the page

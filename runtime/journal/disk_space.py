@@ -1,6 +1,9 @@
 """Decides when the disk is too full for commands. The replica refuses them early, because a disk
 that is really full would stop it.
 
+The *journal* is the log on disk, and its files are *segments*. The *reserve* is the space that must
+stay free on the file system.
+
 Space is low if the file system has less free space than the reserve, or if journal and snapshots
 together exceed their limit. The next segment counts as used before it exists, because the log
 cannot continue without it. The reserve is for the snapshots that shorten the log, and for what Raft
@@ -28,7 +31,9 @@ RESERVE_SHARE = 20
 """The reserve as a fraction of the file system: by default a twentieth stays free, or 256 MiB if
 that is less."""
 HYSTERESIS_SHARE = 4
+"""Once space is low, the free space must exceed what is required by a quarter of the reserve."""
 SEGMENTS_MIN = 4
+"""A limit on the disk space must allow for at least this many segments."""
 
 
 @frozen

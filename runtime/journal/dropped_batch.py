@@ -1,9 +1,13 @@
 """The record of a log's unreadable end, which recovery has dropped: `dropped.json`, next to the
 segments.
 
-The replica may have acknowledged the batches there. The file is durable before they are dropped,
-and stays until the replica has learned from its peers whether they were committed (raft/doubt.py).
-A replica without peers writes no such file.
+The log is stored in files called *segments*, one *batch* of entries for each sync. An unreadable,
+or *torn*, last batch is usually a write that a crash has interrupted, but it may also be damage to
+a batch that was synced.
+
+The replica may have acknowledged the batches there. So `dropped.json` is made durable before they
+are dropped, and stays until the replica has learned from its peers whether they were committed
+(raft/doubt.py). A replica without peers writes no such file.
 """
 
 import json
@@ -31,7 +35,7 @@ def doubted_end(scan: Scan, term: int) -> LogEnd | None:
     """Return how far a torn log may have reached, or None if the dropped part was certainly not
     acknowledged.
 
-    The replica has acknowledged nothing in a term after `term`.
+    `term` is the newest term in which the replica can have acknowledged anything.
     """
     assert scan.verdict == TORN
     header = decode_record_header(scan.content, scan.bad_offset, scan.seed, scan.bad_offset)

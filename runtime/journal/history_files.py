@@ -1,13 +1,17 @@
 """The files of the *history*: the segments and snapshots that recovery no longer needs.
 
+A *segment* is one file of the log. The *journal* is the part of the log that the running replica
+still uses. A *kept state* is a saved state from before a release of the app (kept_files.py).
+
 Just before the journal removes such a file, the file is hard-linked into `kept/0.history/`. Only
 the tools read these files, so they cost a start no time, and damage to them stops no replica.
 Release 0.5 takes a folder of that name for an incomplete kept state, and deletes it. So going back
 to that release leaves no data behind that `--forget-after` would miss.
 
 The history has no index that a crash could leave wrong: which entries can be replayed follows from
-the files' headers. A file is useless unless it leads up to the journal without a gap, which the log
-from before a leader's snapshot does not, for example. kept_history.py decides how much is kept.
+the files' headers. A file is useless unless it leads up to the journal without a gap. For example,
+once the replica has installed a leader's snapshot, its earlier log is useless. kept_history.py
+decides how much is kept.
 """
 
 import errno
@@ -70,6 +74,7 @@ class HistoryFiles:
     snapshots."""
     segments: list[KeptSegment]
     useless: list[Path]
+    """The files from which no replay leads up to the journal."""
 
     @property
     def size_bytes(self) -> int:
@@ -113,6 +118,8 @@ def read_history_files(replica: Path, owner: Owner, *, give_up: bool = False) ->
     log_bytes = sum(sizes.values())
     candidates = sorted((snapshots | own_snapshots).items())
     starts: list[Start] = []
+    # Find the points where a replay can start: the log's beginning, and each intact snapshot whose
+    # next entry lies in one of these segments.
     for header, following in zip(headers, [*headers[1:], None], strict=False):
         id = header.segment_id
         read_begin_ns = partial(_first_entry_ns, header=header)
@@ -127,6 +134,7 @@ def read_history_files(replica: Path, owner: Owner, *, give_up: bool = False) ->
                 file = (None, 0) if index in own_snapshots else (path, path.stat().st_size)
                 starts.append(Start(index, found.time_ns, id, begin_ns, log_bytes, *file))
         log_bytes -= sizes.get(id, 0)
+    # The history's segments from the oldest start up to the journal's first segment.
     needed = range(starts[0].segment_id, min(own_segments)) if starts else range(0)
     kept = [KeptSegment(id, segments[id], sizes[id]) for id in needed]
     used = {start.snapshot for start in starts} | {segment.path for segment in kept}
@@ -150,7 +158,8 @@ def _segments(directory: Path) -> dict[int, Path]:
 def _unbroken_log(
     paths: dict[int, Path], last_id: int, owner: Owner, expendable: Container[Path]
 ) -> list[SegmentHeader]:
-    """The headers of the segments that lead up to the last one without a gap, oldest first."""
+    """Return the headers of the segments that lead up to the last one without a gap, oldest
+    first."""
 
     def header_of(path: Path) -> SegmentHeader:
         with path.open("rb") as file:
@@ -187,7 +196,7 @@ def _intact(
 
 
 def _first_entry_ns(path: Path, header: SegmentHeader) -> int:
-    """The time of the segment's first entry; 0 if it has none that can be read."""
+    """Return the time of the segment's first entry, or 0 if it has none that can be read."""
     with path.open("rb") as file:
         offset = file.seek(BLOCK_BYTES)
         while record := decode_record_header(

@@ -1,5 +1,9 @@
 """The journal: the log on disk, as a directory of segment files.
 
+A *batch* is a run of log entries, or of changes to Raft's term, vote and commit index. It is stored
+as one *record* in the newest *segment* file. The *spare* is the file that is prepared to become the
+next segment: allocated and filled with zeros, which makes later syncs faster.
+
 Each batch is written with one system call, and then synced. No entry counts as persisted before
 that sync. The main loop is in process.py. A *mark* is an empty record that the journal writes when
 it is idle, to show that the last batch was synced (records.py).
@@ -105,6 +109,7 @@ class Journal:
     disk: Disk
     log_index: LogIndex = field(factory=LogIndex, init=False)
     closed: dict[int, ClosedSegment] = field(factory=dict[int, ClosedSegment], init=False)
+    """The complete segments, by id."""
     current: Segment = field(init=False)
     spare: Spare = field(init=False)
     reader: Reader = field(init=False)
@@ -129,7 +134,9 @@ class Journal:
     _acknowledged: Acknowledged = field(factory=Acknowledged, init=False)
     _first_entry_ns: int = field(default=0, init=False)
     _unsynced: bool = field(default=False, init=False)
+    """Whether a batch has been written and not yet synced."""
     _marked: bool = field(default=True, init=False)
+    """Whether a mark follows the last batch."""
 
     @classmethod
     def open(
@@ -181,6 +188,7 @@ class Journal:
         return journal._opening(lambda: journal._create(snapshot))
 
     def _opening(self, step: Callable[[], None]) -> Journal:
+        """Run the step that opens or creates the log. Close the files if it fails."""
         directory = self.directory
         assert self.segment_bytes % BLOCK_BYTES == 0
         try:
@@ -285,7 +293,7 @@ class Journal:
         return True
 
     def prepare(self) -> bool:
-        """Do one piece of the work that makes later writes fast. False if there is none left."""
+        """Do one piece of the work that makes later writes fast. Return False if none is left."""
         if self._is_nearly_empty:
             return self.mark() or (self.spare.file < 0 and self.spare.fill())
         return self.mark() or self.current.fill() or self.spare.fill()
@@ -310,6 +318,8 @@ class Journal:
     def ahead_at(self) -> int:
         """The offset in the current segment at which `keep_ahead` next has work."""
         current, spare = self.current, self.spare
+        # The zeros in the current segment should stay twice as far ahead as the writes. Once it is
+        # full of them, the spare is filled while the segment's second half is written.
         if current.filled < current.size:
             return max(current.ahead_at, current.filled // 2 + 1)
         if spare.refused or spare.filled >= spare.size:
@@ -457,7 +467,11 @@ class Journal:
         self, segment_id: int, sealed: int, run: Sequence[Buffer], restarts_log: int = 0
     ) -> None:
         """Begin a new segment. It repeats term, vote and commit, so that older segments can be
-        removed."""
+        removed.
+
+        `sealed` is the offset at which the previous segment ends. `run` is the first batch, and may
+        be empty. `restarts_log` is 1 if the earlier segments no longer belong to the log.
+        """
         self._settle_time()
         log_index = self.log_index
         header = SegmentHeader(
@@ -503,6 +517,7 @@ class Journal:
         self._start_segment(1, 0, [])
 
     def _open(self, covered: SnapshotHeader | None, *, founding: bool) -> None:
+        """Recover the log from its segments, or begin an empty log if there are none."""
         segments = list_segments(self.directory)
         if not segments:
             if covered is not None:
@@ -522,6 +537,7 @@ class Journal:
             self.directory
         )  # An earlier process may have died between a rename and the sync of the directory.
         headers = [self._header_of(segment_id, path) for segment_id, path in segments]
+        # A crash in `restart_after` may have left segments from before the restart.
         start = max((at for at, header in enumerate(headers) if header.restarts_log), default=0)
         obsolete, segments, headers = segments[:start], segments[start:], headers[start:]
         self._refuse_gap(headers[0], covered)
@@ -593,7 +609,8 @@ class Journal:
         return self.note is None and not self._has_peers(_newest_members(configurations, covered))
 
     def _keep_promises(self, note: Note, covered: SnapshotHeader | None) -> None:
-        """Write the newest term and vote to the log, before the note that has them is removed."""
+        """Write the newest term and vote to the log, before the note of damage, which has them, is
+        removed."""
         log_index = self.log_index
         if note.term >= log_index.term:
             same = note.term == log_index.term  # A vote counts in its own term only.
@@ -706,6 +723,7 @@ class Journal:
         mark."""
         scan, rest = self._scan(path, header, None)
         last = rest[-1].last if rest else self.log_index.last
+        # A snapshot's `origin` is 0 if this replica took it. Its entries were then in this log.
         lost = covered is not None and last < covered.index and not covered.origin
         if lost and self.note is None:
             assert covered is not None
@@ -773,6 +791,8 @@ class Journal:
             )
         content, self._read_error = read_segment(path, self.disk)
         scan = Scan(content, header.seed, sealed)
+        # Each record says up to which offset the file was synced when it was written. A record
+        # waits here until a later one shows in that way that it was durable.
         waiting: list[Record] = []
         for record in scan:
             while waiting and waiting[0].end <= record.synced:
@@ -788,6 +808,8 @@ class Journal:
         return CorruptJournal(path, offset, reason + cause)
 
     def _fold(self, path: Path, header: SegmentHeader, record: Record) -> None:
+        """Add a record to the index. Raises CorruptJournal if it does not continue the log as its
+        header says."""
         try:
             self.log_index.fold(record.body, header.segment_id, record.offset)
             self.log_index.check()

@@ -2,8 +2,9 @@
 `kept/<index of the release>/`.
 
 That directory is laid out like a replica's, so the tools can replay it. It holds hard links to the
-last snapshot before the release and to the closed segments after that, none of which is ever
-written again. So nothing is copied, and the journal removes its own links to these files as usual.
+last snapshot before the release and to the complete *segments*, or files of the log, after that
+snapshot, none of which is ever written again. So nothing is copied, and the journal removes its own
+links to these files as usual.
 
 A directory with such a name always holds a complete kept state, because it is built and removed
 under temporary names. kept_states.py decides what is kept. The tools list and remove kept states
@@ -58,7 +59,7 @@ def read_kept(directory: Path) -> KeptState | None:
 
 
 def list_kept(replica: Path) -> list[KeptState]:
-    """The kept states of a replica, oldest first. Raises OSError."""
+    """Return the kept states of a replica, oldest first. Raises OSError."""
     named = (path for path in (replica / KEPT_NAME).glob("*") if path.name.isdecimal())
     return sorted(filter(None, map(read_kept, named)), key=lambda kept: kept.release.index)
 
@@ -105,8 +106,8 @@ def remove_incomplete(replica: Path) -> None:
 
 
 def file_sizes(directory: Path) -> dict[int, int]:
-    """The bytes of the snapshots and segments of a kept state, or of a replica and its history, by
-    inode."""
+    """Return the sizes of the snapshots and segments of a kept state, or of a replica and its
+    history, by inode."""
     sizes: dict[int, int] = {}
     patterns = ("journal/*.log", "snapshots/*.lfs", f"{KEPT_NAME}/{HISTORY_NAME}/*")
     for path in chain.from_iterable(map(directory.glob, patterns)):

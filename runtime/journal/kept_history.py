@@ -1,7 +1,9 @@
 """Decides how much of the history is kept, by its size and age alone.
 
-The *history* consists of the old segments and snapshots that recovery no longer needs, and that
-only the tools read (history_files.py).
+The *history* consists of the old snapshots and *segments*, or files of the log, that recovery no
+longer needs, and that only the tools read (history_files.py). The *journal* is the part of the log
+that the replica still uses. A *start* is a point from which the log can be replayed: a snapshot, or
+the log's beginning.
 
 The journal and the history share one allowance of space, and the history gets what the journal
 leaves. When that is used up, the snapshots that are close to their neighbors are deleted first.
@@ -139,8 +141,8 @@ class KeptHistory:
         if not (start.index and forgetting.marks):
             return start.segment_ns
         if start.index < forgetting.marks[0].index:
-            # Until the first sweep removed them, the state could hold events and replies of any
-            # age.
+            # A *sweep* is the pass over all actors that removes what `--forget-after` has expired.
+            # Until the first sweep, the state could hold events and replies of any age.
             return 0
         return min(start.segment_ns, forgetting.oldest_ns_in(start.index))
 
@@ -158,7 +160,8 @@ class KeptHistory:
         return files
 
     def _close_snapshots(self) -> list[int]:
-        """The positions of the snapshots that lie close to others, the least useful first."""
+        """Return the positions in `starts` of the snapshots that lie close to others. The least
+        useful comes first: the one whose neighbors are closest in time."""
         starts = self._files.starts
         spans = [
             (after.time_ns - before.time_ns, at)

@@ -1,9 +1,13 @@
 """Keeps what recovery does not need: the states from before releases, and the history.
 
+The *history* is the older log, which only the tools read. This module runs in the *journal*
+process, which stores the log in files called *segments*. *Logic* is the process that runs the app.
+A *review* is one pass over the kept files, which deletes what must go.
+
 If a release of the app has changed stored values, the state from before it lets an operator put
 them back. The logic process tells the journal about each such release, even when it only replays
-one, and always before it begins a later snapshot. So the journal still has the files that it needs,
-even after a crash. A kept state (kept_files.py) is deleted:
+the release, and always before it begins a later snapshot. So the journal still has the files that
+it needs, even after a crash. A kept state (kept_files.py) is deleted:
 
 - when its period has ended, or its oldest data is about to outlive `--forget-after`;
 - when the journal will soon need its space, and deleting the history (kept_history.py) was not enough.
@@ -53,12 +57,13 @@ class KeptStates:
     forgetting: Forgetting = field(factory=Forgetting, init=False)
     """The state of forgetting, as logic last reported it."""
     _may_have_files: bool = field(init=False)
+    """False as long as nothing has ever been kept, so that no review is needed."""
     _states: list[KeptState] = field(factory=list[KeptState], init=False)
     _own_bytes: int = field(default=0, init=False)
     """The size of the kept states' files that neither the journal nor the history has."""
     _listed: object = field(default=None, init=False)
-    """What the files were like when they were last read. A review follows each MiB of log, so it
-    reads them again only if this has changed."""
+    """What the files were like when they were last read, or None to have them read again. A review
+    follows each MiB of log, so it reads them again only if this has changed."""
     _is_reviewing: bool = field(default=False, init=False)
     _warnings: set[object] = field(factory=set[object], init=False)
     """The warnings that each review would repeat. There is one for each kind of error at most."""
@@ -74,6 +79,7 @@ class KeptStates:
         """Keep the state from before this release, whose entry is durable."""
         if not self.period_ns:
             return
+        # The state is the last snapshot before the release, and the log from that snapshot on.
         snapshots = [each for each in writer.store.regular if each.index < release.index][-1:]
         first = snapshots[0].index + 1 if snapshots else 1
         if journal.first_in_current <= release.index:
@@ -87,6 +93,8 @@ class KeptStates:
         elif not closed or closed[0].header.first > first:
             self._warn_not_kept(release, "the leader's snapshot has replaced this replica's log")
         else:
+            # Find how far back the data in these files may reach, for `--forget-after`. A time of 0
+            # is unknown.
             dates_ns = [closed[0].header.last_time_ns or journal.begin_ns, release.oldest_event_ns]
             if snapshots and self.forgetting.marks:
                 dates_ns.append(self.forgetting.oldest_ns_in(snapshots[0].index))
@@ -215,6 +223,7 @@ class KeptStates:
         return max(self.clock.wall_ns(), self.forgetting.swept.time_ns)
 
     def _end_ns(self, kept: KeptState) -> int:
+        """Return when a kept state must be deleted."""
         end_ns = kept.release.time_ns + self.period_ns
         if forget_ns := self._forget_ns:
             margin_ns = max(forget_ns // FORGETTING_MARGIN_SHARE, FORGETTING_MARGIN_NS_MIN)

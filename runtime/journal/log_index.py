@@ -1,5 +1,9 @@
 """The index of the log, in memory: the positions of the entries on disk, and term, vote and commit.
 
+The log is stored in files called *segments*, with one *record* for each batch of writes. A record's
+body is a run of *slots*, which are typed messages: ENTRY, TRUNCATE, or HARD_STATE for term, vote
+and commit. To *fold* a record is to update the index with it.
+
 The journal updates it with each batch that it writes, and with each record that it reads during
 recovery. Only slot headers are parsed, except for SKIP and CONFIGURATION entries: a replica must
 know the skipped commands and the membership before it replays anything.
@@ -57,6 +61,7 @@ class LogIndex:
     origin_term: int = 0
     """The term of entry `first - 1`."""
     boundaries: list[tuple[int, int]] = field(factory=list[tuple[int, int]])
+    """(first index, term) for each term that the log has entries of, in order."""
     skips: list[tuple[int, int, int]] = field(factory=list[tuple[int, int, int]])
     """(index of the SKIP entry, index and ordinal of the skipped command)."""
     configurations: list[tuple[int, bytes]] = field(factory=list[tuple[int, bytes]])
@@ -68,6 +73,7 @@ class LogIndex:
     """How often the log was truncated. After each, positions that a reader remembers are
     invalid."""
     _order_broken: bool = field(default=True, init=False)
+    """Whether the next entry needs a place wherever it is written, as after a truncation."""
     _fold: CData = field(
         factory=lambda: ffi.new("struct wire_fold *"), init=False, eq=False, repr=False
     )
@@ -172,7 +178,8 @@ class LogIndex:
     def place_at(self, segment: int) -> int:
         """Return the offset in `segment` at which the next entry is due a place.
 
-        0 means that the next entry gets one at any offset, or begins a term.
+        0 means that the next entry gets a place at any offset, or that it begins a term. The C code
+        handles neither case.
         """
         if self._order_broken or not self.boundaries or segment != self.place_segments[-1]:
             return 0

@@ -3,7 +3,7 @@
 It serves two other processes: *consensus*, which runs Raft, and *logic*, which applies the log to
 the actors. Labels such as I4 refer to the invariants in ARCHITECTURE.md.
 
-The journal reads two rings and writes three:
+The journal reads two *rings*, or queues in shared memory, and writes three:
 
     persist     in: batches of entries to write, and requests such as READ, RESTORE and DISCARD
     snapshot    in: logic has started a child that writes a snapshot; the child has ended; the
@@ -70,6 +70,7 @@ WRITING_SLEEP_NS = 5_000_000
 SPACE_CHECK_NS = 1_000_000_000
 SPACE_CHECK_BYTES = 1024 * 1024
 _ENTRY_HEAD = struct.Struct("<IHHQ")
+"""The start of an ENTRY slot: its length, type and tag, and the entry's index."""
 _TAG = struct.Struct("<H")
 _REQUESTS = (
     slots.READ,
@@ -150,6 +151,7 @@ class JournalProcess:
     snapshot_writer: SnapshotWriter = field(init=False)
     disk_space: DiskSpace = field(init=False)
     _persist_bytes: int = field(default=0, init=False)
+    """The total of the bytes taken from `persist`. Each PERSISTED reports it to consensus."""
     _uncounted: list[tuple[int, int, int]] = field(
         factory=lambda: list[tuple[int, int, int]](), init=False
     )
@@ -180,8 +182,10 @@ class JournalProcess:
     _discard: int = field(default=0, init=False)
     """Consensus no longer needs the entries before this index."""
     _wrote_ns: int = field(default=0, init=False)
+    """When the last batch was handled."""
     _space_check_ns: int = field(default=0, init=False)
     _unchecked_bytes: int = field(default=0, init=False)
+    """The bytes written since the last check of the disk space."""
 
     def __attrs_post_init__(self) -> None:
         self.disk_limits.check(self.journal.segment_bytes)
@@ -282,11 +286,13 @@ class JournalProcess:
         return taken >= 0
 
     def ends(self) -> Ends:
-        """The ring ends that wake the process: its inputs, and the outputs that may be full."""
+        """Return the ring ends that wake the process: its inputs, and the outputs that may be
+        full."""
         return self._ends
 
     def sleep_ns(self) -> int:
-        """The longest sleep. It is short while the snapshot writer works, or a mark is due."""
+        """Return the longest sleep. It is short while the snapshot writer works, or a mark is
+        due."""
         if self._undecided:
             return WRITING_SLEEP_NS
         return SLEEP_NS if self.journal.is_marked else QUIET_NS
@@ -298,6 +304,8 @@ class JournalProcess:
         self.journal.close()
 
     def _take_batch(self) -> int:
+        """Handle what is in `persist`: in C if it is an ordinary batch, and else in Python. Return
+        0 if the ring is empty."""
         if self._durable or self._reports:
             size = 0  # Send the earlier reports first.
         else:
@@ -337,6 +345,9 @@ class JournalProcess:
         """Write the run's entries to disk, in order, and add its requests to the queue.
 
         Return whether anything was written.
+
+        A *run* is a series of *slots*, the messages in a ring. The requests among them do not
+        belong in the log, so they are cut out, and the remaining `parts` are written as one batch.
         """
         parts: list[memoryview] = []
         chunks: list[StoreChunk] = []
@@ -408,6 +419,7 @@ class JournalProcess:
             self.snapshot_writer.adopt(chunks[-1].index, path)
 
     def _adopted(self, outcome: Outcome) -> None:
+        """Report the result of checking a snapshot from the leader."""
         snapshot = outcome.kept
         if snapshot is None:
             received = ReceivedSnapshot(outcome.index, reason=self._truncated(outcome.reason))
@@ -500,6 +512,7 @@ class JournalProcess:
             self._requests.popleft()
             return pack_chunk(request, self.snapshot_sender.read(request))
         piece = self._next_piece(request)
+        # A READ with such a tag gets only one piece, followed by a slot that says so.
         if request.tag >= slots.SINGLE_BATCH_TAG_MIN:
             self._requests.popleft()
             return piece + pack_read_done(request.tag)
@@ -517,6 +530,7 @@ class JournalProcess:
             length, _, _, index = _ENTRY_HEAD.unpack_from(run, at)
             assert index == request.next
             request.next += 1
+            # The tag is at byte 6 of a slot's header.
             _TAG.pack_into(run, at + 6, request.tag)
             at += slots.padded(length)
         return run
@@ -620,8 +634,8 @@ class JournalProcess:
             self._report(slots.pack_disk_space(tag, self._truncated(self.disk_space.message)))
             self.journal.spare.refused = (
                 self.disk_space.low
-                # While the disk is low, no spare segment is prepared: the space is reserved for
-                # snapshots.
+                # No spare segment is prepared while the disk is low, since the remaining space is
+                # reserved for snapshots.
             )
         if self.repeats_votes:
             # Try again, since the disk may have been too full for the vote's second copy.

@@ -1,5 +1,8 @@
 """Reads entries from the segments, by index and in limited pieces.
 
+A *segment* is one file of the log. It holds *records*, one for each batch that was written, and a
+record's body is a run of *slots*, one for each entry (records.py).
+
 It verifies both checksums of each record, and that the entries have no gaps. A sequential read
 resumes without searching; any other scans at most the 256 KiB after the nearest position that the
 index records (log_index.py). Files are read rather than mapped, so that a bad block raises an
@@ -41,6 +44,7 @@ class Reader:
     _segment: int = field(default=0, init=False)
     _extent: Extent | None = field(default=None, init=False)
     _window: memoryview = field(default=memoryview(b""), init=False)
+    """The bytes that were last read from the file, from the offset `_window_start` on."""
     _window_start: int = field(default=0, init=False)
     _next: tuple[int, int, int, int] = field(default=(0, 0, 0, 0), init=False)
     """Where the last read stopped: (index, segment, offset of the record, number of truncations at
@@ -60,6 +64,9 @@ class Reader:
         return run
 
     def _find(self, index: int) -> tuple[int, int, int]:
+        """Return the segment and the offset at which to look for an entry, and the first index that
+        must be looked up anew. The search resumes where the last read stopped, if that is still
+        valid."""
         begin, limit, segment, offset = self.log_index.place_of(index)
         next_index, next_segment, next_offset, truncations = self._next
         if (

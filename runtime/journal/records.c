@@ -1,4 +1,5 @@
-/* records: see records.h. */
+/* records: computes and checks the checksum of a record's header in the journal. records.h has the
+ * layout. */
 #include "records.h"
 
 #include "crc32.h"
@@ -12,6 +13,8 @@ _Static_assert(__BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__, "numbers on disk are l
 
 static const char MAGIC[8] = {'L', 'F', 'r', 'e', 'c', 'o', 'r', 'd'};
 
+/* The checksum includes the record's offset and the segment's seed, so a header is valid only in
+ * the place where it was written. */
 static uint32_t crc_of(const struct record_header *header, uint32_t seed, uint64_t offset)
 {
     enum { COVERED_FROM = offsetof(struct record_header, body_crc) };

@@ -1,5 +1,8 @@
 /* records: the header of a record in the journal.
  *
+ * The *journal* is the log on disk. Its files are *segments*, and a *record* in a segment holds one
+ * batch of entries.
+ *
  * batch_writer.c and records.py both use this definition. records.py describes what a record is,
  * and what an invalid one means.
  *

@@ -12,8 +12,9 @@ A segment file is a block of 4,096 bytes with the header below, then records, th
                     that all segments before this one are obsolete
                    104..144 zero
 
-A record is one batch: a header of 56 bytes (records.h), and then the slots (ENTRY, HARD_STATE,
-TRUNCATE) with the same bytes as in the ring `persist`.
+A record is one *batch*, which is what the journal writes with one sync. It has a header of 56 bytes
+(records.h), and then the messages, or *slots*, that the consensus process has sent (ENTRY,
+HARD_STATE, TRUNCATE), with the same bytes as in the ring `persist`.
 
 The crc of a record's header covers the record's offset, and is seeded with a crc of the segment's
 header, which has a random salt. So the old content of a reused file, a record at the wrong offset,
@@ -277,7 +278,8 @@ def is_blank(content: memoryview) -> bool:
 
 
 def crc_of(body: memoryview) -> int:
-    """A faster `zlib.crc32` (crc32.h), because recovery verifies the whole log."""
+    """Return the CRC-32 of a record's body. This is faster than `zlib.crc32` (crc32.h), which
+    matters because recovery verifies the whole log."""
     with ffi.from_buffer("uint8_t[]", body) as start:
         return lib.crc32_of(0, start, len(body))
 

@@ -7,15 +7,16 @@ still know what it has promised to the others:
                            the last index and term before the damage.
     term and vote          It must know them exactly, or it could vote twice in one term.
 
-Both are read from the records after the damage. If the last HARD_STATE may be unreadable (for
-example, because the very last batch is damaged), the journal is not salvaged, and the replica must
-join the cluster again under a new id.
+Both are read from the records after the damage. A HARD_STATE is the part of a record that stores
+term and vote. If the last one may be unreadable (for example, because the very last batch is
+damaged), the journal is not salvaged, and the replica must join the cluster again under a new id.
 
-The result is the file `damaged.json` next to the segments, which is durable before any segment is
-changed. If there is more damage later, the file is updated. Until Raft has repaired the replica, it
-neither votes nor acknowledges entries (raft/repair.py); then the file is removed. A replica without
-peers does not start with a damaged journal, and reports file and offset. The file is also written
-when the leader reveals that a dropped batch had been acknowledged.
+The result is a *note*: the file `damaged.json` next to the *segments*, which are the log's files.
+The note is durable before any segment is changed. If there is more damage later, the file is
+updated. Until Raft has repaired the replica, it neither votes nor acknowledges entries
+(raft/repair.py); then the file is removed. A replica without peers does not start with a damaged
+journal, and reports file and offset. The file is also written when the leader reveals that a
+dropped batch had been acknowledged.
 
 Every initial member of a new multi-replica cluster starts with such a file, all zeros, because its
 directory could also be empty as a result of someone deleting the journal.
@@ -100,6 +101,7 @@ def salvage(
     ones."""
     result = Salvage(log_index)
     rest: list[Record] = []
+    # Whether the damage has been reached. From there on, readable records are collected in `rest`.
     gap = False
     for at, (path, header) in enumerate(segments):
         sealed = segments[at + 1][1].sealed if at + 1 < len(segments) else None
@@ -155,6 +157,7 @@ def _note(
     state: Vote | None = None
     end = -1
     for record in rest:
+        # Unreadable bytes precede this record. They may have held a newer term or vote.
         if record.offset not in (end, BLOCK_BYTES):
             state = None
         end = record.end

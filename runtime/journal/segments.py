@@ -1,5 +1,8 @@
 """The journal's files: the segments `journal/00000001.log`, `00000002.log`, …, and one spare file.
 
+The *journal* is the Raft log on disk. A *segment* holds a header and then *records*, one for each
+batch of entries (records.py). The *spare* is the file that will become the next segment.
+
 A segment gets its name only after its header is durable: the journal writes it under a temporary
 name, syncs it, renames it, and syncs the directory. So if a file with a segment's name has an
 invalid header, it is corrupt, and the numbers in the names have no gaps.
@@ -218,7 +221,7 @@ class Segment:
         self.disk.sync_file(self.file, self.path)
 
     def fill(self) -> bool:
-        """Fill and sync the next piece with zeros. False if the whole file is filled."""
+        """Fill the next piece with zeros, and sync it. Return False if the whole file is filled."""
         if self.buffer is not None:
             self.filled = whole_blocks(self.filled)
         if self.filled >= self.size:
@@ -238,6 +241,8 @@ class Segment:
 
 
 def _fill(disk: Disk, file: int, path: Path, filled: int, size: int) -> int:
+    """Write and sync the next piece of zeros. Return the offset up to which the file is now
+    filled."""
     piece = min(FILL_BYTES - filled % FILL_BYTES, size - filled)
     disk.write_all(file, path, [ZEROS[:piece]], filled)
     disk.sync_file(file, path)
@@ -272,7 +277,8 @@ class Spare:
     segment is needed."""
 
     def fill(self) -> bool:
-        """Allocate the file or fill its next piece. False if it is ready, or the disk is full."""
+        """Allocate the file or fill its next piece. Return False if it is ready, or the disk is
+        full."""
         if self.refused or self.filled >= self.size:
             return False
         if self.file < 0 and self.is_displaced():

@@ -25,9 +25,11 @@ class SnapshotReceiver:
     store: SnapshotStore
     disk: Disk
     index: int = field(default=0, init=False)
+    """The index of the snapshot that is being received, or 0."""
     _file: int = field(default=-1, init=False)
     _path: Path = field(default=Path(), init=False)
     _next: int = field(default=0, init=False)
+    """The offset that the next chunk must have."""
 
     def take(self, chunk: StoreChunk) -> str:
         """Write one chunk. Return the reason for a failure, or an empty string.

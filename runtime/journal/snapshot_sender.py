@@ -3,8 +3,9 @@
 Newer snapshots may replace a file while it travels over a slow link. A transfer that started over
 each time might never end, so the file stays open until its last chunk has been read.
 
-It is closed sooner if the log no longer continues from it. Consensus discards that part of the log
-when the peer is silent, the disk is full or old data must be forgotten, and the file goes with it.
+The file is closed sooner if the log no longer continues from that snapshot. Consensus discards that
+part of the log when the peer is silent, the disk is full or old data must be forgotten, and the
+file goes with it.
 """
 
 import os

@@ -12,9 +12,10 @@ replica or has a newer format, the replica refuses to start, and the operator mu
 got there.
 
 An *interim* snapshot only shortens the next start. It does not count among the two newest, so it
-releases no log, and it is not kept in the history. The next interim snapshot replaces it. Nothing
-on disk marks it: after a start it counts as a regular one, like the snapshot of a clean stop. It
-also becomes a regular snapshot if the disk has no room for a further snapshot.
+lets no log be deleted, and it is not kept in the history for the tools (kept_history.py). The next
+interim snapshot replaces it. Nothing on disk marks it: after a start it counts as a regular one,
+like the snapshot of a clean stop. It also becomes a regular snapshot if the disk has no room for a
+further snapshot.
 
 `admit` and `promote_interim` may run in another thread, one call at a time: they replace the tuple
 `kept` and never mutate it. The format is in runtime/protocol/snapshot_file.py, and the data is

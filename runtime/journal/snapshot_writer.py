@@ -1,5 +1,9 @@
 """Does the journal's slow work in a separate thread, so that batches never wait for it.
 
+The *journal* is the process that writes the log to disk, in *batches* of entries and into files
+called *segments*. *Logic* is the process that holds the actors' state. It forks a *child* to encode
+each snapshot.
+
 The thread receives a snapshot from a child of the logic process (runtime/logic/snapshot_child.py)
 in packets, and writes it to a temporary file. Then it reads the file back, checks it, and adds it
 to the store (snapshot_store.py). It also removes old segments. It has one packet in memory at a
@@ -365,7 +369,7 @@ class SnapshotWriter:
         return sender < index or (sender == index and not (has_begun and seen.endswith(MAGIC)))
 
     def _take_packet(self) -> bool:
-        """Read and handle one packet. False if there is none."""
+        """Read and handle one packet. Return False if there is none."""
         try:
             size = self.packets.recv_into(self._packet)
         except BlockingIOError:

@@ -25,8 +25,8 @@ from .snapshot_store import SNAPSHOTS_KEPT, SnapshotStore
 def start_journal(
     wiring: Wiring, packets: socket.socket, disk: Disk, *, threaded: bool = True
 ) -> JournalProcess:
-    """Open the replica's files. `packets` is the socket to logic's children. Unless `threaded`, the
-    caller must step the snapshot writer."""
+    """Open the replica's files. `packets` is the socket on which the logic process's children send
+    snapshots. Unless `threaded`, the caller must step the snapshot writer."""
     config, identity, report = wiring.config, wiring.identity, wiring.report
     if read_kept(config.directory):
         raise OperatorError(

@@ -1,12 +1,12 @@
-"""A member's second copy of its term and vote: the file `vote`, next to the segments.
+"""A member's second copy of its term and vote: the file `vote`, next to the log's files.
 
 One damaged block at the end of the log can take many batches with it, and a replica that forgot its
 vote could vote twice. So a new term or vote is synced to the log, then to this file, and only then
 reported. A copy that is newer than the log therefore proves that the log has lost its end. A member
 then gets that end from its peers. A replica without peers does not start.
 
-The index of the newest change of members is kept in the same way. A replica that began alone, and
-forgot that others have joined would lead a cluster of its own.
+The index of the newest change of members is kept in the same way. Otherwise, a replica that began
+alone could forget that others have joined, and would then lead a cluster of its own.
 
     0 u64 term     8 u64 voted for     16 u64 that index     24 u32 crc32 of bytes 0..24
 
@@ -44,6 +44,7 @@ class Copy(NamedTuple):
 
     vote: Vote = Vote()
     members_index: int = 0
+    """The index of the log's newest change of members, or 0."""
 
 
 def votes_in(batch: memoryview) -> Iterator[Vote]:

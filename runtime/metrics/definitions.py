@@ -1,4 +1,10 @@
-"""The counters and histograms of each process."""
+"""Defines the counters and histograms of each of a replica's four processes.
+
+The *gateway* owns the sockets, *consensus* runs Raft, the *journal* writes the log, and *logic*
+runs the app. They talk through *rings*, which are queues in shared memory. Each process writes its
+metrics into the mapped file `counters`, where tools read them. `words` are tables of 64-bit
+numbers, whose layouts the modules that use them define.
+"""
 
 from collections import deque
 from collections.abc import Mapping
@@ -157,7 +163,8 @@ def record_reached(
 ) -> None:
     """Record how long the entries up to index `through` took, and remove them from `waiting`.
 
-    Its elements begin with the entry's index and the time at which it was sequenced.
+    Its elements begin with the entry's index and the time at which it was *sequenced*, or given its
+    place in the log.
     """
     trail = histogram if isinstance(histogram, EntryTimes) else None
     while waiting and waiting[0][0] <= through:

@@ -1,7 +1,8 @@
 """The times at which each of the last entries was sequenced, durable and applied.
 
-`leftfold trace` shows them for one command. Consensus writes one row for each entry into a table in
-the metrics file:
+`leftfold trace` shows them for one command. An entry is *sequenced* when it gets its index in the
+log. *Consensus*, the process that runs Raft, writes one row for each entry into a table in the
+metrics file:
 
     row = index % ROWS:   index u64 | sequenced at u64 | reached at u64   (monotonic clock)
 

@@ -1,7 +1,8 @@
 """The names behind the message ids by which logic counts calls.
 
-Logic reports the names of each active build, and the supervisor keeps them in `replica.json`. So
-the tools need no code of the app, and follow its releases.
+*Logic* is the process that runs the app. It reports the names for each version of the app that
+becomes active, and the supervisor keeps them in `replica.json`. So the tools need no code of the
+app, and follow its releases.
 """
 
 import msgspec
@@ -21,7 +22,8 @@ class HandlerName(msgspec.Struct, frozen=True, array_like=True):
 
 
 def handler_names(app: App) -> dict[int, list[HandlerName]]:
-    """The handlers of an app, by message id. Several actors may take one effect's results."""
+    """Return the handlers of an app, by message id. Several actors may take one effect's
+    results."""
     names: dict[int, list[HandlerName]] = {}
     for routes in (app.results, app.timers, app.queries, app.commands):
         for route in routes.values():

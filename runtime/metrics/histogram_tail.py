@@ -17,7 +17,9 @@ class HistogramTail:
     _sum_ns: int = field(default=0, init=False)
 
     def take(self) -> Counter[int]:
-        """The slow values since the last call, with their counts."""
+        """Return the slow values since the last call, with their counts."""
+        # The values since the last copy add up to less than the threshold, so none of them reaches
+        # it.
         if self.histogram.sum - self._sum_ns < self.slow_ns:
             return Counter()  # This saves a copy of the buckets.
         snapshot, before = self.histogram.snapshot(), self._counts

@@ -1,11 +1,13 @@
-/* See hop_times.h. The layouts are those of runtime/protocol. */
+/* hop_times: finds the log entry to which a run of slots belongs. hop_times.h has the terms, and runtime/protocol the
+ * layouts of the slots. */
 #include "hop_times.h"
 
 #include "wire.h"
 
-/* 0 if the slot is too short. */
+/* Return the 64-bit field at offset `at`, or 0 if the slot is too short. */
 static uint64_t number_at(const uint8_t *slot, uint32_t at) { return wire_length(slot) < at + 8 ? 0 : wire_u64(slot + at); }
 
+/* Return the index that a Raft message acknowledges, or that of the last entry it carries; 0 for any other message. */
 static uint64_t index_in_message(const uint8_t *slot)
 {
     uint64_t index = 0, length = wire_length(slot), size;

@@ -1,9 +1,12 @@
 """When each of the last entries passed each ring, for `leftfold trace`.
 
+A *ring* is a queue in shared memory between two of the replica's processes. A *run* is the messages
+that the ring's consumer takes at once.
+
 The consumer of a ring writes a row into the metrics file whenever it has handled a run that belongs
-to a new entry (`trail` in shm/ring.h; hop_times.h says which entry). C and Python therefore record
-the same way, and heartbeats record nothing. Times come from the monotonic clock, which replicas on
-one machine share.
+to a new entry (`trail` in shm/ring.h; hop_times.h says which entry). The ring itself writes the
+row, so consumers in C and in Python record the same way, and heartbeats record nothing. Times come
+from the monotonic clock, which replicas on one machine share.
 """
 
 from typing import NamedTuple
@@ -18,6 +21,8 @@ class Row(NamedTuple):
     """The times at which one run of slots passed a ring."""
 
     number: int
+    """The entry's index. In the ring `ingress`, whose commands have none yet, it is a count of
+    runs."""
     written_ns: int
     """When the run was written, or 0 if that is not known."""
     taken_ns: int
@@ -26,6 +31,7 @@ class Row(NamedTuple):
 
 WORDS = ROWS * len(Row._fields)
 NUMBER_OF = int(ffi.cast("uintptr_t", ffi.addressof(lib, "hop_number")))
+"""The address of the C function with which a ring numbers a run."""
 
 
 def table_name_of(ring: str) -> str:

@@ -1,4 +1,5 @@
-"""What a replica has measured about each member, as rows of words in the metrics of consensus."""
+"""What a replica has measured about each member, as rows of words in the metrics of the consensus
+process, where the tools read them."""
 
 from collections.abc import Sequence
 

@@ -1,5 +1,8 @@
 """The metrics that every process records: of its rings, its waits and its garbage collections.
 
+A *ring* is a queue in shared memory between two of the replica's processes. A *doorbell* lets one
+process wake another that sleeps for lack of work.
+
 C writes the first two into the metrics file, once for each batch: a ring end knows when data was
 written, read and released (shm/ring.h), and a doorbell when its process fell asleep and woke
 (shm/waiting.h). Metrics that only one process has are recorded in that process's own modules.

@@ -1,5 +1,8 @@
 """Splits a large ANSWER into ANSWER_PART frames, and joins them again. No I/O.
 
+A *frame* is one message on a socket. A *slot* is one message in a ring, the shared-memory queue
+between two processes. A *run* is several consecutive slots. An ANSWER is the result of a query.
+
 A part is a header and the next bytes of the ANSWER frame, whose own header gives the total length.
 The parts of one answer are in order, and never mixed with another answer's parts. Other frames may
 come between them, also answers with a later index. runtime/gateway/answer_parts.c passes them on.

@@ -1,5 +1,8 @@
 """The names of an app's build: which code runs, as the log and other replicas write it.
 
+A *build* is one version of the app's code. A TERM_START entry begins a leader's term, and names the
+build that applies the entries after it.
+
 Releases of leftfold compute the name of the same code in different ways, so a build has several
 names. A replica writes all of them, and two builds are the same if they have a name in common.
 
@@ -87,6 +90,8 @@ class Build:
         return self._with_suffix(f"+{files_hash}") if files_hash else self
 
     def _with_suffix(self, suffix: str) -> Build:
+        """Return this build with one more name: its first name plus the suffix. The first and the
+        last name stay in their places, so a single name is repeated."""
         first, *rest = self.names
         return Build((first, first + suffix, *(rest or [first])))
 

@@ -1,6 +1,9 @@
 """What a replica offers: the build that it was started with, and the newest cluster version that it
 supports.
 
+A *build* is one version of the app's code. A *cluster version* (`rules` in the code) fixes
+leftfold's own replicated behavior.
+
 The first line of the text is "rules N", or "rules N, sources" if the log can keep the build's
 sources. The build's names follow, one per line.
 """

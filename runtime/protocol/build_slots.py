@@ -1,5 +1,10 @@
 """What logic tells consensus about builds of the application, in BUILD slots: the one that this
 replica was started with, and the active one.
+
+*Logic* is the process that applies committed log entries to the actors. *Consensus* is the process
+that runs Raft. A *build* is one version of the app's code. A *slot* is one message in a ring, the
+shared-memory queue between two processes. A *cluster version* (`rules` in the code) fixes
+leftfold's own replicated behavior. A build's *record* names it and holds its sources.
 """
 
 import json
@@ -12,9 +17,9 @@ from .slots import BUILD, HEADER_BYTES, pack_text
 
 BUILD_OFFERED, BUILD_PART, BUILD_ACTIVE, BUILD_PREPARATION, BUILD_OUTDATED = range(5)
 """The tags of BUILD. BUILD_OFFERED carries the record of the build that this replica was started
-with (build_record.py), after any BUILD_PARTs of a long one. BUILD_ACTIVE names the active
-build. If its cluster version is too old to serve, BUILD_OUTDATED comes first and carries its record
-in the same way. For BUILD_PREPARATION, see preparation.py."""
+with (actors/protocol/build_record.py), after any BUILD_PARTs of a long one. BUILD_ACTIVE names the
+active build. If its cluster version is too old to serve, BUILD_OUTDATED comes first and carries its
+record in the same way. For BUILD_PREPARATION, see preparation.py."""
 
 TEXT_MAX = 1_000
 """Longer strings are truncated: an app's error can hold anything, and the ring is small."""

@@ -1,6 +1,10 @@
 """The message by which a replica tells the others how well it would do as the leader.
 
 links    Candidacy    each → each    with each reply to a Condition, and before a transfer
+
+The line above gives the message's channel, its name, who sends it to whom, and when. *Links* are
+the connections between replicas, and a Condition (condition.py) is their periodic report on clocks
+and disks.
 """
 
 from attrs import frozen

@@ -1,5 +1,10 @@
 """The client's side of the protocol with the gateway: a decoder and encoders for its frames.
 
+The *gateway* is the process that owns the replica's sockets. A *frame* is one message on a socket.
+A *session* is a client's numbered series of requests, which outlives its connections. A request
+*waits for admission* while an overloaded leader queues it, and the client may then *recall*
+(withdraw) it. A frame's *tag* is a 16-bit field of its header, whose meaning depends on its type.
+
 Sans-IO: `Decoder.receive(data)` takes the bytes that a socket returned and returns the frames that
 are complete. actors/protocol/slot_layout.py defines the layouts. runtime/client/session.py decides what a
 frame does to a session.
@@ -128,6 +133,7 @@ class Welcome:
     cluster_id: bytes
     frame_bytes_max: int
     window: int
+    """How many unanswered commands a session may have."""
     replica_id: int
 
 

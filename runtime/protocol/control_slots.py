@@ -1,4 +1,9 @@
-"""The slot that carries an operator's request from the gateway to consensus."""
+"""The CONTROL slot, which carries an operator's request from the gateway to consensus.
+
+The *gateway* is the process that owns the replica's sockets. *Consensus* is the process that runs
+Raft. A *slot* is one message in a ring, the shared-memory queue between two processes.
+runtime/consensus/admin/admin_requests.py executes the requests.
+"""
 
 import struct
 

@@ -1,5 +1,9 @@
 """The messages by which a leader compares its followers' outputs and states with its own.
 
+*Logic* is the process that applies committed log entries to the actors. *Consensus* is the process
+that runs Raft. A *digest* is a running checksum of all replies and events so far. *Outputs* are
+those replies and events. A command's *ordinal* is its number within its entry.
+
 All replicas apply the same log, so they must produce the same outputs and reach the same state.
 Logic computes a digest of all its outputs after each entry, and after some entries a digest of the
 whole state. The first column is the ring that carries a message, or "links" for the connection
@@ -23,7 +27,7 @@ between two replicas:
     applied  SETTLED         logic → consensus   u64 index of an entry from which the digests
                                                  of all replicas are equal again
 
-The last byte of each command's digest says where the output came from: an `OutputOrigin`. For a
+The lowest byte of each command's digest says where the output came from: an `OutputOrigin`. For a
 CHECK entry that asks for a table (actors/snapshot/comparison.py), the "digests" are the table's
 checksums. The comparison itself is in runtime/consensus/divergence/.
 """

@@ -1,4 +1,10 @@
-"""The messages of a replica that forgets old data (runtime/consensus/compaction/forgetting_schedule.py)."""
+"""The messages of a replica that forgets old data (runtime/consensus/compaction/forgetting_schedule.py).
+
+*Logic* is the process that applies committed log entries to the actors. The *journal* is the
+process that writes the log to disk. A *slot* is one message in a ring, the shared-memory queue
+between two processes. A *mark* records how old the data in the state was at one entry, and a
+*segment* is one file of the log.
+"""
 
 import msgspec
 from attrs import evolve

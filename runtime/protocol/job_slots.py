@@ -1,5 +1,9 @@
 """The JOBS slot, by which logic offers consensus the next batch of the running jobs.
 
+*Logic* is the process that applies committed log entries to the actors. *Consensus* is the process
+that runs Raft. A *job* visits many actors, a batch at a time. The slot travels on the ring
+`applied`, and has this layout:
+
 applied    u64 the last entry applied | u64 time_ns | u32 copies_max | u32 bytes of the first batch |
            two bodies of a TIME entry
 """

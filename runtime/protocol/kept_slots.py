@@ -1,4 +1,10 @@
-"""How logic asks the journal to keep the state from before a release (journal/kept_states.py)."""
+"""The KEEP_STATE slot, by which logic asks the journal to keep the state from before a release
+(runtime/journal/kept_states.py).
+
+*Logic* is the process that applies committed log entries to the actors. The *journal* is the
+process that writes the log to disk. A *slot* is one message in a ring, the shared-memory queue
+between two processes. A *release* here is the switch to another version, or *build*, of the app.
+"""
 
 from enum import IntEnum
 

@@ -1,5 +1,8 @@
 """A handler's `logging` record on its way from logic to the supervisor: a mark, and one line of JSON.
 
+*Logic* is the process that applies committed log entries to the actors. The *supervisor* starts and
+monitors the replica's processes.
+
 It shares a pipe with what handlers print, which keeps the two in order.
 """
 

@@ -1,4 +1,11 @@
-"""Entries, and the slots by which consensus has them stored, read back and applied."""
+"""Entries, and the slots by which consensus has them stored, read back and applied.
+
+*Consensus* is the process that runs Raft. The *journal* is the process that writes the log to disk.
+*Logic* is the process that applies committed log entries to the actors. A *slot* is one message in
+a ring, the shared-memory queue between two processes. A *digest* is a running checksum of all
+replies and events so far. A slot's *tag* is a 16-bit field of its header. Each Struct below begins
+with that header: length, type and tag.
+"""
 
 import struct
 
@@ -109,7 +116,8 @@ def unpack_entry(slot: memoryview) -> EntryHeader:
 
 
 def pack_applied(index: int, digest: int, deadline_ns: int | None) -> bytes:
-    """Logic tells consensus the last entry that it applied, and when its next timer is due."""
+    """Pack the slot in which logic tells consensus the last entry that it applied, and when its
+    next timer is due."""
     return _APPLIED.pack(
         _APPLIED.size,
         APPLIED,
@@ -127,7 +135,8 @@ def unpack_applied(slot: memoryview) -> tuple[int, int, int | None]:
 
 
 def pack_damaged(last: int, last_term: int) -> bytes:
-    """Consensus tells the journal that the log once reached this index and term."""
+    """Pack the slot in which consensus tells the journal that the log once reached this index and
+    term."""
     return _DAMAGED.pack(_DAMAGED.size, DAMAGED, 0, last, last_term)
 
 
@@ -142,23 +151,25 @@ DOUBT_ENDED = 1
 
 
 def pack_doubt_ended() -> bytes:
-    """Consensus tells the journal that the peers have settled what became of the unreadable last
-    batch, which the journal dropped at the start."""
+    """Pack the slot in which consensus tells the journal that the peers have settled what became of
+    the unreadable last batch, which the journal dropped at the start."""
     return HEADER.pack(HEADER_BYTES, REPAIRED, DOUBT_ENDED)
 
 
 def pack_repaired() -> bytes:
-    """Consensus tells the journal that the entries lost to damage have been recovered."""
+    """Pack the slot in which consensus tells the journal that the entries lost to damage have been
+    recovered."""
     return HEADER.pack(HEADER_BYTES, REPAIRED, 0)
 
 
 def pack_hard_state(term: int, voted_for: int, commit: int) -> bytes:
-    """Consensus gives the journal Raft's term, vote (0: none) and commit index to store."""
+    """Pack the slot in which consensus gives the journal Raft's term, vote (0: none) and commit
+    index to store."""
     return HARD_STATE_FIELDS.pack(HARD_STATE_FIELDS.size, HARD_STATE, 0, term, voted_for, commit)
 
 
 def pack_persisted(term: int, index: int, persist_bytes: int) -> bytes:
-    """The journal tells consensus what is durable.
+    """Pack the slot in which the journal tells consensus what is durable.
 
     (term, index) is the last durable entry. `persist_bytes` is the number of bytes from the ring
     `persist` that are durable, counted since the start. It says exactly which writes are
@@ -174,7 +185,8 @@ def unpack_persisted(slot: memoryview) -> tuple[int, int, int]:
 
 
 def pack_read(first: int, last: int, bytes_max: int, tag: int = 0) -> bytes:
-    """Consensus asks the journal for entries, which come on the ring `read` with this tag."""
+    """Pack the slot in which consensus asks the journal for entries. They come back on the ring
+    `read` with this tag."""
     return _READ.pack(_READ.size, READ, tag, first, last, bytes_max)
 
 
@@ -185,12 +197,14 @@ def unpack_read(slot: memoryview) -> tuple[int, int, int]:
 
 
 def pack_truncate(first_removed: int) -> bytes:
-    """Consensus tells the journal to remove the entries from this index on."""
+    """Pack the slot in which consensus tells the journal to remove the entries from this index
+    on."""
     return TRUNCATE_FIELDS.pack(TRUNCATE_FIELDS.size, TRUNCATE, 0, first_removed)
 
 
 def pack_skip(index: int, ordinal: int) -> bytes:
-    """Consensus tells logic not to run this command, because the operator decided so."""
+    """Pack the slot in which consensus tells logic not to run this command, because the operator
+    decided so."""
     return _SKIP.pack(_SKIP.size, SKIP, 0, index, ordinal, 0)
 
 
@@ -211,7 +225,8 @@ def pack_drain() -> bytes:
 
 
 def pack_disk_space(tag: int, message: str = "") -> bytes:
-    """The journal tells consensus whether the disk has space for more entries.
+    """Pack the slot in which the journal tells consensus whether the disk has space for more
+    entries.
 
     `tag` is DISK_FREE, or DISK_LOW with the message that clients get.
     """

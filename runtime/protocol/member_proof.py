@@ -1,5 +1,8 @@
 """How a replica without TLS shows a client that it is a member, before it is given the token.
 
+A *token* is the client's password. Clients learn the addresses of other members from the cluster,
+but another program may have taken over such an address, and must not be given the token.
+
 Each member draws a random *key*, and members exchange all the keys that they know when they link.
 A member that has accepted a client's token sends it a *secret*: the HMAC of that token under its key.
 Every member can compute the same secret, and a client with another token cannot.

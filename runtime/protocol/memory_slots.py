@@ -1,5 +1,10 @@
 """The MEMORY slots, by which consensus learns how much of logic's memory is free for reuse.
 
+*Logic* is the process that applies committed log entries to the actors. *Consensus* is the process
+that runs Raft. A *slot* is one message in a ring, the shared-memory queue between two processes.
+*Dropped cycles* are garbage in reference cycles. The question travels on the ring `apply`, and the
+answer on `applied`:
+
 apply      a header alone: the question
 applied    u64 reusable bytes | u64 how long the measurement took, in ns
 
@@ -18,7 +23,7 @@ _ANSWER = Struct("<IHHQQ")
 
 
 def pack_memory(reusable_bytes: int, took_ns: int, tag: int) -> bytes:
-    """Logic's answer."""
+    """Pack logic's answer."""
     return _ANSWER.pack(_ANSWER.size, MEMORY, tag, reusable_bytes, took_ns)
 
 

@@ -1,4 +1,9 @@
-"""How a replica reports what keeps its oldest copy of deleted data, in its status and counters."""
+"""How a replica reports what keeps its oldest copy of deleted data, in its status and counters.
+
+With `--forget-after`, deleted data must be gone within a period
+(runtime/consensus/compaction/forgetting_schedule.py). The keepers after LOG keep their copies until
+an operator acts.
+"""
 
 from enum import IntEnum
 

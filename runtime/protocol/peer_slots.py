@@ -1,4 +1,9 @@
-"""The slots in which consensus and the gateway tell each other about the other replicas."""
+"""The slots in which consensus and the gateway tell each other about the other replicas.
+
+*Consensus* is the process that runs Raft. The *gateway* is the process that owns the replica's
+sockets. A *slot* is one message in a ring, the shared-memory queue between two processes. A *build*
+is one version of the app's code.
+"""
 
 import json
 import struct
@@ -48,7 +53,8 @@ def founders_text(founders: Mapping[int, str]) -> str:
 
 
 def pack_peers(peers: Peers) -> bytes:
-    """Consensus tells the gateway the members. Each PEERS slot replaces the previous one."""
+    """Pack the slot in which consensus tells the gateway the members. Each PEERS slot replaces the
+    previous one."""
     fields = {
         "build": peers.build,
         "any_build": peers.any_build,
@@ -79,7 +85,8 @@ def unpack_peers(slot: memoryview) -> Peers:
 def pack_link(
     replica: int, serves: str, *, up: bool, offers: str = "", address: str = "", release: str = ""
 ) -> bytes:
-    """The gateway tells consensus that the connection to a replica came up or went down.
+    """Pack the slot in which the gateway tells consensus that the connection to a replica came up
+    or went down.
 
     `serves` is the address at which that replica serves clients, `address` the one at which it
     listens for other replicas, and `offers` and `release` what it reported about its build and

@@ -1,5 +1,10 @@
 """The messages by which a leader has the replicas prepare their state for a new build.
 
+A *build* is one version of the app's code. *Logic* is the process that applies committed log
+entries to the actors. To *prepare* is to convert a copy of the state for the new build in the
+background (runtime/consensus/preparations.py). The first column says what carries a message: the
+connections between replicas, or a ring (a queue in shared memory) to or from logic.
+
     links      PreparationMessage    leader ⇄ each    a request, or its reply
     apply      BUILD                 the new build's cluster version (0 abandons it), and a `Goal`
     applied    BUILD                 logic's reply: a `Progress`
@@ -85,7 +90,8 @@ def pack_progress(progress: Progress) -> bytes:
     """Pack logic's reply to a request."""
     failure = progress.failure.encode(errors="replace")[:TEXT_MAX]
     forecast = progress.forecast.encode(errors="replace")
-    # Drop it, since an operator must not consent to a loss whose description was cut off.
+    # Drop a forecast that is too long, since an operator must not consent to a loss whose
+    # description was cut off.
     if len(forecast) > TEXT_MAX:
         forecast = b""
     head = _PROGRESS.pack(progress.stage, progress.percent)

@@ -1,8 +1,10 @@
-/* raft_messages: see raft_messages.h. */
+/* raft_messages: validates a message from another replica, which may hold any bytes. raft_messages.h describes the
+ * layouts, and raft_messages.py defines them. */
 #include "raft_messages.h"
 
 #include "wire.h"
 
+/* The positions among a message's numbers. Only AppendEntries has PREV_INDEX. */
 enum { TARGET, SOURCE, TERM, PREV_INDEX };
 
 static const uint64_t NUMBER_MAX = (UINT64_C(1) << 62) - 1;

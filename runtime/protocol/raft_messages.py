@@ -1,6 +1,9 @@
 """The encoding of the messages between replicas: Raft's own, and the messages in digests.py,
 condition.py, candidacy.py, preparation.py, read_index.py and replay_verdict.py.
 
+A *slot* is one message in a ring, the shared-memory queue between two processes. `send` and
+`receive` connect the process that runs Raft to the one that owns the sockets.
+
 A message has the same bytes in the ring `send`, on the connection between two replicas, and in the
 ring `receive`. It is a RAFT_MESSAGE slot, little-endian, whose tag says which message it is:
 
@@ -184,6 +187,7 @@ def check(slot: bytes | memoryview) -> Envelope:
     """Check that a slot, without its padding, is a well-formed message. Raises Malformed."""
     layout, numbers = _numbers(slot)
     if layout.tail == "entries":
+        # In AppendEntries, the number after target, source and term is `prev_index`.
         for _ in _entries(memoryview(slot)[layout.struct.size :], numbers[3]):
             pass
     return Envelope(layout.tag, numbers[0], numbers[1])

@@ -1,6 +1,9 @@
 """The message by which a replica that has started learns how far it must catch up.
 
 links    ReadIndex    follower → leader, and back    a request or its reply
+
+The message travels on the *links*, the connections between replicas.
+runtime/consensus/leader_commit.py sends and answers it.
 """
 
 from attrs import frozen
@@ -8,7 +11,8 @@ from attrs import frozen
 
 @frozen
 class ReadIndex:
-    """Asks for an index that covers everything committed so far (thesis §6.4), or reports it."""
+    """Asks for an index that covers everything committed so far (§6.4 of Ongaro's Raft thesis), or
+    reports it."""
 
     source: int
     target: int

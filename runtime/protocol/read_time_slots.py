@@ -1,9 +1,15 @@
 """The READ_TIME slot, by which consensus and logic agree on the log time that reads must see.
 
+*Consensus* is the process that runs Raft. *Logic* is the process that applies committed log entries
+to the actors. *Log time* is the leader's clock as the entries record it, and the only time that
+handlers see. *Reads* are queries and subscriptions (runtime/consensus/read_times.py). The slot's
+meaning depends on the ring that carries it, `apply` to logic or `applied` from it:
+
 apply      the reads that follow need at least this time; with a tag, no entry can bring it
 applied    a read waits for this time
 
-i64 log time, then the hint of the refusal whose reason is the tag
+After the header, the slot has the log time as an i64. If its tag is not 0, the tag is the reason
+for refusing the reads, and the text of that refusal follows.
 """
 
 from struct import Struct

@@ -1,4 +1,8 @@
-"""The slot in which the journal tells consensus what it found on disk at the start."""
+"""The slot in which the journal tells consensus what it found on disk at the start.
+
+The *journal* is the process that writes the log to disk. *Consensus* is the process that runs Raft.
+A *slot* is one message in a ring, the shared-memory queue between two processes.
+"""
 
 import struct
 
@@ -38,7 +42,10 @@ class Recovered:
     last_time_ns: int
     last_term: int
     boundaries: tuple[tuple[int, int], ...]
+    """The (first index, term) of each term in the log."""
     skips: tuple[tuple[int, int], ...]
+    """The commands that the log's SKIP entries leave out, each as (index, ordinal within the
+    entry)."""
     snapshot_index: int = 0
     snapshot_term: int = 0
     snapshot_bytes: int = 0
@@ -148,6 +155,8 @@ def unpack_recovered(slot: memoryview) -> Recovered:
         origin_term,
         file_bytes,
         tuple(configurations),
+        # Field 2 is the slot's tag, which is 1 if the log was damaged. The order of the other
+        # fields is that in `pack_recovered`.
         (fields[15], fields[16]) if fields[2] else None,
         (fields[17], fields[18]) if fields[17] else None,
     )

@@ -1,5 +1,10 @@
 """The messages by which a replica learns that its replay is wrong, and gets a peer's state instead.
 
+*Logic* is the process that applies committed log entries to the actors. *Consensus* is the process
+that runs Raft. After a start, logic *replays* the log, and checks that it gets the same replies and
+events (*outputs*) as originally. The first column says what carries a message: a ring in shared
+memory, or the connections between replicas.
+
     applied  REPLAY_VERDICT  logic → consensus   the tag is a `Finding`; u64 index, message, 0, advice
     links    AskSnapshot     each → each         send a part of a snapshot that includes this entry
     links    SnapshotPart    each → each         the part, or notice that a snapshot will follow

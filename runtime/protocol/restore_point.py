@@ -1,11 +1,12 @@
-"""The id of a restored cluster says whose log it continues, and from which entry.
+"""Encodes in the id of a restored cluster whose log it continues, and from which entry. The
+*origin* is the cluster whose backup was restored.
 
     5 random bytes │ the first 4 bytes of the origin's id │ u40 the last shared index │ u16 CRC
 
 A restored log uses the indexes after that entry again, so a position from the origin may mean
-another event here. Every member and every client knows the id, so they can tell with no further
-message. It names only the direct origin. Other ids are random throughout, as are the ids that older
-releases made.
+another event here. Every member and every client knows the id, so they can detect that without any
+further message. The id names only the direct origin. Other ids are random throughout, as are the
+ids that older releases made.
 """
 
 import os

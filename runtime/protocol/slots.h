@@ -1,7 +1,10 @@
 /* slots: the constants of the protocol: the types of slots, the kinds of log entries, and the sizes
  * of the slots that C reads or writes.
  *
- * runtime/ defines them only here: C includes this file, and slots.py reads it through `_native`.
+ * A *slot* is one message in a ring, the shared-memory queue between two processes. Its header has its length, its type
+ * and a 16-bit *tag*, whose meaning depends on the type.
+ *
+ * runtime/ defines these constants only here: C includes this file, and slots.py reads it through `_native`.
  * The structs of slots.py, client_frames.py and raft_messages.py describe the fields after the
  * header, and check their sizes against these. actors/protocol/slot_layout.py describes the types from 1 to
  * 26, which clients and actors use too.
@@ -87,10 +90,10 @@ enum wire_type {
     WIRE_KEEP_STATE = 76
 };
 
-/* Why a request is refused: the low byte of a REFUSED slot's tag. */
 /* The tag of a QUEUED slot. A wait for timers is a pause too. */
 enum { QUEUE_PAUSED = 1, QUEUE_WAITS_FOR_TIMERS = 2 };
 
+/* Why a request is refused: the low byte of a REFUSED slot's tag. */
 enum refusal_reason {
     REFUSED_NOT_LEADER = 1,
     REFUSED_NOT_READY = 2,
@@ -198,6 +201,7 @@ enum {
     WIRE_SUBSCRIBE_FROM_NOW = 1,
     WIRE_SUBSCRIBE_ALL_PRIVATE = 2
 };
+/* In the field at WIRE_UNANSWERED_AT of a QUERY: the name of a caller follows the body. */
 #define WIRE_CALLER_FOLLOWS 0x80000000
 /* In the same field of a COMMAND: its token may not act for a caller. */
 #define WIRE_WITHOUT_CALLER 0x80000000

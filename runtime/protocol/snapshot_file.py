@@ -1,6 +1,9 @@
 """The format of a snapshot file. It is written in one pass, and readers check every checksum before
 they use the data.
 
+A *snapshot* is the whole state as of one entry of the log, and a *build* is one version of the
+app's code. In the table, the numbers are byte offsets.
+
     header block     0 8s magic "LFSNAPSH"    8 u32 crc32 of bytes 12..4096   12 u32 version
                     16 16s cluster id        32 u64 replica id               40 u64 origin
                     48 u64 index             56 u64 term of that entry       64 i64 time_ns
@@ -15,7 +18,7 @@ they use the data.
 The crcs of the chunks and of the trailer are seeded with a crc of the header block. A chunk's crc
 also covers its number and lengths, and the trailer's the number of chunks. So a chunk is not valid
 at another position or in another file. (The seed omits the third string, the build's additional
-names, which the first release does not know.) The file ends with the trailer.
+names, which leftfold's first release does not know.) The file ends with the trailer.
 
 The content is the output of `Machine.snapshot()`, which is deterministic for a given index. Header
 and compression may differ.
@@ -149,6 +152,7 @@ class SnapshotHeader:
         for _ in range(2):
             (length,) = _LENGTH.unpack_from(block, at)
             at += _LENGTH.size
+            # The first string must leave room for the length of the second.
             if at + length > HEADER_BLOCK_BYTES - (0 if strings else _LENGTH.size):
                 raise CorruptSnapshot(path, at, "a string in the header is longer than the header")
             strings.append(block[at : at + length])

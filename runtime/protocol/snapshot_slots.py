@@ -1,4 +1,11 @@
-"""The slots and packets by which a replica takes a snapshot, or restores one."""
+"""The slots and packets by which a replica takes a snapshot, or restores one.
+
+*Logic* is the process that applies committed log entries to the actors. The *journal* is the
+process that writes the log to disk. *Consensus* is the process that runs Raft. A *slot* is one
+message in a ring, the shared-memory queue between two processes. Consensus asks for a snapshot.
+Logic forks a child, which encodes the state and sends the file to the journal in *packets* on a
+socket. The journal writes and verifies the file.
+"""
 
 import struct
 
@@ -43,7 +50,7 @@ _SNAPSHOT_BEGUN = struct.Struct("<IHHQQ")
 
 
 def pack_chunk(content: bytes | memoryview, *, last: bool) -> bytes:
-    """The journal sends logic a part of a snapshot's content."""
+    """Pack the slot in which the journal sends logic a part of a snapshot's content."""
     head = HEADER.pack(HEADER_BYTES + len(content), SNAPSHOT_CHUNK, LAST_CHUNK if last else 0)
     return b"".join((head, content, bytes(-len(content) % 8)))
 
@@ -54,7 +61,8 @@ def chunk_content(slot: memoryview) -> memoryview:
 
 
 def pack_restore(index: int, content_bytes: int = 0, build: str = "") -> bytes:
-    """Consensus tells the journal to send the snapshot of `index`, and logic to load it.
+    """Pack the slot in which consensus tells the journal to send the snapshot of `index`, and logic
+    to load it.
 
     `content_bytes` is the length of the content, from which the progress is computed, or 0 if it is
     unknown. `build` is the app's build at the first entry after the snapshot, if it is known.
@@ -134,7 +142,8 @@ def unpack_snapshot_state(slot: memoryview) -> SnapshotState:
 
 
 def pack_snapshot_begun(index: int, pid: int, reason: int = BY_SCHEDULE) -> bytes:
-    """Logic tells the journal that a child with this pid is writing the snapshot of `index`."""
+    """Pack the slot in which logic tells the journal that a child with this pid is writing the
+    snapshot of `index`."""
     return _SNAPSHOT_BEGUN.pack(_SNAPSHOT_BEGUN.size, SNAPSHOT_BEGUN, reason, index, pid)
 
 
@@ -145,7 +154,8 @@ def unpack_snapshot_begun(slot: memoryview) -> tuple[int, int]:
 
 
 def pack_snapshot_ended(index: int, status: int) -> bytes:
-    """Logic tells the journal how the child ended: its exit status, or an ENDED constant."""
+    """Pack the slot in which logic tells the journal how the child ended: its exit status, or an
+    ENDED constant."""
     return _INDEX.pack(_INDEX.size, SNAPSHOT_ENDED, status, index)
 
 
@@ -156,7 +166,8 @@ def unpack_snapshot_ended(slot: memoryview) -> tuple[int, int]:
 
 
 def pack_discard(index: int) -> bytes:
-    """Consensus tells the journal that the entries before this index are no longer needed."""
+    """Pack the slot in which consensus tells the journal that the entries before this index are no
+    longer needed."""
     return _INDEX.pack(_INDEX.size, DISCARD, 0, index)
 
 

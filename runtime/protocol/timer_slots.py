@@ -1,5 +1,8 @@
 """The TIMER_PACE slot, by which logic tells consensus how many timers an entry should fire.
 
+*Logic* is the process that applies committed log entries to the actors. *Consensus* is the process
+that runs Raft. The slot travels on the ring `applied`, and has this layout:
+
 applied    any number of (u16 message id | u16 usual count | u16 widest count)
 """
 

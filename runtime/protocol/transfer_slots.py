@@ -1,5 +1,8 @@
 """The messages between consensus and journal that let a lagging replica catch up.
 
+*Consensus* is the process that runs Raft. The *journal* is the process that writes the log to disk.
+A *ring* is a queue in shared memory between two of the replica's processes.
+
 The first column is the ring that carries the message:
 
     persist     READ_CHUNK    send me bytes of a snapshot file, for a peer
@@ -37,7 +40,7 @@ CHUNK_HEADER_BYTES = _STORE_CHUNK.size
 
 
 def pack_read_done(tag: int) -> bytes:
-    """The journal has sent the entries of the READ with this tag."""
+    """Pack the slot which says that the journal has sent all entries of the READ with this tag."""
     return slots.HEADER.pack(slots.HEADER_BYTES, slots.READ_DONE, tag)
 
 

@@ -1,4 +1,5 @@
-/* wire: see wire.h. */
+/* wire: checks clients' frames, and splits, refuses or summarizes whole batches of messages, so
+ * that Python need not look at each one. wire.h has the formats and describes each function. */
 #include "wire.h"
 
 /* The size of the fixed part of each frame that a client may send. An `exact` frame has nothing
@@ -116,7 +117,7 @@ int wire_split_slot(struct wire_split *s, const uint8_t *slot, uint64_t size)
     case WIRE_DRAIN:
         s->drain = 1;
         return 1;
-    case WIRE_RECALL: /* Nothing is queued, so it comes too late. */
+    case WIRE_RECALL: /* No request is queued, so there is nothing to withdraw. */
     case WIRE_PADDING:
         return 1;
     default:
@@ -163,6 +164,7 @@ int wire_refuse(struct wire_refusal *r)
             memset(to + padded - 8, 0, 8);
             wire_header(to, length, WIRE_REFUSED,
                         (uint16_t)(r->reason & 0xff) | (uint16_t)(type << 8));
+            /* The session id and the request number are 24 bytes together. */
             memcpy(to + WIRE_SESSION_OFFSET, slot + WIRE_SESSION_OFFSET, 24);
             if (r->text_bytes)
                 memcpy(to + WIRE_REFUSED_BYTES, r->text, length - WIRE_REFUSED_BYTES);

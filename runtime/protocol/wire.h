@@ -1,5 +1,9 @@
 /* wire: functions on messages and on runs of messages.
  *
+ * The *gateway* is the process that owns the replica's sockets. *Consensus* is the process that runs Raft. The
+ * *journal* is the process that writes the log to disk. A *ring* is a queue in shared memory between two of the
+ * replica's processes.
+ *
  * A message has the same bytes as a frame on a socket, as a slot in a ring and as a record in the
  * body of a log entry: u32 length, u16 type, u16 tag, then the fields of its type, little-endian.
  * Frames on a socket have no padding between them. A run is adjacent slots, each padded with zero

@@ -52,7 +52,10 @@ def create_private(path: Path) -> BinaryIO:
 
 
 def write_new(path: Path, content: bytes) -> bool:
-    """Create a file with this content. Return False, and change nothing, if the name exists."""
+    """Create a file with this content. Return False, and change nothing, if the name exists.
+
+    The file gets its name by a hard link, which unlike a rename never replaces an existing file.
+    """
     temporary = path.with_name(f"{path.name}.{os.getpid()}.tmp")
     _write_synced(temporary, content)
     try:

@@ -1,5 +1,8 @@
 """The main loop of the consensus, journal and logic processes: work, and sleep when idle.
 
+A *ring* is a queue in shared memory between two of the replica's processes. Each ring has a
+producing and a consuming *end*.
+
 An idle process sleeps on its *doorbell* in shared memory, which the other processes ring when they
 have written to one of its inputs or made room in one of its outputs.
 

@@ -1,7 +1,9 @@
-"""The environment variables of the four processes.
+"""The environment variables of a replica's four processes: gateway, consensus, journal and logic.
+The last of these, *logic*, runs the app's handlers.
 
 They inherit very few variables, so that the environment cannot make replicas compute different
-results. The exception is an app whose results depend on the settings of its error tracker.
+results. The variables of error trackers, such as Sentry, are inherited, so an app's results must
+not depend on them.
 
 This is imported before `leftfold run` replaces its interpreter (tools/replicas/shared_interpreter.py),
 so it imports nothing of leftfold's.
@@ -34,8 +36,8 @@ ALLOCATION = {
     "MALLOC_TRIM_THRESHOLD_": str(64 << 20),
     "MALLOC_TOP_PAD_": str(1 << 20),
 }
-"""Settings that make glibc keep freed memory. Under load entries are long, and by default glibc
-would map, zero and unmap memory for each."""
+"""Settings that make glibc keep freed memory. Under load the log's entries are long, and by default
+glibc would map, zero and unmap memory for each entry."""
 
 
 def clean_environment(hash_seed: int) -> dict[str, str]:
@@ -72,7 +74,8 @@ def is_instrumented() -> bool:
 
 
 def environment_warnings(reads: dict[str, str]) -> list[str]:
-    """Warn about the variables that an app reads, if they are set here but not in logic."""
+    """Warn about the variables that an app reads, if they are set here but not in logic. `reads`
+    maps each variable to the place in the code that reads it."""
     return [
         f"{location} reads {variable} from the environment, which handlers do not have: replicas "
         "and replays would differ. Put the value under [app] in leftfold.toml, and read it with "

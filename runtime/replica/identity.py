@@ -1,8 +1,9 @@
 """The identity of a replica and the lock of its directory: the files `identity.json` and `lock`.
 
-The identity consists of cluster id, replica id, hash seed, replicated limits and app. The first
-start writes it durably before there is a journal, and it never changes. If a directory is not empty
-and not a replica's, nothing is written there.
+The identity consists of the cluster's id, the replica's id, the seed of Python's hashes, the limits
+that all replicas must share, and the app's name. The first start writes it durably before there is
+a *journal*, which is the log on disk, and it never changes. If a directory is not empty and not a
+replica's, nothing is written there.
 
 If the identity is missing but a journal is there, the replica does not start: with a new identity,
 its votes and its log would count as another replica's. It does not start either if the journal is
@@ -40,16 +41,18 @@ from .durable_files import (
 
 FORMAT = 1
 RESTORED_FORMAT = 2
-"""The format of an identity whose log marks its restore. It has the same fields as FORMAT, but
-releases before 0.12.0 would misread that entry."""
+"""The format of the identity of a replica that was restored from a backup, and whose log has an
+entry that marks the restore. The fields are those of FORMAT. The higher number keeps out releases
+before 0.12.0, which would misread that entry."""
 IDENTITY_NAME = "identity.json"
 LOCK_NAME = "lock"
 BEGUN_NAME = "begun"
 FRESH_NAME = "fresh"
 """This file exists until the journal has been created."""
 RESTORED_NAME = "restored"
-"""A restore creates this file, so that the first start keeps the restored build active instead of
-the offered one (logic/build_objections.py)."""
+"""A restore creates this file, so that the first start keeps the restored build of the app active,
+instead of switching to the code that the replica is started with
+(runtime/logic/build_objections.py)."""
 LOCK_WAIT_S = 3.0
 LOCK_POLL_S = 0.02
 
@@ -216,7 +219,8 @@ def replace_identity(directory: Path, identity: Identity) -> None:
 
 
 def refuse_lost_journal(directory: Path, segments: int) -> None:
-    """Raise LostJournal if the replica had a journal and now has none, since it may have voted."""
+    """Raise LostJournal if the replica had a journal and now has none, since it may have voted.
+    `segments` is the number of the journal's files."""
     if not segments and (
         (directory / BEGUN_NAME).exists() or not (directory / FRESH_NAME).exists()
     ):

@@ -1,5 +1,8 @@
 """The file of the keys with which a replica proves its membership (protocol/member_proof.py).
 
+The *gateway* is the process that owns the replica's sockets. The *supervisor* starts and monitors
+the replica's processes.
+
 The gateway reads it when it starts, and the supervisor writes it. A replica that has lost the file
 gets the keys back from the first member that it links with.
 """

@@ -2,8 +2,8 @@
 such as its web server, a worker or another replica.
 
 Under a small limit, the neighbors take more memory than the replica leaves in reserve. If they were
-not counted, the kernel would kill logic before a single command was refused, and again at each
-replay.
+not counted, the kernel would kill the logic process, which holds the state, before a single command
+was refused, and again at each replay.
 
 The figure is the kernel's total, less the replica's own memory. It does not rise while an
 *expendable* process, which the kernel kills first (out_of_memory.py), holds a copy of the state.
@@ -48,6 +48,7 @@ class Neighbors:
         self._next_ns = now_ns + MEASURE_NS
         found_bytes = max(0, self._total_bytes() - own_bytes)
         had_seen_copy, self._has_seen_copy = self._has_seen_copy, False
+        # A fall is believed at once. A rise is believed only if no copy of the state explains it.
         if found_bytes <= self._bytes + NOISE_BYTES:
             self._bytes = min(self._bytes, found_bytes)
             return self._bytes

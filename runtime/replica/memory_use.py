@@ -1,5 +1,9 @@
 """How much memory a replica uses, and how much it may. It only reads the kernel's figures.
 
+*Logic* is the process that holds the state. The five processes are the replica's four and their
+supervisor. runtime/consensus/admission/memory_room.py decides by these figures when to refuse
+commands.
+
 Several limits can apply, each to a figure of its own, and the one with the least room counts:
 
     --memory-max-gib or else the machine, and the cgroup    the resident memory of all five processes
@@ -91,17 +95,21 @@ class MemoryGauge:
     configured_bytes: int
     """--memory-max-gib, or 0."""
     ring_bytes: int
+    """The size of all rings, the queues in shared memory between the processes."""
     _others_bytes: int = field(default=0, init=False)
+    """The memory of the processes other than logic, including the rings."""
     _shared_bytes: int = field(default=0, init=False)
     _refreshes: int = field(default=0, init=False)
     _resident_limit: tuple[int, str] = field(default=(0, ""), init=False)
+    """The lowest limit on resident memory, and what sets it."""
     _shared_limit: tuple[int, str, Neighbors] | None = field(default=None, init=False)
     """The limit of the machine or the cgroup, if it is small."""
     _rlimits: tuple[int, int] = field(default=(-1, -1), init=False)
+    """Logic's limits on its data and its address space; negative for no limit."""
 
     def refresh(self, logic: int) -> None:
         """Read what changes slowly: the limits, which an operator may raise at any time, and the
-        other processes. Raises OSError if logic is gone."""
+        other processes. `logic` is that process's id. Raises OSError if it is gone."""
         self._read_limits()
         self._rlimits = (
             resource.prlimit(logic, resource.RLIMIT_DATA)[0],

@@ -1,7 +1,8 @@
 """Whom the kernel kills when memory runs out, and whether it has done so.
 
-Left to itself, the kernel kills the largest process, which is logic. So every process that holds a
-second copy of the state is *expendable*: it is killed first, and only its own work is lost.
+Left to itself, the kernel kills the largest process, which is *logic*, the one that holds the
+state. So every process that holds a second copy of the state is *expendable*: it is killed first,
+and only its own work is lost.
 """
 
 import contextlib
@@ -10,6 +11,7 @@ from pathlib import Path
 from .cgroups import CGROUPS, oom_kills, own_membership
 
 FIRST_TO_GO = "1000"
+"""The highest `oom_score_adj`, which makes a process the kernel's first choice."""
 KILLED = -9
 """The exit code of a process that SIGKILL has ended."""
 _KILLS_AT_START = oom_kills(own_membership(), CGROUPS)

@@ -1,5 +1,9 @@
 """Placement: on which cores the four processes run, and how long each spins before it sleeps.
 
+A command passes the *gateway* (sockets), *consensus* (Raft), the *journal* (disk) and *logic* (the
+app's code), in that order. To *spin* is to poll for work instead of sleeping. A *job* visits many
+actors, a batch at a time. The supervisor calls `Placement.poll`, and each call is a *poll*.
+
 There are three profiles:
 
     shared      For machines with fewer cores than processes. While batches are small, consensus,
@@ -19,11 +23,11 @@ apart by the size of the batches.
 A replica that listens only on loopback has its clients on the same cores, and a command costs its
 client as much as the gateway. So with `shared` its gateway joins the other three, and leaves the
 rest to the clients. Otherwise gateway and clients would take turns on one core while the other one
-idles: 50 clients get 1.4 to 1.6 times as many answers this way. Only the gateway spins then, briefly
-and only after a reply. Without that, a lone command takes up to a fifth longer, whereas spinning
-during its sync gains nothing. The processes also stay together with large batches, if most of their
-time goes to sockets. And while logic keeps a core busy, the other three leave that core, or they
-would take a tenth of its time.
+idles: 50 clients get 1.4 to 1.6 times as many answers this way. Only the gateway spins then,
+briefly and only after a reply. Without that spin, a lone command takes up to a fifth longer.
+Spinning while the command is being synced to disk gains nothing. The processes also stay together
+with large batches, if most of their time goes to sockets. And while logic keeps a core busy, the
+other three leave that core, or they would take a tenth of its time.
 
 Logic gets that core much earlier if everything else, clients included, fits on the others. Clients
 that send at their own pace keep batches small until a backlog has formed, so by batch size alone the
@@ -35,9 +39,9 @@ id. So logic may use every core while it runs, or waits to run, nearly all the t
 then, so sharing a core would save few wake-ups, and the kernel can move it to one that is free.
 
 With `shared`, no process spins if the other replicas run on the same machine: there twelve
-processes keep two cores awake, and spinning would take time from the others. Without it a single
-command takes 0.84 times as long, and its p99 is half. With `spread` they spin only briefly then. The
-same holds for both profiles under a CPU quota, which spinning would use up.
+processes keep two cores awake, and spinning would take time from the others. Without spinning, a
+single command takes 0.84 times as long there, and its p99 is half. With `spread` they spin only
+briefly then. The same holds for both profiles under a CPU quota, which spinning would use up.
 
 Replicas on one machine divide the cores by role while they run a job and little else. Each batch of
 the job is replicated, and applied by the leader, before the next one is proposed. These steps cannot
@@ -199,7 +203,8 @@ def spare_time_ns(cores: Collection[int]) -> int:
 
 @frozen
 class Traffic:
-    """What gateway and journal have handled since the last check."""
+    """What gateway and journal have handled since the last check: the bytes from clients and the
+    turns of the gateway's loop, and the bytes and batches that the journal has written."""
 
     bytes_in: int = 0
     turns: int = 0
@@ -215,6 +220,7 @@ class Traffic:
 
     @property
     def is_concurrent(self) -> bool:
+        """Whether the average batch holds more than a command or two."""
         return self.bytes > LONE_BATCH_BYTES_MAX * self.batches
 
     @property
@@ -292,7 +298,9 @@ class Placement:
     _seen: tuple[int, ...] = field(default=(0, 0, 0, 0), init=False)
     _last: Traffic = field(factory=Traffic, init=False)
     _quiet: int = field(default=0, init=False)
+    """For how many polls in a row the batches have been small."""
     _loaded: int = field(default=0, init=False)
+    """For how many more polls logic keeps a core of its own."""
     _backoff: Backoff = field(factory=Backoff, init=False)
     _arrangement: Arrangement = field(default=Arrangement.ANYWHERE, init=False)
     _assigned: dict[str, frozenset[int]] = field(factory=dict[str, frozenset[int]], init=False)
@@ -365,6 +373,7 @@ class Placement:
         """Count this poll, and return the arrangement that suits the recent ones."""
         gateway_share, logic_share, spare_share = self._shares()
         cores = len(self.cores)
+        # Whether all other work on these cores would fit if logic had one core to itself.
         rest_fits = cores - spare_share - logic_share <= BUSY_SHARE * (cores - 1)
         if logic_share >= LOADED_SHARE and rest_fits and traffic.is_concurrent:
             self._loaded = LOADED_POLLS
@@ -372,6 +381,7 @@ class Placement:
             self._loaded = max(self._loaded, 1)
         elif self._loaded and traffic.bytes_in > TRICKLE_BYTES_MAX:
             self._loaded -= 1
+        # Large batches count as small too if most of their time goes to the sockets.
         small = traffic.is_small or gateway_share > 2 * logic_share
         self._quiet = self._quiet + 1 if small else 0
         if self._loaded:

@@ -1,6 +1,9 @@
 """What a restart would have to repeat, and what a snapshot costs. Logic writes these words in the
 counters file (runtime/logic/snapshots.py), and consensus schedules snapshots by them. None of this
 is replicated.
+
+*Logic* is the process that applies committed log entries to the actors. *Consensus* is the process
+that runs Raft.
 """
 
 COST_WORDS = 5

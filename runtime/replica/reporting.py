@@ -1,7 +1,8 @@
-"""The guard around reports: an error in a failure report, a status or a log line costs only that
-report, and never the process that makes it.
+"""Keeps an error in a report from ending the process. An error in a failure report, a status or a
+log line costs only that report.
 
-Only code that decides nothing belongs inside. Any other error is a bug, and must end the process.
+Only code that decides nothing belongs inside `reporting`. Any other error is a bug, and must end
+the process.
 """
 
 import sys

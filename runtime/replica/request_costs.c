@@ -1,4 +1,8 @@
-/* request_costs: see request_costs.h. */
+/* request_costs: learns how long each kind of request takes in the logic process. request_costs.h has the terms.
+ *
+ * Only whole batches are timed. Say that a batch has one request of a kind that is estimated at 1 ms and one at 3 ms,
+ * and takes 8 ms. Then the first counts as a sample of 2 ms, and the second as one of 6 ms. Each kind keeps a moving
+ * mean of its samples. Their count halves every PERIOD_NS, so an old estimate gives way quickly. */
 #define _GNU_SOURCE
 #include "request_costs.h"
 
@@ -7,14 +11,15 @@ enum {
     /* The cost may depend on the arguments. This margin, divided by the recent samples, keeps a few
      * cheap calls from letting in thousands of expensive ones. */
     DOUBT_NS = 1000000,
-    /* One pause must not make a cheap method look very expensive, so a sample may exceed four times its
-     * estimate only by this much. */
+    /* One pause must not make a cheap method look very expensive, so a sample may exceed four times its estimate only
+     * by this much. */
     SURPRISE_NS_MAX = 100000000,
-    CLIENTS_TURN_NS_MAX = 1000000000, /* Nor must it hold up the next timers for long. */
+    CLIENTS_TURN_NS_MAX = 1000000000, /* one pause must not hold up the next timers for long */
     HISTORY_SAMPLES = 32, /* the weight of the mean against new samples */
     BATCH_KINDS_MAX = 64,
-    /* Empty commands stand in for those that a client has given up, so they tend to come just after a method has
-     * become expensive. If they took the blame for that, they would hold up their sessions. */
+    /* A client sends an empty command in place of one that it has given up. So empty commands tend to come just after a
+     * method has become expensive. If they were charged a share of that cost, they would hold up their sessions, so
+     * their cost is fixed. */
     EMPTY_KIND = 0,
     EMPTY_NS = 1000,
     SESSION_KIND = OWN_REQUEST_KINDS - 1,
@@ -28,7 +33,8 @@ enum { BIN_8 = 0xc4, UINT_8 = 0xcc, UINT_16 = 0xcd, VALUE_HEAD_BYTES = 3 };
 
 static void set(uint64_t *word, uint64_t value) { __atomic_store_n(word, value, __ATOMIC_RELAXED); }
 
-/* A search is enough, since a false match only spoils an estimate. */
+/* Return where the value of this key begins, or NULL. Searching for the key's bytes, without parsing, is enough: a
+ * false match only spoils an estimate. */
 static const uint8_t *find_value(const uint8_t *at, const uint8_t *end, const char *key)
 {
     size_t key_bytes = strlen(key);
@@ -74,7 +80,7 @@ uint32_t request_kind(const uint8_t *slot)
     case WRAPPER_TRACK_QUERY:
     case WRAPPER_FIND_ACTOR:
     case WRAPPER_ASK_AS:
-    case WRAPPER_QUERY_AS: /* Each wrapper adds a cost of its own. */
+    case WRAPPER_QUERY_AS: /* Each wrapper adds a cost of its own, so it gets its own kind. */
         return app_kind(wrapped_message(slot) + 127 * request);
     default:
         return request % SESSION_KIND;
@@ -161,6 +167,7 @@ static void add_samples(struct request_cost *cost, uint32_t count, double each_n
     set(&cost->period, (uint64_t)(now_ns / PERIOD_NS));
 }
 
+/* Divide the time of a finished batch among its kinds of request, and update their estimates. */
 static void learn(struct request_costs *costs, const uint8_t *run, uint64_t bytes, int64_t began_ns,
                   int64_t now_ns)
 {
@@ -179,7 +186,7 @@ static void learn(struct request_costs *costs, const uint8_t *run, uint64_t byte
     for (uint32_t part = 0; part < mix.kinds; part++) {
         struct request_cost *cost = &costs->kinds[mix.parts[part].kind];
         if (unmeasured && cost->mean_ns)
-            continue; /* A mere guess must not spoil what is known. */
+            continue; /* The shares rest on a guess, which must not spoil measured kinds. */
         double share = (double)(cost->mean_ns ? cost->mean_ns : UNMEASURED_NS) / expected_ns;
         double each_ns = mix.parts[part].kind == EMPTY_KIND ? EMPTY_NS : share * taken_ns;
         add_samples(cost, mix.parts[part].count, each_ns, now_ns);

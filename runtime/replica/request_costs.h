@@ -1,5 +1,9 @@
 /* request_costs: how long each kind of request takes in logic, and how far logic has got.
  *
+ * *Logic* is the process that applies committed log entries to the actors. *Consensus* is the process that runs Raft. A
+ * *slot* is one message in a ring, the shared-memory queue between two processes. A *run* is several consecutive slots.
+ * A *system request* is one of leftfold's own. A *wrapper* is a system request that holds a message of the app.
+ *
  * Logic writes this table, and consensus reads it to admit requests by their time
  * (runtime/consensus/admission/). None of it is state: a wrong estimate changes when a request
  * enters the log, but not what it does there.
@@ -53,9 +57,10 @@ struct request_costs {
 
 /* The kind of a client's slot. */
 uint32_t request_kind(const uint8_t *slot);
-/* Whether a client's slot runs code of the app, and so must not overtake the app's timers. `exempt_ids` may. */
+/* Whether a client's slot runs code of the app, and so must not overtake the app's timers. The messages in `exempt_ids`
+ * may overtake them. */
 int request_follows_timers(const struct timer_outlook *timers, const uint8_t *slot);
-/* Whether any slot of a run does. */
+/* Whether any slot of a run must follow the timers. */
 int any_request_follows_timers(const struct timer_outlook *timers, const uint8_t *run, uint64_t bytes);
 /* The time to allow for a request. It errs on the high side if few were measured recently. */
 int64_t request_cost_ns(const struct request_costs *costs, uint32_t kind, int64_t now_ns);

@@ -1,4 +1,9 @@
-"""Python's interface to the table of what requests cost: see request_costs.h."""
+"""Python's interface to the table of what requests cost: see request_costs.h.
+
+*Logic* is the process that applies committed log entries to the actors. *Consensus* is the process
+that runs Raft. Logic measures the requests, and consensus admits them by those costs. The same
+memory holds logic's forecast of the app's timers (timer_outlook.h).
+"""
 
 from typing import Final
 

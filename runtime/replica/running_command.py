@@ -1,5 +1,9 @@
-"""The position of the command that logic is running, or its query, in a mapped file. The supervisor
-keeps the file in memory, where a full disk cannot stop logic.
+"""Shows which command or query the logic process is running, in a mapped file of 64-bit *words*.
+The supervisor keeps the file in memory, where a full disk cannot stop logic.
+
+*Logic* is the process that applies committed log entries to the actors. A command's *position* is
+the index of its entry and its *ordinal*, or number, within that entry. A *preparation* converts the
+state for a new version of the app, in short *slices* between entries.
 
 Logic writes the position before it runs each command, which costs one store. The supervisor reads
 the file regularly, to find a command or query that does not end (runtime/supervisor/stalls.py). If
@@ -40,9 +44,9 @@ WORDS = 13
 ) = range(WORDS)
 """The indexes of the words.
 
-EVENT_BYTES, MAY_ARCHIVE and OWED_COUNT are for consensus/memory_room.py. EVENT_BYTES is the size of
-the retained events. MAY_ARCHIVE says whether the app both emits events and has commands that free
-memory. OWED_COUNT is `Timers.owed_count`.
+EVENT_BYTES, MAY_ARCHIVE and OWED_COUNT are for runtime/consensus/admission/memory_room.py.
+EVENT_BYTES is the size of the retained events. MAY_ARCHIVE says whether the app both emits events
+and has commands that free memory. OWED_COUNT is `Timers.owed_count`.
 
 BUILD_ENTRY is the index of the last entry that may change the build. GATEWAY_TURNS is the gateway's
 heartbeat. It is not among the metrics, because those stand still on a full disk.
@@ -125,7 +129,8 @@ class RunningCommand:
         return 1 + crc32(self.query[: COMMAND.size])
 
     def call(self) -> tuple[int, int] | bytes | None:
-        """Identifies what is running: a command by its position, and a query by its header."""
+        """Return what identifies the running call: a command's position, a query's header, or
+        None."""
         if self.words[RUNNING] == QUERYING:
             return bytes(self.query[: COMMAND.size])
         return self.running()

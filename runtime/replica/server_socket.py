@@ -60,6 +60,7 @@ def refuse_connections(listener: socket.socket) -> None:
     Closing it would reset the backlog, whose clients may have sent requests that they cannot repeat.
     Before Linux 5.7, this takes a privilege, and without that it does nothing.
     """
+    # Binding to an interface that does not exist makes the socket match no new connection.
     with suppress(OSError):
         listener.setsockopt(socket.SOL_SOCKET, SO_BINDTOIFINDEX, NO_INTERFACE)
 

@@ -27,6 +27,8 @@ FILE_NAME = "leftfold.toml"
 FILE_VARIABLE = "LEFTFOLD_CONFIG"
 TABLES = ("run", "app", "web", "fix", "mirror", "routes")
 KEY = re.compile(r"""\s*(\[*)([\w\s."'-]+)[=\]]""")
+"""Matches a line that begins a table or sets a key. Group 1 has a table's opening brackets, and
+group 2 the dotted name."""
 
 
 @frozen
@@ -82,7 +84,8 @@ class SettingsFile:
         return values
 
     def place(self, *keys: str) -> str:
-        """FILE:LINE of a table or a name in it. tomllib has no line numbers, so search the text."""
+        """Return FILE:LINE of a table, or of a name in it. tomllib has no line numbers, so this
+        searches the text. If the name is not found, the result is the place of what encloses it."""
         table: tuple[str, ...] = ()
         for number, line in enumerate(self.text.split("\n"), 1):
             if match := KEY.match(line):

@@ -1,9 +1,13 @@
 """The shared memory of a replica: the supervisor creates it, and the four processes map it.
 
+A *ring* is a queue in shared memory between two of the replica's processes. A *doorbell* lets one
+process wake another that sleeps for lack of work. A *segment* is one shared-memory file.
+topology.py lists the processes and the rings.
+
 Each ring has its own segment, so that a process maps only its own rings and cannot damage others.
 One more segment has the doorbells of all processes. Each generation of the processes, that is, each
-start, gets new memory; nothing in it is needed after a crash (I11). The memory is unlinked
-immediately, and the four inherit the descriptors of what they need.
+start, gets new memory; nothing in it is needed after a crash (invariant I11 in ARCHITECTURE.md).
+The memory is unlinked immediately, and the four inherit the descriptors of what they need.
 
 The gateway sleeps in epoll, so its doorbell has an eventfd.
 """
@@ -104,6 +108,7 @@ class Attachment:
     producers: Mapping[str, Producer]
     bells: tuple[Doorbell, ...]
     cells: tuple[memoryview, ...]
+    """The memory of each doorbell."""
     segments: tuple[Segment, ...]
 
     def close(self) -> None:

@@ -1,4 +1,8 @@
-"""The function table of leftfold.shm, for the C of this package. See shm_functions.h."""
+"""The table of leftfold.shm's C functions, through which the C of runtime/ calls them.
+
+The two are separate extension modules, so they cannot link to each other. Importing this module
+checks that both agree on the table (shm_functions.h).
+"""
 
 from typing import TYPE_CHECKING
 

@@ -1,5 +1,9 @@
 /* timer_outlook: what a leader must know of the app's timers, to let no request overtake them.
  *
+ * *Logic* is the process that applies committed log entries to the actors. *Consensus* is the process that runs Raft. A
+ * timer is *parked* if it has been set aside after failures, and an actor is *quarantined* if it has been taken out of
+ * service.
+ *
  * Logic writes it, before the replies of each entry leave. Consensus reads it for each batch of requests
  * (runtime/consensus/proposing/timers_first.py). None of it is state: it decides only what the leader writes.
  *

@@ -1,4 +1,5 @@
-"""The file of a replica's tokens, and their roles.
+"""Reads the file of a replica's tokens. A *token* is a secret that a client presents, and its
+*role* says what the client may do. The file looks like this:
 
     # A comment
     name=shop role=client token=SECRET

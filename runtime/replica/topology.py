@@ -1,5 +1,9 @@
 """The table of a replica's processes, and of the shared-memory rings between them.
 
+A *ring* is a queue in shared memory between two of the replica's processes. The *gateway* owns the
+sockets, *consensus* runs Raft, the *journal* writes the log to disk, and *logic* applies the log to
+the actors.
+
 Each ring has one producer and one consumer (invariant I2 in ARCHITECTURE.md). If `waits` is set,
 the ring's producer may block until the consumer frees space. The other producers never block on a
 full ring: they keep the data and read less of their own input, or drop a message that Raft will

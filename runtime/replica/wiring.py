@@ -1,5 +1,8 @@
 """What one process of a replica is given: its rings, its clock and its way to the supervisor.
 
+A *ring* is a queue in shared memory between two of the replica's processes. The *supervisor* starts
+and monitors the replica's processes.
+
 The `startup.py` of consensus, journal and logic builds its process from this alone. So a real
 replica (runtime/supervisor/child_main.py) and a simulated one run the same objects, connected in
 the same way.
@@ -27,8 +30,10 @@ class Wiring:
     consumers: Mapping[str, Consumer]
     producers: Mapping[str, Producer]
     bell: Waiter
+    """The doorbell on which this process sleeps until another wakes it."""
     counters: Counters
     clock: Clock
     report: Callable[[dict[str, Any]], None]
+    """A function that sends the supervisor a report."""
     random_bytes: Callable[[int], bytes] = os.urandom
     installation: Installation = field(factory=Installation)

@@ -1,6 +1,9 @@
 """The audit log: which token made each operator request that this replica received, and which
 requests were refused because of their token's role. One JSON object per line.
 
+A *token* is a client's secret, and its *role* says what the client may do. The gateway process
+makes the records, and the supervisor writes them with this module.
+
 The file is opened for each write, so it can be rotated. Refusals go to a separate file, so that no
 client can push operators' actions out of the log.
 """
@@ -19,6 +22,8 @@ AUDIT_NAME, REFUSED_NAME = "audit.jsonl", "refused.jsonl"
 FILE_BYTES_MAX = 8 << 20
 """A larger file is rotated to the suffix .1, replacing the previous one."""
 INSPECTION = re.compile(rb'^(\{"time": "([^"]*)".*"request": "inspect [^ "]*) .*"\}$', re.MULTILINE)
+"""Matches the record of an inspection of an actor. Group 1 is the record without the actor's key,
+and group 2 is its time."""
 
 
 def write_audit(directory: Path, records: list[dict[str, Any]]) -> Iterator[tuple[str, str]]:

@@ -1,4 +1,8 @@
-"""One of the four processes as the supervisor sees it, with the two pipes that it writes to."""
+"""One of a replica's four processes as the supervisor sees it.
+
+The process writes to two pipes: one for *reports*, which are lines of JSON for the supervisor, and
+one for whatever it prints.
+"""
 
 import contextlib
 import os
@@ -27,6 +31,7 @@ class Child:
     output: int
     """The pipe for what the process prints, on stdout and stderr."""
     buffer: bytes = b""
+    """The start of an unfinished report."""
     printed: bytes = b""
     """The start of an unfinished line."""
 

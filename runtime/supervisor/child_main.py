@@ -1,5 +1,9 @@
 """The main function of gateway, consensus, journal and logic.
 
+These are the four processes of a replica. The *gateway* owns the sockets, *consensus* runs Raft,
+the *journal* writes the log to disk, and *logic* runs the app's actors. They talk through *rings*,
+which are queues in shared memory. Each start of the four is a *generation*.
+
 Each process maps only the rings of its role, reports that to the supervisor, and runs until it is
 told to stop. If an operator must fix something, the process reports a message and exits; a bug
 makes it exit with a traceback.
@@ -74,6 +78,7 @@ lazy from ..trackers.outlets import muted_outlets
 lazy from ..trackers.sentry_scopes import HandlerScopes
 
 EXIT_OPERATOR = 65
+"""The exit status for a problem that an operator must fix."""
 
 
 @define

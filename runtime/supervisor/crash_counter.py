@@ -1,9 +1,13 @@
 """Counts how often one command has crashed the logic process. After the third crash, the replica is
 *parked*: it refuses to start.
 
+The logic process applies the log to the actors. A command's *position* is a dict with the `index`
+of its entry, its `ordinal` within that entry, and the id of its `message`, which is 0 for a change
+of the app's build.
+
 The count is in the file `crashes.json`. After each crash the replica restarts and applies the
 command again, so without a limit it would restart forever. A replica stays parked until the
-operator decides to skip the command, or remove a cause outside the app's code and retry. A fixed
+operator decides to skip the command, or to remove a cause outside the app's code and retry. A fixed
 handler does not help, since each entry is applied by the build that the log names for it.
 """
 

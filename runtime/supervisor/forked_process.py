@@ -33,7 +33,8 @@ SYS_PIDFD_OPEN = 434
 
 
 def pidfd_open(pid: int) -> int:
-    """`os.pidfd_open`, which Pythons built with old kernel headers lack, such as conda-forge's."""
+    """Do what `os.pidfd_open` does. Pythons built with old kernel headers, such as conda-forge's,
+    lack that function."""
     if hasattr(os, "pidfd_open"):
         return os.pidfd_open(pid)
     arguments = map(ctypes.c_long, (SYS_PIDFD_OPEN, pid, 0))

@@ -1,7 +1,7 @@
 """Loads the app's code within one of a replica's four processes.
 
-The code that the replica was started with is the build that it *offers*. If a process crashes, the
-supervisor starts all four again, as a new *generation*.
+The code that the replica was started with is the *build* (one version of the app) that it *offers*
+to the cluster. If a process crashes, the supervisor starts all four again, as a new *generation*.
 
 The first logic process tells the supervisor which build that is, and which files it consists of
 (started_code.py). The logic process of a later generation loads the same build, or fails.
@@ -83,7 +83,8 @@ def import_app(config: ReplicaConfig, started: StartedBuild | None) -> App:
 
 
 def load_build(config: ReplicaConfig, started: StartedBuild | None, report: Report) -> BuildLoader:
-    """Logic's loader of builds. Raises OperatorError or CodeChanged."""
+    """Load the app, check that it is the build that the replica was started with, and return the
+    logic process's loader of builds. Raises OperatorError or CodeChanged."""
     app = _checked_app(config, started, report)
     scratch = config.directory / "builds"
     shutil.rmtree(scratch, ignore_errors=True)
@@ -106,6 +107,7 @@ def load_build(config: ReplicaConfig, started: StartedBuild | None, report: Repo
         if loader.offered.names != started.names:  # For example, a file was added.
             raise CodeChanged
     elif loader.code_name == started.code:
+        # The copy has the same code, so offer the very record that the first generation did.
         loader.offered = BuildRecord(started.names, NEWEST, bytes.fromhex(started.sources_hex))
     else:
         raise OperatorError(
@@ -143,9 +145,12 @@ def _module_files(loader: BuildLoader) -> dict[str, Path]:
             continue
         file = Path(getattr(module, "__file__", None) or "")
         if file.is_file():
+            # Whether the file is in the app's directory, at the path that its module's name
+            # implies.
             is_beside = name_within(loader.directory, file) == _name_in_copy(name, file)
             if top in packages or is_beside:
                 files.setdefault(name, file)
+    # Add the `__init__.py` of every package above those modules.
     for name, file in list(files.items()):
         packages_above = Path(_name_in_copy(name, file)).parents[:-1]
         for package, folder in zip(packages_above, file.parents, strict=False):
@@ -155,6 +160,7 @@ def _module_files(loader: BuildLoader) -> dict[str, Path]:
 
 
 def _name_in_copy(module: str, file: Path) -> str:
+    """Return the path, within a copy of the app, from which a module would be imported."""
     folders = module.split(".")
     if not file.name.startswith("__init__."):
         folders.pop()

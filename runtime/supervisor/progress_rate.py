@@ -1,4 +1,8 @@
-"""Estimates how fast a replay or a restore advances, and when it will end."""
+"""Estimates how fast a replay or a restore advances, and when it will end.
+
+The supervisor shows these figures while a replica starts, and loads its snapshot or applies its log
+again.
+"""
 
 import time
 from typing import Any

@@ -1,6 +1,9 @@
 """Passes on the reports of the four processes: to the observer, `replica.json` and the logs.
 
 The supervisor itself handles the reports that change how it runs the processes.
+
+A *report* is a line of JSON that one of the replica's processes sends the supervisor. The
+*observer* is the function that shows events to the operator.
 """
 
 from collections.abc import Callable
@@ -95,6 +98,7 @@ class Reports:
                 raise AssertionError(f"{child.name} reported {report}")
 
     def _expire(self, time_ns: int) -> None:
+        """Erase the keys of actors from the audit log and the slow log, up to this time."""
         for message in erase_keys(self.directory, time_ns):
             self._warn(message)
         self.slow_log.expire(time_ns)

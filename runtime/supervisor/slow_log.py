@@ -1,8 +1,9 @@
 """The slow log: one line for each thing that has held up a process for longer than --slow-ms.
 
-The logic process reports its own slow calls. This module finds the slow syncs, the other processes'
-garbage collections, and waits for a CPU core. It reads them from the metrics and from /proc, so
-finding them costs those processes nothing. The rate of lines is limited, and the latest are kept in
+The *logic* process, which runs the app's handlers, reports its own slow calls. This module, which
+runs in the replica's supervising process, finds the slow syncs, the other processes' garbage
+collections, and waits for a CPU core. It reads them from the metrics and from /proc, so finding
+them costs those processes nothing. The rate of lines is limited, and the latest are kept in
 `replica.json`, also across a restart. A call that does not end is left to stalls.py.
 """
 
@@ -49,9 +50,12 @@ class Starvation:
     """Adds up a process's waits for a core, for as long as they take most of its time."""
 
     polled_ns: int
+    """The time of the last poll. The two totals below are the kernel's counts as of then."""
     total_wait_ns: int
     total_cpu_ns: int
     _wait_ns: int = field(default=0, init=False)
+    """The wait so far in the current period of starvation. `_cpu_ns` is the CPU time in that
+    period."""
     _cpu_ns: int = field(default=0, init=False)
 
     def poll(self, now_ns: int, total_wait_ns: int, total_cpu_ns: int) -> tuple[int, int]:
@@ -122,9 +126,11 @@ class SlowLog:
     _tails: dict[tuple[str, str], HistogramTail] = field(
         factory=dict[tuple[str, str], HistogramTail], init=False
     )
+    """What each histogram has recorded above `slow_ms`, by process and kind of event."""
     _starvations: dict[tuple[str, int], Starvation] = field(
         factory=dict[tuple[str, int], Starvation], init=False
     )
+    """By the process's name and id."""
     _logic_pid: int = field(default=0, init=False)
     _logic_waits: deque[tuple[float, int]] = field(
         factory=lambda: deque[tuple[float, int]](maxlen=POLLS_KEPT), init=False
@@ -158,7 +164,8 @@ class SlowLog:
             }
 
     def poll(self) -> None:
-        """Call this several times a second."""
+        """Log the slow events that have ended since the last poll. Call this several times a
+        second."""
         for (process, kind), tail in self._tails.items():
             for took_ns in tail.take().elements():
                 self.add(_just_ended(process, kind, took_ns))
@@ -214,6 +221,8 @@ class SlowLog:
         wait_ms = min(wait_ns / NS_PER_MS, event.took_ms - event.cpu_ms)
         if wait_ms < STARVED_SHARE * event.took_ms:
             return event
+        # An event that names a single call keeps its line, with a flag. Any other event becomes a
+        # plain wait for a core.
         if event.method and not event.burst_calls:
             return msgspec.structs.replace(event, is_starved=True)
         return SlowEvent(event.began_s, LOGIC, CORE_WAIT, round(wait_ms, 1), event.cpu_ms)
@@ -229,6 +238,7 @@ class SlowLog:
 
 
 def _scheduling_of(pid: int) -> tuple[int, int, int]:
+    """Return the time now, and the process's total wait for a core and total CPU time."""
     return time.monotonic_ns(), core_wait_ns(pid), cpu_time_ns(pid)
 
 

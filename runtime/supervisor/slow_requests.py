@@ -2,6 +2,12 @@
 
 A request can be slow although no single step is: it may wait for several syncs in a row, for other
 replicas, or for a process that was suspended.
+
+The *slow log* has a line for each event that took longer than --slow-ms (slow_log.py). This module
+polls the histograms of the replica's processes: the *gateway* measures the latency of requests, the
+*journal* the time spent on the disk, and *logic* the time spent in the app's handlers. A slow
+request waits for GRACE_S, and is then logged unless overlapping events account for most of its
+time.
 """
 
 from collections import deque
@@ -71,7 +77,7 @@ class SlowRequests:
             self._is_in_burst = event.is_ongoing
 
     def poll(self, now_s: float) -> Iterator[SlowEvent]:
-        """The slowest request of each spike that has passed unexplained."""
+        """Yield the slowest request of each spike that has passed unexplained."""
         totals = self._totals(now_s)
         if took_ns := max(map(_take_spike_ns, self._tails)):
             earliest_s = self._polls[-1].at_s - took_ns / NS_PER_S
@@ -103,6 +109,8 @@ class SlowRequests:
         )
 
     def _is_explained(self, spike: Spike) -> bool:
+        """Return whether the events that overlap the spike account for most of its time. An ongoing
+        burst of calls, which logic reports as one event, explains any spike."""
         explained_ms = sum(
             cause.took_ms
             for cause in self._causes
@@ -112,7 +120,7 @@ class SlowRequests:
 
 
 def _take_spike_ns(tail: HistogramTail) -> int:
-    """The longest latency since the last call if it stands out, or else 0."""
+    """Return the longest latency since the last call if it stands out, or else 0."""
     if not (took_ns := max(tail.take(), default=0)):
         return 0
     usual_ns = tail.histogram.snapshot().percentile(USUAL_PERCENTILE)

@@ -1,5 +1,10 @@
 """Detects a command or a query that hangs, and a query that has crashed logic.
 
+*Logic* is the process that runs the app's handlers. It writes what it is running into shared
+memory, which the supervising process polls here. A *budget* is the time that a handler may take. A
+*build* is one version of the app's code, and a *slice* is one short step of the work that logic
+does ahead of a switch to a new build. The *gateway* is the process that talks to clients.
+
     a command   after its budget, its stack is reported; after STUCK_BUDGETS the replica counts as
                 stuck, until the command ends or an operator skips it
     a query     after the same time, its stack is reported; after its own budget it is interrupted
@@ -43,9 +48,12 @@ SUSPECT_S = 0.5
 long, and so may have used up the memory."""
 CRASHED_QUERIES_MAX = 256
 IGNORED_MS_MIN = 1_000
+"""The least time that a query gets to react to an interrupt, before logic is killed."""
 STACK_S = 1.0
+"""How long to wait for logic to write its stack."""
 STACK_POLL_S = 0.02
 TAKEN_S = 2.0
+"""How long the gateway gets to read the answer to a crashed query from its ring."""
 SENT_S = 0.2
 """How long the gateway gets to send an answer that it has read."""
 KEY_SHOWN_MAX = 64
@@ -71,15 +79,24 @@ class Stalls:
     crashed_queries: deque[str] = field(
         factory=lambda: deque[str](maxlen=CRASHED_QUERIES_MAX), init=False
     )
+    """The fingerprints of the queries that have crashed logic, and PREPARATION if a slice has."""
     _seen: tuple[tuple[int, int] | None, int] = field(default=(None, 0), init=False)
+    """What logic was running at the last poll: its position in the log, or None if nothing, and the
+    number of the query or slice, which is 0 for a command."""
     _polled_s: float = field(default=0.0, init=False)
     _running_s: float = field(default=0.0, init=False)
+    """How long logic has been running that."""
     _interrupted_ms: float = field(default=0.0, init=False)
     """How long the running query had run at its first interrupt, or 0."""
     _has_stack: bool = field(default=False, init=False)
 
     def poll(self, now_s: float, send_signal: Callable[[int], None], *, served: bool) -> None:
-        """Call this several times a second."""
+        """Check what logic is running, and act if it has run for too long. Call this several times
+        a second.
+
+        `send_signal` signals the logic process. `served` says whether the replica has become ready
+        since its processes were last started.
+        """
         config, running = self.config, self.running
         position, number = seen = running.running(), running.interruptible_number()
         self._running_s += min(now_s - self._polled_s, STEP_S_MAX)
@@ -143,6 +160,7 @@ class Stalls:
         return details | {"sentence": message}
 
     def _remedy(self, details: dict[str, Any], *, served: bool) -> str:
+        """Return the advice that tells an operator how to end a command or upgrade that hangs."""
         where, is_migration = f"{details['index']}.{details['ordinal']}", "is_migration" in details
         if served or self.config.peer_address:
             verb = "aborts" if _is_upgrade(details) else "skips"
@@ -154,6 +172,7 @@ class Stalls:
     def _interrupt(
         self, number: int, running_ms: float, budget_ms: int, send_signal: Callable[[int], None]
     ) -> None:
+        """Interrupt the running query or slice, or kill logic if it has ignored the interrupt."""
         if not self._interrupted_ms:
             self._interrupted_ms = running_ms
             self.running.words[OVERDUE] = number
@@ -163,6 +182,7 @@ class Stalls:
         send_signal(signal.SIGKILL if is_ignored else signal.SIGUSR2)
 
     def _query(self) -> str:
+        """Name the running query by its key and message, for a warning."""
         query = self.running.query
         key_bytes = min(COMMAND.unpack_from(query)[6], KEY_SHOWN_MAX)
         key = bytes(query[COMMAND.size : COMMAND.size + key_bytes])
@@ -171,7 +191,8 @@ class Stalls:
         return f"The query for key {label} ({message_name(self.details())})"
 
     def logic_died(self, status: int, memory: shared_memory.SharedMemory, generation: int) -> None:
-        """If a query or a slice has crashed logic, report it and remember it. A query is answered."""
+        """If a query or a slice has crashed logic, report it and remember it. A query is also
+        answered with an error."""
         running = self.running
         number = running.interruptible_number()
         has_run_long = self._seen[1] == number and self._running_s >= SUSPECT_S
@@ -209,14 +230,14 @@ def _is_upgrade(details: dict[str, Any]) -> bool:
 
 
 def position_name(details: dict[str, Any]) -> str:
-    """A running command, migration or change of build, in human-readable form."""
+    """Name a running command, migration or change of build, in human-readable form."""
     if _is_upgrade(details):
         return message_name(details)
     return f"the command at {details['index']}.{details['ordinal']} ({message_name(details)})"
 
 
 def message_name(details: dict[str, Any]) -> str:
-    """The message of a command or query, in human-readable form."""
+    """Name the message of a command or query, in human-readable form."""
     name = details.get("name")
     if "is_migration" in details:
         return f"the migration {name}"

@@ -5,8 +5,9 @@ Only an operator's restart deploys new code. When the supervisor itself starts t
 again, as a new *generation*, they must run the code that the first generation ran.
 
 The supervisor keeps the app's files in memory. If they have changed on disk when it starts another
-generation, that one imports the app from a copy (offered_build.py). The sources in the log would
-not do for this, since the log lacks any build that is not active yet or is too large.
+generation, that generation imports the app from a copy (offered_build.py). The log holds the
+sources of *builds*, which are versions of the app's code. But those would not do for this, since
+the log lacks any build that is not active yet or is too large.
 
 leftfold's own files are not kept. If they have changed, the replica exits.
 """
@@ -56,8 +57,8 @@ def leftfold_checksum() -> int:
 
 @cache
 def imported_checksum() -> int:
-    """The checksum of the code that this process has imported. Call it soon after the imports. A
-    fork inherits the result along with that code."""
+    """Return the checksum of the code that this process has imported. Call it soon after the
+    imports. A fork inherits the result along with that code."""
     return leftfold_checksum()
 
 
@@ -72,7 +73,9 @@ class StartedCode:
     directory: Path
     """The replica's directory, whose lock is held."""
     is_app_replaced: bool = field(default=False, init=False)
+    """Whether the app's files on disk differ from those that the replica was started with."""
     _leftfold: int | None = field(default=None, init=False)
+    """The checksum of leftfold's code; None until the first generation has started."""
     _build: dict[str, str] | None = field(default=None, init=False)
     """The first logic process's description of its build, which later ones are given."""
     _paths: dict[str, Path] = field(factory=dict[str, Path], init=False)
@@ -81,7 +84,7 @@ class StartedCode:
 
     @contextmanager
     def same_leftfold(self) -> Generator[None]:
-        """Wraps the start of a generation. Raises LeftfoldReplaced if leftfold differs from that of
+        """Wrap the start of a generation. Raises LeftfoldReplaced if leftfold differs from that of
         the first generation, before the start or after it."""
         if self._leftfold is None:
             yield
@@ -99,7 +102,9 @@ class StartedCode:
             raise LeftfoldReplaced
 
     def keep(self, build: dict[str, str], files: dict[str, str], links: dict[str, str]) -> None:
-        """Read the files of the build that logic has loaded. `links` are the files beside them."""
+        """Read the files of the build that the logic process has loaded. `files` maps their names
+        in a copy to their paths. `links` does so for the files beside them, which are not read: a
+        copy only links to them."""
         self._build = build
         self.is_app_replaced = False
         self._paths = {
@@ -114,8 +119,8 @@ class StartedCode:
                     room -= len(self._contents[name])
 
     def prepare(self) -> dict[str, Any] | None:
-        """The fields of a `StartedBuild` for the next generation; None if it is the first to load
-        the app. Raises OperatorError."""
+        """Return the fields of a `StartedBuild` for the next generation, or None if it is the first
+        to load the app. Raises OperatorError."""
         self.remove_copy()
         if self._build is None:
             return None

@@ -1,4 +1,5 @@
-"""Writes and reads `replica.json`, in which a replica publishes its status.
+"""Writes and reads `replica.json`, in which a replica publishes its status for the command-line
+tools.
 
 The file is replaced atomically, unless the disk is full.
 """
@@ -32,6 +33,7 @@ class StatusRecord:
     warn: Callable[[str], None]
     state: str = field(default="starting", init=False)
     generation: int = field(default=0, init=False)
+    """Counts the starts of the replica's four processes."""
     address: tuple[str, int] | None = field(default=None, init=False)
     resp_port: int | None = field(default=None, init=False)
     jobs: dict[str, Any] | None = field(default=None, init=False)

@@ -1,5 +1,9 @@
 """The supervisor creates the shared memory, starts the four processes, and restarts them.
 
+The four make up a replica: the *gateway* serves clients and peers, *consensus* runs Raft, the
+*journal* writes the log to disk, and *logic* applies the log to the actors. Each sends the
+supervisor *reports*, which are lines of JSON on a pipe. A *generation* is one start of all four.
+
 If one of the four exits unexpectedly, the supervisor kills the others and waits until all are gone.
 Then it restarts all four, with new shared memory and a new generation number. They recover from
 disk; nothing in shared memory is reused. That memory has no name, so no crash can leak it. The new
@@ -8,10 +12,10 @@ processes run the code that the replica was started with, whatever is on disk by
 
 If a process reports a fatal error (a failed fsync, a full disk, a port in use), the replica exits
 and is not restarted. If the same command crashes logic three times, the replica is *parked*, and
-does not start again until an operator decides (crash_counter.py). Consensus may ask for a restart,
-after a skip or a repair. What the four print, such as tracebacks, reaches the supervisor through a
-pipe and is passed on as events, so no outside reader can block them. The replica's status goes to
-`replica.json` (status_record.py).
+does not start again until an operator decides (crash_counter.py). Consensus may ask for a restart:
+after an operator has skipped a command, or after a peer's snapshot has repaired the state. What the
+four print, such as tracebacks, reaches the supervisor through a pipe and is passed on as events, so
+no outside reader can block them. The replica's status goes to `replica.json` (status_record.py).
 
 A graceful shutdown first stops the servers beside the replica, whose last requests need it. Then it
 *drains* the replica, which answers the commands that it has accepted, takes a snapshot so that the
@@ -81,6 +85,7 @@ DISPLACED = (
 )
 KILL_WAIT_S = 10.0
 RESTARTS_IN_ROW_MAX = 8
+"""The replica gives up after this many generations in a row have died before they were ready."""
 REPAIRS_IN_ROW_MAX = 3
 """The most repairs from a peer's snapshot in a row. If the replay still differs after that many,
 another would not help."""
@@ -101,19 +106,24 @@ class Supervisor:
     children: dict[str, Child] = field(factory=dict[str, Child], init=False)
     selector: selectors.BaseSelector = field(factory=selectors.DefaultSelector, init=False)
     stopping: bool = field(default=False, init=False)
+    """Whether a signal has asked the replica to stop."""
     skip_drain: bool = field(default=False, init=False)
+    """Whether a second signal has arrived."""
     ports: Ports = field(init=False)
     """Where the gateway of each generation listens."""
     failure: str | None = field(default=None, init=False)
+    """The message of the first fatal error."""
     listening: bool = field(default=False, init=False)
     """Whether the gateway of this generation accepts connections."""
     recovered: dict[str, Any] | None = field(default=None, init=False)
     """The report from consensus that it is ready, until the supervisor publishes it."""
     served: bool = field(default=False, init=False)
+    """Whether this generation has become ready."""
     settled: bool = field(default=False, init=False)
     """Whether the drain is complete and no snapshot is being written, so that the journal may
     close."""
     lock: int = field(default=-1, init=False)
+    """The descriptor of the lock on the replica's directory; -1 until the lock is taken."""
     position: int = field(default=-1, init=False)
     """The descriptor of the memory that `running_command` maps, writable even on a full disk."""
     running_command: RunningCommand = field(init=False)
@@ -129,6 +139,7 @@ class Supervisor:
     memory: SharedMemory | None = field(default=None, init=False)
     placement: Placement = field(init=False)
     wake: int = field(default=-1, init=False)
+    """The pipe that becomes readable when a signal arrives."""
     slow_log: SlowLog = field(init=False)
     status: StatusRecord = field(init=False)
     reports: Reports = field(init=False)
@@ -205,6 +216,8 @@ class Supervisor:
             ) from error
 
     def _run_generations(self, identity: Identity) -> int:
+        """Start and watch one generation after another, until the replica stops, fails or is
+        parked. Return the exit code."""
         restarts = 0
         while True:
             self.status.begin_generation()
@@ -259,7 +272,8 @@ class Supervisor:
                 self._fork(identity, ends)
 
     def _fork(self, identity: Identity, ends: dict[str, int]) -> None:
-        """Start the four processes. `ends` are their snapshot sockets."""
+        """Start the four processes. `ends` are the two ends of the socket over which logic streams
+        snapshots to the journal, by process."""
         specs: dict[str, dict[str, Any]] = {}
         parent_ends: dict[str, tuple[int, int]] = {}
         child_ends: list[int] = []
@@ -293,7 +307,8 @@ class Supervisor:
     def _process_spec(
         self, name: str, writing: int, printing: int, snapshot_socket: int
     ) -> dict[str, Any]:
-        """The arguments of a process, and the descriptors that it inherits."""
+        """Return the arguments of a process, and the descriptors that it inherits. `writing` is its
+        pipe for reports, and `printing` is its pipe for stdout and stderr."""
         assert self.memory is not None
         memory = self.memory.descriptors(name)
         passed = [writing, printing, self.lock, self.memory.eventfd, self.position]
@@ -317,7 +332,12 @@ class Supervisor:
     # Watching
 
     def _watch(self) -> str | None:
-        """Watch the processes. Return the name of one that died, or None for a stop or restart."""
+        """Watch the processes. Return the name of one that died, or None for a stop or restart.
+
+        A stop has three steps. The gateway gets SIGTERM (`draining`), and exits with status 0 once
+        it has sent its last answers (`drained`). Then the last snapshot is completed (`settled`),
+        and the journal is closed.
+        """
         draining = drained = False
         idle_sync = acknowledged.IdleSync(self.config.directory)
         watchdog = Watchdog(
@@ -328,6 +348,7 @@ class Supervisor:
         while True:
             self.notifier.poll()
             for key, _ in self.selector.select(WATCH_S):
+                # A signal has arrived. Its handler has set the flags already.
                 if key.data is None:
                     os.read(self.wake, 4096)
                     continue
@@ -337,6 +358,7 @@ class Supervisor:
                 elif key.fd == child.output:
                     self._read_output(child)
                 else:
+                    # The process has exited.
                     child.process.wait()
                     if child.name == GATEWAY and child.process.returncode == 0:
                         drained = True
@@ -386,7 +408,8 @@ class Supervisor:
             self._poll_stalls(now)
 
     def _begin_drain(self) -> bool:
-        """Drain the replica, unless its servers still need it. Returns whether the drain has begun."""
+        """Drain the replica, unless the servers beside it still need it. Returns whether the drain
+        has begun."""
         if self.status.state != "draining":
             self._publish("draining")
             self.observer("draining", {})
@@ -421,6 +444,8 @@ class Supervisor:
             journal.wait(self.config.drain_s)
 
     def _read_reports(self, child: Child) -> None:
+        """Handle the reports that a process has sent. An error in handling a report only causes a
+        warning, unless the report is DECISIVE."""
         for line in child.read_reports(self.selector):
             decisive = None
             with reporting(f"A report from {child.name}", self._warn):

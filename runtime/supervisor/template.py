@@ -1,5 +1,9 @@
 """The template of a replica's four processes: it imports what they need, forks them, and exits.
 
+Forking the four from one process means that they share the time and the memory for their imports.
+The *supervisor* is the process that starts and watches them. It sends the template their arguments,
+as JSON, and the descriptors that they inherit, over a socket.
+
 The first template is usually forked from `leftfold run`, before that becomes the supervisor, as
 soon as it has imported the modules that both need. The template and the supervisor then import
 their remaining modules in parallel. Other templates are separate programs (forked_process.py). An
@@ -35,9 +39,11 @@ MODULES = (
 )
 """What else the four processes import."""
 FOR_PEERS = "gateway.peers.links"
+"""The module that only a replica with peers imports."""
 DESCRIPTORS_MAX = 253
 """The most descriptors that Linux passes in one message."""
 SINGLE_DESCRIPTORS = ("printing", "reports", "eventfd", "position", "snapshot_socket")
+"""The arguments of a process that are one descriptor each."""
 
 
 def _import_common_modules() -> None:
@@ -113,6 +119,8 @@ def serve() -> int:
         os.dup2(nothing.fileno(), 0)
     if line:
         processes: dict[str, dict[str, Any]] = json.loads(line)
+        # The descriptors have other numbers here than in the supervisor, which has sent them in
+        # ascending order. Translate each number in the arguments. -1 means no descriptor.
         sent = sorted({each for spec in processes.values() for each in spec["descriptors"]})
         copy = {-1: -1} | dict(zip(sent, copies, strict=True))
         for spec in processes.values():

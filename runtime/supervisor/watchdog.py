@@ -1,5 +1,8 @@
 """Kills one of the four processes if it hangs, so that the supervisor restarts them.
 
+The *supervisor* starts and monitors the replica's processes. *Logic* is the process that applies
+committed log entries to the actors. The *gateway* is the process that owns the replica's sockets.
+
 Each process wakes several times a second, even when idle. A process that uses no CPU at all is
 therefore stopped or blocked. Three cases are left alone:
 
@@ -28,6 +31,7 @@ from ..replica.running_command import GATEWAY_TURNS, RunningCommand
 from ..replica.topology import GATEWAY, LOGIC
 
 UNINTERRUPTIBLE, TRACED = "D", "t"
+"""Two states of a process in /proc/PID/stat."""
 UNREADY_SHARE = 0.2
 """Readiness fails after this share of `spinning_ms`, so that probes see it before the restart."""
 
@@ -71,7 +75,7 @@ class Watchdog:
     _idleness: defaultdict[str, Idleness] = field(factory=lambda: defaultdict(Idleness), init=False)
 
     def poll(self, processes: Mapping[str, Process]) -> None:
-        """Call this several times a second."""
+        """Check each process, and kill any that hangs. Call this several times a second."""
         now_ns = time.monotonic_ns()
         for name, process in processes.items():
             if process.returncode is not None or (name == LOGIC and self.running.running()):
@@ -97,6 +101,8 @@ class Watchdog:
             gateway.kill()
 
     def _act(self, name: str, process: Process) -> None:
+        """Deal with a process that has used no CPU for `hung_ms`, according to its state in the
+        kernel."""
         state = Path(f"/proc/{process.pid}/stat").read_bytes().rpartition(b") ")[2][:1].decode()
         hangs = f"The {name} process has not run for {self.hung_ms / 1e3:g} s"
         if state == UNINTERRUPTIBLE:

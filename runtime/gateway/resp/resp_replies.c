@@ -90,7 +90,7 @@ static void refuse_part(struct gateway *gateway, struct connection *connection,
     uint32_t length = wire_length(slot) - WIRE_REFUSED_BYTES;
     client->close_after_reply |= reason == REFUSED_DRAINING;
     /* The command may yet be committed. An error would tell the client that it was not applied, so hang up instead. */
-    if (reason == REFUSED_DEPOSED) { /* Any error would say that it was not applied. */
+    if (reason == REFUSED_DEPOSED) {
         part->state = PART_ANSWERED;
         connection_hang_up(gateway, connection);
         return;
