@@ -188,7 +188,7 @@ def event_guard(event: type | None) -> Guard | None:
 
 
 def readers_of(cls: type, event: type | None = None) -> Admits:
-    """Who receives the events that a class emits without `to=`."""
+    """Return who receives the events that a class emits without `to=`."""
     guard = event_guard(event)
     has_method = guard is None and has_audience_method(cls)
     rule = Admits.LISTED if has_method else admitted_by(guard or class_guard(cls))

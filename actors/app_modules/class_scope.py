@@ -38,7 +38,7 @@ def replace_annotation(cls: type, name: str, hint: Any) -> None:
 
 
 def signature_of(function: Callable[..., object]) -> inspect.Signature:
-    """A function's signature, with the annotations of its parameters and its result."""
+    """Return a function's signature, with the annotations of its parameters and its result."""
     _uncover_types(inspect.unwrap(function))
     return inspect.signature(function, annotation_format=annotationlib.Format.FORWARDREF)
 

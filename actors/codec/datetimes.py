@@ -287,7 +287,7 @@ def outside_utc(root: object) -> Iterator[datetime]:
 
 
 def values_in(value: Any) -> list[Any]:
-    """A record's fields, or a container's keys and items."""
+    """Return a record's fields, or a container's keys and items."""
     cls = value.__class__
     if issubclass(cls, dict | Table):
         return [*value.keys(), *value.values()]

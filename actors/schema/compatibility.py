@@ -49,8 +49,8 @@ Selection = Mapping[str, Collection[int]]
 def compare(
     old: Schema, new: Schema, guesses_renames: bool = True, *, only: Selection | None = None
 ) -> list[Incompatibility]:
-    """All effects of the change from the old schema to the new one: actors first, by id. Without
-    `guesses_renames`, no field of an actor counts as renamed."""
+    """Return all effects of the change from the old schema to the new one: actors first, by id.
+    Without `guesses_renames`, no field of an actor counts as renamed."""
     problems: list[Incompatibility] = []
     for kind, table, rules in (("actor", "actors", _actor), ("message", "messages", _message)):
         for id in sorted(old[table], key=int):

@@ -30,7 +30,8 @@ class AssignedTypes(DeclaredTypes):
         code: AppCode,
         known: dict[Attribute, Any],
     ) -> None:
-        """`known` keeps the types of the attributes for all functions of the app."""
+        """Set up the inference. `known` caches the types of attributes for all functions of the
+        app."""
         super().__init__(function, resolver)
         self._code, self._known = code, known
 

@@ -112,7 +112,7 @@ def _unpacked(target: ast.expr, value: ast.expr) -> Iterator[Assignment]:
 
 
 def _loop_variables(target: ast.expr, items: ast.expr) -> Iterator[Assignment]:
-    """Each name that takes the items of a collection, and an expression for such an item."""
+    """Yield each name that takes the items of a collection, and an expression for such an item."""
     match target, items:
         case ast.Tuple([_, inner]), ast.Call(ast.Name("enumerate"), [whole, *_]):
             yield from _loop_variables(inner, whole)

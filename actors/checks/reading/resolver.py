@@ -53,8 +53,9 @@ class Resolver:
         owner: type | None = None,
         known: Mapping[str, object] | None = None,
     ) -> None:
-        """`owner` is the class of the function's first argument. `known` has the values of local
-        variables that the source alone leaves open, such as a parameter's default."""
+        """Set up the resolver. `owner` is the class of the function's first argument. `known` has
+        the values of local variables that the source alone leaves open, such as a parameter's
+        default."""
         self.bindings = Bindings(definition)
         code = function.__code__
         self.receiver = code.co_varnames[0] if owner and code.co_argcount else ""
