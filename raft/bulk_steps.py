@@ -1,7 +1,8 @@
 """The state that the Raft core exchanges with a fast path, which replicates without calling it.
 
 The *shell* is the program that does the core's I/O. While replication is in a steady state, the
-shell may run it on a fast path of its own, for example in C.
+shell may run it on a fast path of its own, for example in C. The *journal* is the process that
+writes the log to disk, and *logic* is the process that applies it.
 
 Afterwards the shell reports the result with a single call to `Raft.import_state`. That must leave
 the core in the same state as some sequence of these calls would:
@@ -45,6 +46,7 @@ class PeerState:
     next: int
     round: int
     in_flight: Sequence[tuple[int, int]]
+    """(last index, bytes) of each AppendEntries that is unanswered."""
 
 
 @define

@@ -58,7 +58,8 @@ class Config:
     # `chunks_in_flight_bytes_max`. The leader may widen its window during a transfer
     # (Progress.bulk_window_bytes).
     chunks_undurable_bytes_max: int = 0
-    # The longest round trip. Pre-votes and bulk transfers allow for it before they suspect a loss.
+    # The longest round trip to a peer. Pre-votes and large transfers wait this much longer before
+    # they suspect a loss.
     round_trip_ticks: int = 0
 
     def __attrs_post_init__(self) -> None:

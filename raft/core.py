@@ -52,6 +52,9 @@ between calls: one write, one AppendEntries per peer, and one heartbeat round fo
   Until its vote is durable, such a member takes no entries from a leader that has committed none.
   If it held their only copy, it could neither campaign nor let the others bootstrap again.
 
+`applying` is the last index that `Ready.apply` has handed out, and `applied` the last that logic
+has finished. An *elector* is a voter of either half of a joint configuration (membership.py).
+
 Invariant: applied <= applying <= min(commit, durable) <= last (I6).
 """
 
@@ -206,6 +209,7 @@ class Raft:
         self._quorum: Quorum = ()
         self._is_elector = False
         self._is_alone = False
+        # Whether a leader has a further step to take for this configuration (_settle_membership).
         self._unsettled = False
         self._adopt_membership()
         if self._may_bootstrap and self.membership.electors == frozenset({self.id}):
@@ -225,6 +229,8 @@ class Raft:
 
         # Leadership.
         self._peers: dict[int, Progress] = {}
+        # The index of this leader's first entry. It is 0 on any other replica, and on a leader
+        # before start_term(), so it also tells whether proposals can be accepted.
         self._term_start_index = 0
         self._transfer_target = 0
         self._transfer_sent = False
@@ -258,12 +264,13 @@ class Raft:
         # Logic: what it has applied, what it has been given, and the sizes in between.
         self._applied = applied
         self._applying = applied
-        self._unapplied: deque[tuple[int, int]] = deque()
+        self._unapplied: deque[tuple[int, int]] = deque()  # (index, bytes of the body)
         self._unapplied_bytes = 0
 
         # Output pending for ready(), and whether there may be any.
         self._has_work = True
         self._send_now: list[Message] = []
+        # (sequence, message): the message may leave once the write with that number is durable.
         self._send_waiting: deque[tuple[int, Message]] = deque()
         self._fetch: list[Fetch] = []
         self._fetch_chunks: list[FetchChunk] = []
@@ -1035,6 +1042,7 @@ class Raft:
             or self._new_damage is not None
             or bool(self._chunks)
         )
+        # If something is not yet submitted, the message waits for the next write, which covers it.
         self._send_waiting.append((self._sequence + unwritten, message))
 
     def _is_still_valid(self, message: Message) -> bool:
@@ -1158,6 +1166,7 @@ class Raft:
     def _count_vote(self, voter: int, *, granted: bool) -> None:
         self._votes.setdefault(voter, granted)
         granting = {peer for peer, vote in self._votes.items() if vote}
+        # With an empty log, a majority is not enough: every initial member must grant its pre-vote.
         bootstrapping = self.role is PRE_CANDIDATE and not self.log.last
         if granting >= self.membership.electors if bootstrapping else won(self._quorum, granting):
             if self.role is PRE_CANDIDATE:
@@ -1225,6 +1234,7 @@ class Raft:
             self._ask_for_pre_vote(message.source)
 
     def _objects_to_founding(self) -> bool:
+        """Return whether this replica has an empty log, and may not help to bootstrap a cluster."""
         return not self.config.may_found and not self.log.last
 
     def _should_ask_again(self, request: RequestVote) -> bool:
@@ -1297,6 +1307,7 @@ class Raft:
             self._become_follower(doubt.end.term + 1, 0)
 
     def _check_doubt(self) -> None:
+        """End the doubt if the durable log has reached the doubted end, or no one else votes."""
         if self._doubt is None:
             return
         durable = LogEnd(self.log.term_at(self._durable_last) or 0, self._durable_last)
@@ -1369,6 +1380,8 @@ class Raft:
                 )
 
     def _undurable_bytes_full(self) -> bool:
+        """Return whether the entries that wait for the disk exceed the memory limit by themselves.
+        To find out, this evicts the bodies of durable entries."""
         first = max(self._durable_last + 1, self.log.recent_first)
         if first > self.log.last or self.log.recent_bytes <= self.config.recent_bytes_max:
             return False
@@ -1586,6 +1599,7 @@ class Raft:
                 write.last = min(write.last, index)
             self._unapplied.clear()
             self._unapplied_bytes = 0
+        # If an earlier restart is still to be written and discards the suffix, this one must too.
         earlier = self._restart is None or self._restart.keep_suffix
         self._restart = Restart(index, received.term, keep_suffix and earlier)
         self._adopt_membership()

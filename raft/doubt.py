@@ -65,5 +65,5 @@ class Doubt:
             self.end = min(self.end, longest)
 
     def allows(self, request: RequestVote) -> bool:
-        """Does this candidate have all that may have been committed?"""
+        """Return whether this candidate has all that may have been committed."""
         return LogEnd(request.last_term, request.last_index) >= self.end

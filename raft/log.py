@@ -60,10 +60,12 @@ class Log:
         self._recent: dict[int, Entry] = {}
         self._packed: deque[Packed] = deque()  # In order. Their entries are not in `_recent`.
         self._recent_first = last + 1
+        # Two parallel lists: the term `_terms[n]` begins at the index `_starts[n]`.
         self._starts = [start for start, _ in boundaries]
         self._terms = [term for _, term in boundaries]
         ordered = all(a < b for a, b in zip(self._starts, self._starts[1:], strict=False))
         increasing = all(a < b for a, b in zip(self._terms, self._terms[1:], strict=False))
+        # The table must give every entry a term, and list no term that begins after the last entry.
         covered = not self._starts or self._starts[-1] <= last
         if last >= first:
             covered = bool(self._starts) and self._starts[0] <= first and covered
@@ -89,7 +91,7 @@ class Log:
         return tuple(zip(self._starts, self._terms, strict=True))
 
     def term_at(self, index: int) -> int | None:
-        """The term of the entry at `index`; 0 at index 0; None outside the log."""
+        """Return the term of the entry at `index`. It is 0 at index 0, and None outside the log."""
         if index == 0:
             return 0
         if index > self.last or index < self.first - 1:
@@ -98,9 +100,10 @@ class Log:
         return self._terms[position] if position >= 0 else None
 
     def last_index_of_term_at_most(self, term: int, index: int) -> int:
-        """The highest index <= `index` whose term is <= `term`; `first - 1` if there is none.
+        """Return the highest index <= `index` whose term is <= `term`, or else `first - 1`.
 
-        With the other side's hint this steps back over a whole term at once (end of §5.3).
+        After a refused AppendEntries, the follower and the leader both use this to step back over a
+        whole conflicting term at once (end of §5.3).
         """
         index = min(index, self.last)
         position = bisect_right(self._starts, index) - 1

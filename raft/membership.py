@@ -90,6 +90,7 @@ class Membership:
     # Learners that become voters automatically once they have caught up.
     joining: frozenset[int] = field(default=frozenset(), converter=_ids)
     addresses: tuple[tuple[int, bytes], ...] = field(default=(), converter=_by_id)
+    # The highest id that any member has ever had. A new member needs a higher one.
     last_id: int = 0
 
     def __attrs_post_init__(self) -> None:
@@ -118,7 +119,8 @@ class Membership:
         return dict(self.addresses).get(id, b"")
 
     def changed(self, change: Change) -> Membership | Refused:
-        """The configuration that the change leads to, joint if the voters change."""
+        """Return the configuration that the change leads to, or the reason to refuse the change.
+        The configuration is joint if the voters change."""
         reason = self._rejection_reason(change)
         if reason:
             return Refused(reason)
@@ -136,7 +138,7 @@ class Membership:
         return Refused("Nothing would change.") if changed == self else changed
 
     def promoted(self, ids: frozenset[int]) -> Membership:
-        """The joint configuration in which these learners, who have caught up, become voters."""
+        """Return the joint configuration in which these caught-up learners become voters."""
         assert ids and ids <= self.joining and not self.outgoing, (ids, self)
         return evolve(
             self,

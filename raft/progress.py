@@ -115,6 +115,7 @@ class Progress:
         advanced = index > self.match
         self.match = max(self.match, index)
         self.next = max(self.next, self.match + 1)
+        # News of the peer's log, or the answer to the current probe, shows where the logs agree.
         if self.state is not ProgressState.REPLICATE and (advanced or index == self.next - 1):
             self._enter(ProgressState.REPLICATE)
             self.next = self.match + 1
@@ -130,7 +131,7 @@ class Progress:
         if index >= self.next:
             return False  # The refused message was sent before `next` last went back.
         if self.state is ProgressState.PROBE and index != self.next - 1:
-            return False
+            return False  # It does not answer the current probe.
         self._enter(ProgressState.PROBE)
         self.next = max(min(index, retry + 1), self.match + 1)
         return True

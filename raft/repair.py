@@ -106,8 +106,12 @@ class Repair:
         """May this replica rejoin the quorum? `durable` and `vote` are the last index and the vote
         on its disk."""
         if self.may_be_emptied:
+            # A durable vote means that this replica has helped to bootstrap, and so lost nothing.
+            # Otherwise, an entry after the leader's reported end must be committed and durable.
             end = self.leader_end
             return vote != 0 or (end is not None and end < min(commit, durable))
+        # A damaged log needs an entry of this term. If it lost entries of this very term, it must
+        # also have recovered all of them.
         last_term = self.damage.last_term
         return durable_term == term and (last_term < term or self.damage.last <= durable)
 

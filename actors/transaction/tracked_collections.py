@@ -1,5 +1,14 @@
-"""The methods that a deque, a defaultdict and a Counter need in the state, because their own would
-write past the undo log. tracked_deque.c and tracked_dict.c log what these do."""
+"""The methods that a deque, a defaultdict and a Counter get when they become a part of the state.
+
+A container in the state is *tracked*: it records each write in the undo log, so that a failed
+command can be rolled back. Some methods of these three classes change the container's memory
+directly, which would bypass the log. The replacements here do the same work through the few
+operations that tracked_deque.c and tracked_dict.c log.
+
+`RUNNING_ENTRY.rules` are the rules under which the running log entry was written
+(protocol/rules.py). Where one is false, the code keeps an old behavior, so that old logs replay
+with the same results.
+"""
 
 from collections import Counter, defaultdict, deque
 from collections.abc import Iterable, Mapping
@@ -22,14 +31,19 @@ def reduced(self: Any, protocol: int) -> Any:
 
 
 def _is_read_lazily(items: object, receiver: object) -> bool:
-    """Whether reading the items may run code that fails, or that reads the receiver."""
+    """Tell whether the items must be added one by one, as a real deque adds them. That matters if
+    iterating over them may run code, which could fail halfway or look at the receiving deque."""
     is_inert = items is receiver or items.__class__ in (tuple, list, range)
     return not is_inert and RUNNING_ENTRY.rules.builtins_followed
 
 
 class Deque(deque[Any]):
-    """The rarer methods of a tracked deque. Each makes at most two splices, or two for each item of an
-    iterator."""
+    """The rarer methods of a tracked deque; tracked_deque.c has the common ones.
+
+    They write through `_splice(at, removed, items)`, which replaces `removed` items from position
+    `at` with new ones, and logs that. Each method makes at most two splices, or two for each item
+    of an iterator.
+    """
 
     if TYPE_CHECKING:
 
@@ -40,6 +54,7 @@ class Deque(deque[Any]):
         return index(at) % len(self)
 
     def _excess(self, added: int) -> int:
+        """Return how many items `maxlen` would push out if this many were added."""
         return 0 if self.maxlen is None else max(0, len(self) + added - self.maxlen)
 
     def extend(self, items: Iterable[Any], /) -> None:
@@ -84,6 +99,7 @@ class Deque(deque[Any]):
     def rotate(self, steps: int = 1, /) -> None:
         length = len(self)
         right = index(steps) % (length or 1)
+        # Move whichever end is shorter, so that fewer items are logged.
         if 2 * right <= length:
             moved = list(islice(reversed(self), right))[::-1]
             self._splice(length - right, right, [])

@@ -88,7 +88,7 @@ class Setup:
 
     @classmethod
     def of(cls, via: str, replicas: int, clients: int) -> Setup:
-        """Make a setup, with 0 for each number that does not apply, so that duplicates are equal."""
+        """Make a setup, with 0 for each number that does not apply to its `via`."""
         has_clients = via in venues.CLIENT_CALLS
         return cls(via, 0 if via == POSTGRESQL else replicas, clients if has_clients else 0)
 

@@ -2,8 +2,8 @@
 
     python -m leftfold.tools.benchmarks.records [--count N] [--runs N] [--json]
 
-Two machines hold the same accounts, records of four fields, and take turns applying the same
-transfers. Times are CPU time, medians of the runs.
+`Table` is leftfold's dict for large state. Two state machines hold the same accounts, as records of
+four fields, and take turns applying the same transfers. Times are CPU time, medians of the runs.
 """
 
 import gc
@@ -86,7 +86,7 @@ class Bench:
         return took_s
 
     def transfer(self, among: int) -> float:
-        """The mean time of a transfer between random pairs of the first `among` accounts."""
+        """Time transfers between random pairs of the first `among` accounts. Returns the mean."""
         draw = random.Random(self.requests).randrange
         commands = (
             Transfer(account(draw(among)), account(draw(among)), 1) for _ in range(ENTRY_COMMANDS)

@@ -75,7 +75,7 @@ def ledger(directory: Path, commands: int) -> Results:
 
 
 def exchange(directory: Path, file: Path) -> Results:
-    """The orders of the file through the asyncio client, with one actor for each symbol."""
+    """Measure the file's orders through the asyncio client, with one actor for each symbol."""
     orders = [to_command(action) for action in read_pitch(file)]
     child = Child(EXCHANGE_APP, directory / "exchange")
     child.start()
@@ -95,7 +95,7 @@ def exchange(directory: Path, file: Path) -> Results:
 
 
 def sync_alone(directory: Path) -> Results:
-    """The cost of the disk alone: a 4 KiB write and an fdatasync, in a zero-filled file."""
+    """Measure the disk alone: a 4 KiB write and an fdatasync, in a zero-filled file."""
     took_ns: list[int] = []
     block = bytes(SYNC_BYTES)
     with (directory / "sync").open("w+b", buffering=0) as file:
@@ -154,7 +154,7 @@ def _handler_seconds(directory: Path) -> float:
 
 
 def python_client(port: int, commands: int) -> float:
-    """The rate of one BlockingClient."""
+    """Measure the transfers per second that one BlockingClient sends with `ask_many`."""
     with BlockingClient("127.0.0.1", port) as client:
         client.ask("python", Ledger.deposit("from", 10**9))
         client.ask("python", Ledger.deposit("to", 1))

@@ -3,6 +3,9 @@
     python -m leftfold.tools.benchmarks.ring [--messages N] [--native-messages N] [--runs N]
     [--json]
 
+A *ring* is leftfold's lock-free queue in shared memory (shm/), and a *doorbell* is what wakes a
+process that waits for one.
+
 Each system sends the same 32-byte messages, built before the clock starts; the receiver reads one
 field of every message and checks the sum. The receiver times from the start signal to the last
 message. The systems alternate within a run, so that a slow spell of the machine affects them all;
@@ -46,7 +49,9 @@ from .measure.report import program
 from .rivals import iceoryx, ring_native
 
 MESSAGE = struct.Struct("<IHHQ16x")
+"""A message: its length, a type, a tag, its number, and padding."""
 FIELD = struct.Struct("<8xQ16x")
+"""Reads only the number of a MESSAGE."""
 BATCH = 256
 RUN_BYTES = BATCH * MESSAGE.size
 MESSAGES = 2_000_000

@@ -1,6 +1,9 @@
 """One action of an order flow, as the file readers and the generator produce it, and the spellings
 of sides and actions in other programs' files.
 
+An *order flow* is the sequence of requests that a stock exchange gets. The demos send one to the
+example exchange.
+
 `time_ns` counts from midnight, or from 1970 if the file has dates. Prices are integers in units of
 1/10,000, as in the exchange's own feed.
 """
@@ -35,6 +38,7 @@ ORDER_TYPES: dict[str, Kind] = {
     **dict.fromkeys(("limit", "lmt", "limit order", "2", ""), "add"),
     **dict.fromkeys(("market", "mkt", "market order", "1"), "market"),
 }
+"""The values of a separate column for a new order's type. 1 and 2 are the codes of FIX."""
 
 
 class Action(NamedTuple):
@@ -58,7 +62,7 @@ class FlowError(ValueError):
 
 
 def write_csv(actions: Iterable[Action]) -> Iterator[str]:
-    """The lines of a CSV file with these actions."""
+    """Yield the lines of a CSV file with these actions."""
     yield ",".join(COLUMNS) + "\n"
     for action in actions:
         yield ",".join(str(value) for value in action) + "\n"

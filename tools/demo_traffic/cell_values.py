@@ -2,6 +2,9 @@
 
 Each function takes a string and returns the value, or raises CellError with the reason. For an
 ambiguous string, the reason names both readings and how to resolve them. Nothing is guessed.
+
+`sign` is the file's decimal separator, and `order` says whether its dates begin with the day or the
+month. Each is None if the file has not shown it.
 """
 
 import hashlib
@@ -35,7 +38,7 @@ PRICE_UNITS = {"e4": 1, "cents": 100, "usd": 10_000, "eur": 10_000, "gbp": 10_00
 
 
 def side(text: str) -> Side:
-    """Buy or sell."""
+    """Parse a side, which is buy or sell."""
     value = SIDES.get(clean(text).casefold())
     if value is None:
         raise CellError(f"buy or sell, not {quoted(text)}")
@@ -43,7 +46,7 @@ def side(text: str) -> Side:
 
 
 def action(text: str) -> Kind:
-    """Add, cancel, reduce or market."""
+    """Parse an action, which is add, cancel, reduce or market."""
     kind = ACTIONS.get(re.sub(r"[ _-]+", " ", clean(text)).casefold())
     if kind is None:
         raise CellError(f"add, cancel, reduce or market, not {quoted(text)}")
@@ -51,7 +54,7 @@ def action(text: str) -> Kind:
 
 
 def number(text: str, sign: DecimalSign | None) -> Decimal:
-    """A number, which may have the sign of a currency."""
+    """Parse a number, which may have a currency symbol."""
     try:
         value = Decimal(notation.plain_number(text.strip(CURRENCIES), sign))
     except Ambiguous as error:
@@ -66,7 +69,7 @@ def number(text: str, sign: DecimalSign | None) -> Decimal:
 
 
 def whole_number(value: Decimal, text: str, minimum: int) -> int:
-    """A whole number of at least `minimum`."""
+    """Convert a value that must be whole, and at least `minimum`. Errors quote `text`."""
     if value != value.to_integral_value():
         raise CellError(f"a whole number, not {quoted(text)}")
     if not minimum <= value <= INTEGER_MAX:
@@ -76,7 +79,7 @@ def whole_number(value: Decimal, text: str, minimum: int) -> int:
 
 
 def price(text: str, sign: DecimalSign | None, unit: int) -> int:
-    """A price above zero, in 1/10,000; `unit` is what 1 in the file stands for."""
+    """Parse a price above zero, and return it in 1/10,000. `unit` is a value of PRICE_UNITS."""
     value = number(text, sign) * unit
     if value != value.to_integral_value():
         finest = "a whole number" if unit == 1 else "a price with at most 4 decimals"
@@ -87,7 +90,7 @@ def price(text: str, sign: DecimalSign | None, unit: int) -> int:
 
 
 def order_id(text: str, sign: DecimalSign | None) -> int:
-    """The number of an order. An id with letters is hashed to 63 bits."""
+    """Parse the id of an order as a number. An id with letters is hashed to 63 bits."""
     cleaned = clean(text)
     if not cleaned or not cleaned.isprintable():
         raise CellError(f"an id, not {quoted(text) if text else 'nothing'}")
@@ -100,7 +103,7 @@ def order_id(text: str, sign: DecimalSign | None) -> int:
 def time_ns(
     text: str, sign: DecimalSign | None, unit: int | None, order: DateOrder | None, column: str
 ) -> int:
-    """A time, in nanoseconds since midnight, or since 1970 if it has a date.
+    """Parse a time as nanoseconds since midnight, or since 1970 if it has a date.
 
     `unit` is the file's unit in nanoseconds. Without it, the unit can be inferred only for times
     since 1970, from their magnitude.
@@ -109,7 +112,8 @@ def time_ns(
     if NUMBER.fullmatch(cleaned):
         value = number(cleaned, sign)
         if unit == DAY_NS:
-            # Below 1 it has no date. Digits beyond milliseconds are rounding noise.
+            # A spreadsheet counts days, and a value below 1 is a time without a date. Digits beyond
+            # milliseconds are rounding noise.
             since_ms = (value if value < 1 else value - EXCEL_1970) * (DAY_NS // 1_000_000)
             return whole_number(since_ms.to_integral_value() * 1_000_000, text, 0)
         return whole_number(value * (unit or _unit_by_size(value, text, column)), text, 0)
@@ -132,7 +136,7 @@ def _unit_by_size(value: Decimal, text: str, column: str) -> int:
 
 
 def days(text: str, order: DateOrder | None, column: str) -> int:
-    """The days from 1970 to a date."""
+    """Parse a date, and return the days since 1970."""
     try:
         return notation.date_of(clean(text), order, century=2000).toordinal() - UNIX_DAY
     except Ambiguous as error:

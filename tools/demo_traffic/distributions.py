@@ -5,6 +5,9 @@ their distance from the best price of their side, and their lifetime. Correlatio
 arise only from independently drawn gaps, all orders of a symbol are alike, and the two sides of a
 quote do not move together, so generated spreads are mostly one tick.
 REAL, at the end, was fitted to one session of an exchange.
+
+The example exchange's order book sorts by *rank*: a buy's price, or the negative of a sell's price.
+On both sides, a higher rank is thus a better offer, and `ranks[-1]` of a side is its best.
 """
 
 from bisect import bisect_right
@@ -59,14 +62,14 @@ class Shape:
 
 
 def quantiles(values: Iterable[int]) -> Quantiles:
-    """The values at PROBABILITIES."""
+    """Return the quantiles of these values at PROBABILITIES."""
     ordered = sorted(values) or [0]
     last = len(ordered) - 1
     return tuple(ordered[round(probability * last)] for probability in PROBABILITIES)
 
 
 def quantile(values: Quantiles, probability: float) -> int:
-    """The value at a probability in [0, 1)."""
+    """Interpolate a distribution's value at a probability in [0, 1)."""
     index = bisect_right(PROBABILITIES, probability) - 1
     low, high = PROBABILITIES[index], PROBABILITIES[index + 1]
     start, end = values[index], values[index + 1]
@@ -74,7 +77,7 @@ def quantile(values: Quantiles, probability: float) -> int:
 
 
 def own_rank(action: Action) -> int:
-    """The rank in the book at which the order of an action rests or trades."""
+    """Return the rank of an action's order. A market order gets the best rank of its side."""
     if action.action == "market":
         return PRICE_MAX if action.side == "buy" else -1
     return action.price if action.side == "buy" else -action.price
@@ -129,7 +132,7 @@ class FlowStatistics:
 
 
 def fit(actions: Iterable[Action]) -> Shape:
-    """The shape of a flow, which needs at least one new order."""
+    """Measure the shape of a flow. Raises ValueError unless it has at least one new order."""
     statistics = FlowStatistics()
     first_ns: int | None = None
     last_ns = 0
@@ -165,7 +168,8 @@ def fit(actions: Iterable[Action]) -> Shape:
 
 
 def frequent(sizes: Counter[int]) -> tuple[tuple[int, int], ...]:
-    """The most frequent sizes, ascending; each also counts the rarer sizes nearest to it."""
+    """Return (size, count) for the most frequent sizes, in ascending order. A rarer size is counted
+    with the nearest frequent one."""
     common = sorted(size for size, _ in sizes.most_common(SIZES_MAX))
     counts = dict.fromkeys(common, 0)
     for size, count in sizes.items():

@@ -1,6 +1,8 @@
 """Order flow for `leftfold demo --fx`: a price feed, and banks and funds that trade over FIX.
 
-The members are not full FIX engines: one that loses its connection logs on again with new numbers.
+Banks quote prices on both sides, and funds trade against them. Each is a *member* of the venue.
+They are not full FIX engines: a member that loses its connection logs on again, and resets its
+sequence numbers.
 """
 
 import asyncio
@@ -69,7 +71,7 @@ class Trader:
     _resting: dict[tuple[str, Side], str] = field(factory=dict[tuple[str, Side], str], init=False)
     _books: dict[str, Snapshot] = field(factory=dict[str, Snapshot], init=False)
     _asked: str = field(default="", init=False)
-    """The id of the request whose first quote it will accept."""
+    """The id of a fund's open request for quotes, or "". The fund accepts the first quote."""
 
     def _write(self, type: str, body: str) -> None:
         self.writer.write(frame(type, next(self._numbers), self.name, VENUE, time.time_ns(), body))
@@ -88,6 +90,7 @@ class Trader:
     async def act(self) -> None:
         """Log on, and trade until the connection ends."""
         rng, is_bank = self.market.rng, self.name in BANKS
+        # A Logon without encryption, with heartbeats of 30 s, which resets the sequence numbers.
         self._write("A", "98=0\x01108=30\x01141=Y\x01")
         if is_bank:
             for symbol in PAIRS:
@@ -101,6 +104,7 @@ class Trader:
             (self._make_market if is_bank else self._take)(rng.choice([*PAIRS]))
 
     def _make_market(self, symbol: str) -> None:
+        """Replace a bank's two resting orders in this symbol."""
         rng = self.market.rng
         for side in Side:
             if old := self._resting.get((symbol, side)):
@@ -110,7 +114,9 @@ class Trader:
             self._resting[symbol, side] = self._order(symbol, side, rng.randint(2, 8), price)
 
     def _take(self, symbol: str) -> None:
+        """Trade as a fund: mostly against the book, and otherwise by asking for quotes."""
         rng, book = self.market.rng, self._books.get(symbol)
+        # A level of kind "1" is an offer, and "0" a bid. Time in force "3" is immediate or cancel.
         side, kind = rng.choice([(Side.BUY, "1"), (Side.SELL, "0")])
         prices = [level.price for level in (book.levels if book else ()) if level.kind == kind]
         if prices and rng.random() < 0.8:
@@ -125,9 +131,11 @@ class Trader:
         parser = Parser()
         while data := await reader.read(1 << 16):
             for received in filter(None, parser.feed(data)):
+                # The first field is the message's type.
                 if layout := READ.get(received.fields[0][1]):
                     self._react(read_message(layout, received.fields))
                 elif received.fields[0][1] == "1":
+                    # Answer a TestRequest with a Heartbeat that repeats its id.
                     self._write("0", f"112={dict(received.fields)[112]}\x01")
         raise ConnectionError
 
@@ -145,6 +153,7 @@ class Trader:
         elif message.request_id == self._asked:
             choices = [(Side.BUY, message.offer), (Side.SELL, message.bid)]
             (side, price), self._asked = self.market.rng.choice(choices), ""
+            # The order type "D" means "previously quoted".
             self._order(message.symbol, side, 3, price, kind="D", quote_id=message.quote_id)
 
 

@@ -41,7 +41,7 @@ class OrderFile:
     """What the file contains besides orders. This is known after the first pass."""
 
     def actions(self, advance: Callable[[int], None] | None = None) -> Iterator[Action]:
-        """The actions in file order. `advance` is called with the number of bytes read."""
+        """Yield the actions in file order. `advance` is called with the number of bytes read."""
         if self.path.is_fifo():
             raise TableError(
                 f"{self.path} is a pipe, and orders are read more than once: write them to a file."
@@ -72,10 +72,10 @@ class OrderFile:
 
 
 def read_pitch(path: Path, counts: Counts | None = None) -> Iterator[Action]:
-    """The actions in a PITCH file; `counts`, if given, is filled along the way."""
+    """Read the actions in a PITCH file; `counts`, if given, is filled along the way."""
     return parse_pitch(TextFile(path).lines(), str(path), counts)
 
 
 def read_csv(path: Path) -> Iterator[Action]:
-    """The actions in a table: see order_table.py."""
+    """Read the actions in a CSV table: see order_table.py."""
     return parse_csv(TextFile(path).lines(), str(path))

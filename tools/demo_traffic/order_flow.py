@@ -60,7 +60,7 @@ START_NS = 8 * 3_600 * 1_000_000_000
 
 
 def to_command(action: Action) -> tuple[str, Command[Any]]:
-    """(the actor's key, the command) for an action."""
+    """Return the key of an action's order book, and the command for the action."""
     if action.action == "add":
         command: Command[Any] = Limit(action.order_id, action.side, action.price, action.quantity)
     elif action.action == "cancel":
@@ -75,7 +75,7 @@ def to_command(action: Action) -> tuple[str, Command[Any]]:
 def generate(
     seed: int, count: int, *, shape: Shape = REAL, market_share: float = MARKET_SHARE
 ) -> Iterator[Action]:
-    """The first `count` actions of the flow with this seed."""
+    """Yield the first `count` actions of the flow with this seed."""
     flow = Flow(shape, market_share, Random(seed))
     for _ in range(count):
         yield flow.next()
@@ -101,7 +101,11 @@ class Planned:
 
 @attrs.define
 class Flow:
-    """The state of the generator."""
+    """The state of the generator.
+
+    A *rank* is a buy's price, or the negative of a sell's price, so the best order of each side of
+    a book has the rank `ranks[-1]`. The fields ending in `_sums` are cumulative weights.
+    """
 
     shape: Shape
     market_share: float
@@ -124,7 +128,7 @@ class Flow:
         self.size_sums = list(accumulate(count for _, count in self.shape.sizes))
 
     def next(self) -> Action:
-        """The next action: a planned one that is due before the next arrival, else the arrival."""
+        """Return a planned cancel or reduction if one is due, or else the next new order."""
         while self.agenda and self.agenda[0][0] <= self.arrival_ns:
             slot = heappop(self.agenda)
             planned = self.planned.pop(slot)
@@ -142,7 +146,7 @@ class Flow:
         return action
 
     def end(self, slot: tuple[int, int], planned: Planned) -> Action:
-        """A cancel or a reduction of a resting order."""
+        """Make the planned cancel or reduction of a resting order. `slot` is (time, order id)."""
         time_ns, order_id = slot
         book = planned.listing.book
         side: Side = "buy" if book.ranks[order_id] > 0 else "sell"
@@ -153,7 +157,7 @@ class Flow:
         return Action(time_ns, symbol, order_id, "cancel", side, 0, quantity)
 
     def take(self, listing: Listing) -> Action | None:
-        """An order that trades at once; None if the other side is empty."""
+        """Make a market order, or return None if the other side of the book is empty."""
         buys = self.rng.random() < 0.5
         half = listing.book.sells if buys else listing.book.buys
         if not half.ranks:
@@ -165,7 +169,7 @@ class Flow:
         )
 
     def add(self, listing: Listing) -> Action:
-        """A new order, behind or ahead of its side's best price, but never crossing the spread."""
+        """Make a limit order near its side's best price, which never crosses the spread."""
         buys = self.rng.random() < self.shape.buy_share
         own, opposite = listing.book.buys, listing.book.sells
         if not buys:
@@ -205,20 +209,21 @@ class Flow:
             self.planned[middle] = Planned(listing, reduces=True)
 
     def size(self) -> int:
-        """The size of an order."""
+        """Draw the size of an order."""
         return self.shape.sizes[self.weighted(self.size_sums)][0]
 
     def draw(self, quantiles: tuple[int, ...]) -> int:
-        """A random value of a distribution."""
+        """Draw a value from a distribution."""
         return quantile(quantiles, self.rng.random())
 
     def weighted(self, sums: Sequence[int]) -> int:
-        """A random index by weight. Only `random()` is stable across Python versions."""
+        """Draw an index, given the cumulative weights. This avoids `choices`, since only `random()`
+        is guaranteed to give the same numbers in all versions of Python."""
         return bisect_right(sums, int(self.rng.random() * sums[-1]))
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """The command line of this file."""
+    """Run the command line that the module's docstring shows, and return the exit code."""
     parser = argparse.ArgumentParser(prog="python -m leftfold.tools.demo_traffic.order_flow")
     subcommands = parser.add_subparsers(dest="subcommand", required=True)
     read_parser = subcommands.add_parser("read", help="print a file's orders as leftfold's own CSV")

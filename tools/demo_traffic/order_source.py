@@ -1,4 +1,4 @@
-"""The orders that a command sends: a file or a generated flow, which can be repeated.
+"""The orders that a demo sends, from a file or a generator. They can be read any number of times.
 
 The whole source is read once before anything is sent, so a bad line is reported at once and the
 number of orders is known. A short flow is then kept in memory; a long one is read or generated
@@ -39,6 +39,7 @@ class OrderSource:
     """What the file contains besides orders."""
     count: int = attrs.field(default=0, init=False)
     _cached: list[Order] | None = attrs.field(factory=list[Order], init=False)
+    """All orders, or None if there are more than CACHED_MAX."""
 
     def __len__(self) -> int:
         return self.count
@@ -60,7 +61,7 @@ class OrderSource:
 
 
 def generated_orders(seed: int, count: int) -> OrderSource:
-    """The first orders of a generated flow."""
+    """Make a source with the first `count` orders of a generated flow."""
     source = OrderSource(f"a generator with seed {seed}", lambda: generate(seed, count))
     with progress("Generating orders", count, "orders") as advance:
         source.scan(_counted(source.read(), advance))
@@ -68,7 +69,7 @@ def generated_orders(seed: int, count: int) -> OrderSource:
 
 
 def orders_of_file(path: Path, limit: int | None = None) -> OrderSource:
-    """The orders of a file, or only the first `limit`."""
+    """Make a source with the orders of a file, or with only the first `limit` of them."""
     file = OrderFile(path)
 
     def read(advance: Callable[[int], None] | None = None) -> Iterator[Action]:
@@ -98,7 +99,7 @@ def _errors_for_operators(path: Path) -> Generator[None]:
     try:
         yield
     except FlowError as error:
-        # An error with an example of a file has its own last line.
+        # An error of several lines ends with an example of a file, which must get no full stop.
         raise OperatorError(f"{error}" if "\n" in str(error) else f"{error}.") from None
     except OSError as error:
         raise OperatorError(f"Cannot read {path}: {error.strerror or error}.") from None

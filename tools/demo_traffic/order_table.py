@@ -55,7 +55,8 @@ ALIASES: Final = {
     "price": "px limitprice orderprice",
     "quantity": "qty size shares volume vol orderqty orderquantity ordersize lots contracts",
 }
-"""Names as `plain_name` returns them. The column's own name takes precedence over these."""
+"""The other names of each column, separated by spaces, in the form that `plain_name` returns. A
+column with the exact name takes precedence over these."""
 DATE_ORDERS: dict[str, DateOrder] = {"dmy": "dmy", "mdy": "mdy"}
 
 COLUMNS_TEXT = (
@@ -86,12 +87,12 @@ FORMAT_HELP = "\n".join(
 
 
 def name_without_unit(name: str) -> str:
-    """A column's plain name, without a unit in brackets."""
+    """Return a column's plain name, without a unit in brackets."""
     return plain_name(re.sub(r"[(\[].*", "", name))
 
 
 def unit_in(name: str) -> str:
-    """The unit in a column's name: `price (USD)`, `time_ms`."""
+    """Return the last word of a column's name, which may be a unit: `price (USD)`, `time_ms`."""
     name = unicodedata.normalize("NFKC", name).casefold().strip(" )]")
     return re.split(r"[ _(\[]", name)[-1]
 
@@ -102,13 +103,17 @@ class Columns:
 
     names: list[str]
     indices: dict[str, int] = attrs.field(factory=dict[str, int])
+    """The position of each of COLUMNS that was found."""
     order_type: int | None = None
+    """The position of a column that tells limit orders from market orders, if there is one."""
     date: int | None = None
+    """The position of a separate column for the date, if there is one."""
     conflict: str = ""
+    """The error message if two columns could have the same meaning."""
 
     @classmethod
     def from_header(cls, names: list[str]) -> Columns:
-        """The columns of a header row."""
+        """Find the columns by the names in a header row."""
         columns = cls(names)
         plain = [name_without_unit(name) for name in names]
         units = {*cells.TIME_UNITS_NS, *cells.PRICE_UNITS, *DATE_ORDERS}
@@ -143,11 +148,11 @@ class Columns:
         return columns
 
     def name(self, column: str) -> str:
-        """What the file calls a column."""
+        """Return the file's name for one of COLUMNS."""
         return self.names[self.indices[column]]
 
     def unit(self, column: str) -> str:
-        """The unit that the file gives in the column's name."""
+        """Return the unit that the file gives in the column's name."""
         return unit_in(self.name(column))
 
     @property
@@ -160,7 +165,7 @@ class Columns:
 def parse_csv(
     lines: Iterable[str], name: str = "input", note: Callable[[str], None] = lambda _: None
 ) -> Iterator[Action]:
-    """The actions in the lines of a table. `note` is told what was deliberately skipped."""
+    """Yield the actions in the lines of a table. `note` is told what was deliberately skipped."""
     table, columns = find_orders(lines, name)
     if table.title_lines:
         note(f"Skipped a title of {table.title_lines} lines above the header.")
@@ -184,7 +189,7 @@ def parse_csv(
 
 
 def find_orders(lines: Iterable[str], name: str) -> tuple[Table, Columns]:
-    """The table, and its columns."""
+    """Find the table and its columns. Raises TableError if a column is missing or ambiguous."""
 
     def count_wanted(names: list[str]) -> int:
         return len(Columns.from_header(names).indices)
@@ -222,6 +227,7 @@ class RowReader:
     date_order: DateOrder | None = None
     time_unit_ns: int | None = None
     price_unit: int | None = None
+    """What a price of 1 stands for, in 1/10,000. None if that is ambiguous, so prices fail."""
     first_price: str = ""
     """The first nonzero price, which error messages quote."""
     symbols: dict[str, str] = attrs.field(factory=dict[str, str])
@@ -258,14 +264,15 @@ class RowReader:
         if any(self._fraction(text) == "some" for text in fractions):
             self.price_unit = 10_000
         elif re.sub(r"[\W_]+", "", self.columns.name("time_ns")).casefold() == "timens":
-            # leftfold's own form, whose prices are whole. 1503300.00 might be either.
+            # A column called time_ns suggests leftfold's own format, whose prices are integers in
+            # 1/10,000. But 1503300.00 could also be in currency units, so that stays ambiguous.
             self.price_unit = None if fractions else 1
         elif fractions:
             self.price_unit = 10_000
         self.first_price = next((text for text in values if text not in ("", "0")), "")
 
     def _fraction(self, text: str) -> str:
-        """Whether a price has no decimals, some, or only zeros."""
+        """Classify a price's decimals as "none", "some", or "zeros" if they are all 0."""
         try:
             value = cells.number(text, self.sign)
         except CellError:
@@ -275,7 +282,10 @@ class RowReader:
         return "zeros" if int(value.as_tuple().exponent) < 0 else "none"
 
     def action(self, number: int, row: list[str]) -> Action | None:
-        """A row's action; None for a row without a letter or a digit."""
+        """Parse the row on line `number`. Returns None for a row without a letter or a digit.
+
+        Plain ASCII integers take a fast path. With fewer than 19 digits, they fit into 63 bits.
+        """
         indices = self.columns.indices
         column = "time_ns"
         try:
@@ -316,7 +326,7 @@ class RowReader:
         return Action(time_ns, symbol, order_id, kind, side, price, quantity)
 
     def time_ns(self, text: str, row: list[str]) -> int:
-        """The time, with the date from a column of its own."""
+        """Parse a row's time, and add the date if that has a column of its own."""
         if self.time_unit_ns == 1 and text.isascii() and text.isdigit() and len(text) < 19:
             return int(text)
         if not text:
@@ -329,7 +339,7 @@ class RowReader:
         return value + cells.days(row[date], self.date_order, "date") * cells.DAY_NS
 
     def symbol(self, text: str) -> str:
-        """The symbol in a cell, normalized."""
+        """Normalize a symbol. Two spellings that differ only in case are refused."""
         symbol = clean(text)
         if not symbol or not symbol.isprintable():
             raise CellError(f"printable characters, not {quoted(text)}")
@@ -342,14 +352,14 @@ class RowReader:
         return symbol
 
     def order_type(self, text: str) -> Kind:
-        """A new order is a limit order or a market order."""
+        """Parse a new order's type, and return "add" for a limit order or else "market"."""
         kind = ORDER_TYPES.get(clean(text).casefold())
         if kind is None:
             raise CellError(f"limit or market, not {quoted(text)}")
         return kind
 
     def price(self, text: str) -> int:
-        """The price of a new order, in 1/10,000."""
+        """Parse the price of a new order, and return it in 1/10,000."""
         if self.price_unit == 1:
             if text.isascii() and text.isdigit() and 0 < len(text) < 19 and text != "0":
                 return int(text)

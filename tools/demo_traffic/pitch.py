@@ -104,12 +104,12 @@ class OpenOrders:
     symbols: dict[str, dict[int, None]] = attrs.field(factory=dict[str, dict[int, None]])
 
     def add(self, order_id: int, order: OpenOrder) -> None:
-        """A new order."""
+        """Add an order that has entered the book."""
         self.orders[order_id] = order
         self.symbols.setdefault(order.symbol, {})[order_id] = None
 
     def remove(self, order_id: int) -> OpenOrder:
-        """An order that has left the book."""
+        """Remove and return an order that has left the book."""
         order = self.orders.pop(order_id)
         del self.symbols[order.symbol][order_id]
         return order
@@ -118,7 +118,7 @@ class OpenOrders:
 def parse_pitch(
     lines: Iterable[str], name: str = "input", counts: Counts | None = None
 ) -> Iterator[Action]:
-    """The actions in PITCH lines; `counts`, if given, is filled along the way."""
+    """Yield the actions in PITCH lines; `counts`, if given, is filled along the way."""
     counts = Counts() if counts is None else counts
     open_orders = OpenOrders()
     now_ns = 0
@@ -131,6 +131,7 @@ def parse_pitch(
             if not text.strip():
                 continue
             raise explain(SourceLine(name, number, text), line)
+        # Group 1 is the time. The fields that MESSAGES lists follow from group 2 on.
         time_ns = int(match[1]) * MILLISECOND_NS
         if time_ns < now_ns:
             counts.late += 1
@@ -191,19 +192,19 @@ class SourceLine:
     text: str
 
     def error(self, column: int, reason: str) -> FlowError:
-        """The error for this line; `column` counts from 1 in a line that begins with S."""
+        """Make an error for this line; `column` counts from 1 in a line that begins with S."""
         column -= self.text[:1].isdigit()
         return FlowError(f"{self.name}, line {self.number}, column {column}: {reason}")
 
 
 def explain(source: SourceLine, line: str) -> FlowError:
-    """The error for the first field that does not match its message's layout."""
+    """Make the error for the first field that does not match its message's layout."""
     line = line.rstrip("\r\n")
     if line[:1] != "S":
         return source.error(1, "a line must begin with S")
     start = 1
     for field in (TIME, None, *MESSAGES.get(line[9:10], ())):
-        if field is None:
+        if field is None:  # This stands for the letter of the message's type.
             start += 1
             continue
         text = line[start : start + field.width]
@@ -217,7 +218,7 @@ def explain(source: SourceLine, line: str) -> FlowError:
 
 
 def refused_add(source: SourceLine, match: re.Match[str], is_open: bool) -> FlowError:
-    """Why an order cannot be added. Reusing the id of an order that is gone is allowed."""
+    """Make the error for an invalid add. Reusing the id of an order that is gone is allowed."""
     if is_open:
         return source.error(11, f"order id {match[2]} is already in the book")
     if not match[5].strip():
@@ -227,7 +228,7 @@ def refused_add(source: SourceLine, match: re.Match[str], is_open: bool) -> Flow
 
 
 def refused_change(source: SourceLine, match: re.Match[str], order: OpenOrder | None) -> FlowError:
-    """Why an order cannot be cancelled or executed."""
+    """Make the error for an invalid cancel or execution."""
     if order is None:
         return source.error(
             11, f"unknown order id {match[2]}: the file has to begin before the order was added"

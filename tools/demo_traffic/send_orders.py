@@ -57,7 +57,7 @@ class SendResult:
         self.last_ns = now_ns
 
     def percentile_ns(self, percent: float) -> int:
-        """The latency that this share of the orders did not exceed."""
+        """Return the latency that this share of the orders did not exceed."""
         remaining = min(self.orders - 1, int(self.orders * percent / 100))
         for latency_us, count in sorted(self.latencies_us.items()):
             remaining -= count
@@ -116,7 +116,7 @@ class Flow:
     )
     has_ended: bool = field(default=False, init=False)
     _read: asyncio.Event = field(factory=asyncio.Event, init=False)
-    """Set when more orders have been taken."""
+    """Set, and then replaced, whenever more orders have been read from the flow."""
 
     async def fill(self, queue: deque[Order]) -> bool:
         """Wait until a session has an order; False if none is left for it."""
@@ -124,7 +124,8 @@ class Flow:
             if self.has_ended:
                 return False
             if sum(map(len, self.waiting)) >= READ_AHEAD:
-                await self._read.wait()  # Until a session has sent all of its own.
+                # Enough orders are queued for other sessions. Wait until one of them reads more.
+                await self._read.wait()
                 continue
             batch = list(islice(self.orders, READ_BATCH))
             for order in batch:
@@ -154,7 +155,7 @@ async def _drive(client: Client, flow: Flow, queue: deque[Order], sent: SendResu
 async def query_books(
     host: str, port: int, symbols: Sequence[str], others: tuple[Address, ...] = ()
 ) -> dict[str, Depth]:
-    """Every order book, as a client sees it now."""
+    """Query the order book of each symbol."""
     books: dict[str, Depth] = {}
     async with Client(host, port, others) as client:
         for symbol in symbols:
@@ -163,6 +164,6 @@ async def query_books(
 
 
 def books_digest(books: dict[str, Depth]) -> str:
-    """A digest of all order books."""
+    """Return a digest of all order books."""
     content = "\n".join(f"{symbol} {depth!r}" for symbol, depth in sorted(books.items()))
     return hashlib.blake2b(content.encode(), digest_size=16).hexdigest()

@@ -1,7 +1,12 @@
 """Reads the code of upcasters and migrations, and tries upcasters on samples.
 
-Screening and the tools use this package outside the log. But the frozen verdicts use it too, and old
-logs replay through those: add a new finding as a new function, and leave the existing ones as they are.
+An *upcaster* converts the fields of an actor or a message from one version of its class to the
+next. A *migration* is a function that changes the state once, at a release. A *sample* is a made-up
+object of the old class.
+
+The leader's screening of a new build and the tools use this package outside the log. But the judge
+in ../frozen/ uses it too, and old logs must replay with the same verdicts. So add a new finding as
+a new function, and leave the existing ones as they are.
 
 code_reading.py     what a migration or an upcaster reads, and a migration's identity
 upcaster_trials.py  tries upcasters on samples

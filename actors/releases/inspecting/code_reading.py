@@ -1,7 +1,12 @@
-"""What a migration's code says: its identity apart from its name, and the fields that it reads.
+"""Reads the code of a migration, to find its identity and the fields that it reads.
 
-Both are replicated state, so they are the same on every Python: the first comes from the syntax tree,
-and the second from the names of the attributes that the code loads.
+A *migration* is a function that changes the state once, at a release. Its *identity* is a hash of
+its body, by which a migration that was only renamed is kept from running twice. The fields that it
+reads are found by following the names in its code to the app's other functions and methods. The
+same search serves for handlers and upcasters.
+
+Both results are replicated state, so they must be the same on every Python. The identity therefore
+comes from the syntax tree, and the fields from the names of the attributes that the code loads.
 """
 
 import ast
@@ -31,7 +36,8 @@ EXCHANGING_METHODS = ("pop", "popitem", "popleft", "setdefault")
 
 
 def described(app: App, route: Route) -> AppliedMigration:
-    """What the log remembers of one of this App's migrations."""
+    """Return what the state records about a migration: its identity, and the actor types and the
+    attributes that it reads."""
     classes, attributes, _ = reads_of(app, route.method.function)
     actors = [id for id, actor in app.actor_types.items() if classes & {*actor.cls.__mro__}]
     code = identity_of(mark_of(route).source)
@@ -39,7 +45,7 @@ def described(app: App, route: Route) -> AppliedMigration:
 
 
 def applied_by(app: App, state: State) -> dict[str, AppliedMigration]:
-    """The migrations that have run in a state whose active build is this App, by name."""
+    """Return the migrations that have run in a state whose active build is this App, by name."""
     known = state.migrations
     routes = app.migrations.items()
     return known | {name: described(app, route) for name, route in routes if name not in known}
@@ -48,7 +54,8 @@ def applied_by(app: App, state: State) -> dict[str, AppliedMigration]:
 def repeated_migration(
     app: App, name: str, migration: AppliedMigration, applied: Mapping[str, AppliedMigration]
 ) -> str:
-    """Why a new migration must not run: it is an applied one under another name. Else empty."""
+    """Return the reason to refuse a new migration that is an applied one under another name, or ""
+    if it may run."""
     earlier = [other for other in sorted(applied) if applied[other].code == migration.code]
     if not earlier or not migration.code or mark_of(app.migrations[name]).again:
         return ""
@@ -60,13 +67,13 @@ def repeated_migration(
 
 
 def names_used_by(app: App, route: Route) -> set[str]:
-    """Every attribute, global name and string in a handler's code, and in what that calls."""
+    """Return every attribute, global name and string in a handler's code and the code it calls."""
     _, codes = reach_of(app, route)
     return {name for code in codes for name in (*names_in(code), *strings_in(code))}
 
 
 def with_helpers(upcasters: list[Any]) -> list[FunctionType]:
-    """These upcasters, and the app's functions that they name, directly or not."""
+    """Return these upcasters, and the app's functions that they name, directly or not."""
     packages = packages_of(upcasters)
     functions = list(upcasters)
     for function in functions:  # The loop appends the helpers that it finds.
@@ -92,12 +99,12 @@ def strings_in(constant: object) -> Iterator[str]:
 
 
 def mark_of(route: Route) -> MigrationMark:
-    """The options of a migration."""
+    """Return what `@migration` has recorded: a migration's options and its source."""
     return vars(route.message)["__migration__"]
 
 
 def parsed(source: str) -> ast.FunctionDef | None:
-    """The syntax tree of a migration's source; None if it has none."""
+    """Parse a function's source, which may be indented. Returns None if it has no valid `def`."""
     try:
         tree = ast.parse(f"if 1:\n{source}" if source[:1].isspace() else source)
     except SyntaxError:
@@ -106,7 +113,7 @@ def parsed(source: str) -> ast.FunctionDef | None:
 
 
 def identity_of(source: str) -> str:
-    """A hash of a function's body; empty if that is unknown, or does nothing."""
+    """Return a hash of a function's body, or "" if the body is unknown or does nothing."""
     function = parsed(source)
     body = significant(function.body, function) if function else []
     # A module's name is not part of a build, so the same code may import from another one.
@@ -115,7 +122,7 @@ def identity_of(source: str) -> str:
 
 
 def reach_of(app: App, route: Route) -> tuple[set[type], set[CodeType]]:
-    """The actor classes and the code that a handler may use, now or in a job."""
+    """Return the actor classes and the code that a handler may use, directly or through a job."""
     own = [] if route.actor.is_keyless else [route.actor.cls]
     classes, _, codes = reads_of(app, route.method.function, own, enters_commands=True)
     return classes, codes
@@ -129,9 +136,16 @@ def reads_of(
     enters_commands: bool = False,
     skipped: Container[object] = (),
 ) -> tuple[set[type], set[str], set[CodeType]]:
-    """The actor classes that a migration names, and the attributes that it loads: itself, in the
-    functions that it names, and in the methods that it calls on those classes. Last comes the code of
-    all these. A handler whose function is `skipped` is not entered."""
+    """Search the code that a migration may run, and return (actor classes, attributes, code).
+
+    The search covers the migration, the app's functions that it names, and the methods that it may
+    call on the actor classes that it names, each at any depth. A method counts as called if any
+    attribute of its name is loaded. The result has the actor classes that this code names, the
+    attributes that it loads, and its code objects.
+
+    `known` are actor classes to count from the start. With `enters_commands`, the handlers of the
+    commands that the code names are searched too. A handler whose function is in `skipped` is not.
+    """
     actors = {base for actor in app.actor_types.values() for base in actor.cls.__mro__}
     packages = packages_of([migration, *(actor.cls for actor in app.actor_types.values())])
     packages -= packages_of([Actor])  # leftfold's own code differs between releases.
@@ -160,7 +174,7 @@ def reads_of(
         waiting = [*{method for method in methods if isinstance(method, kinds)} - seen]
         waiting = [method for method in waiting if not wraps_any(method, skipped)]
         seen.update(waiting)
-        if enters_commands:  # Such as that of a job, which may never get to run.
+        if enters_commands:  # For example a job's command, which runs later or never.
             waiting += [each.function for each in waiting if isinstance(each, _native.Method)]
             messages = {each for each in reached if isinstance(each, type)} - seen
             seen.update(messages)

@@ -1,10 +1,19 @@
 """Tries whether what looks like an upcaster's cache really is one.
 
-In a cache, each value follows from its key, and a hit gives the same result as a miss. Then it does
-not matter in which order a replica converts its actors, or what the checks' samples have left there.
+An upcaster converts an object's fields for a new version of its class, and must give every replica
+the same result. upcaster_state.py finds the variables that it uses like a cache:
 
-Each sample meets empty caches, so the verdict does not depend on the calls that this process has made
-before. Afterwards, the caches get their contents back.
+    if city not in zones:
+        zones[city] = zone_of(city)  # A cache.
+    if city not in first:
+        first[city] = fields["name"]  # No cache: the value depends on which actor came first.
+
+In a real cache, each value follows from its key, and a hit gives the same result as a miss. Then it
+does not matter in which order a replica converts its actors, or what other checks have left in the
+cache. The trial converts made-up objects (*samples*), and looks for a key that gets two values.
+
+The caches are emptied for each sample, so the verdict does not depend on the calls that this
+process has made before. Afterwards, they get their contents back.
 """
 
 from collections.abc import Generator, Iterator
@@ -42,18 +51,24 @@ class CacheTrial:
     _suspects: set[str] = Factory(set[str])
     """The names of the caches that have failed."""
     _values: dict[Path, bytes] = Factory(dict[Path, bytes])
+    """The first value that was seen at each path, encoded."""
 
     def compare(self, first: Fields, second: Fields) -> None:
-        """Convert two samples, and mixtures of them, which share a cache's key but not the rest."""
+        """Convert two samples, and mixtures of them.
+
+        A *mixture* is the first sample with one value from the second. It may therefore have the
+        same cache key as the first sample while differing elsewhere, and must then cache the same.
+        """
         differences = self._try(first, self.caches) ^ self._try(second, self.caches)
-        # What both samples fill alike is a table, and loading it for each mixture may be slow.
+        # A cache that both samples fill with the same keys is a lookup table that is loaded once.
+        # It is left out, since loading it again for each mixture may be slow.
         names = {path[0] for path in differences}
         if keyed := [(name, cache) for name, cache in self.caches if name in names]:
             for mixture in islice(_mixtures(first, second), MIXTURES_MAX):
                 self._try(mixture, keyed)
 
     def problem(self) -> str:
-        """What the comparisons have shown to be wrong; empty if nothing is."""
+        """Describe what the comparisons have shown to be wrong, or return "" if nothing is."""
         if not self._suspects:
             return ""
         steps = range(self.version, self.versions.current)
@@ -63,7 +78,8 @@ class CacheTrial:
 
     def _try(self, sample: Fields, caches: list[tuple[str, Cache]]) -> set[Path]:
         """Convert a sample with these caches empty, and return what it has put into them."""
-        # Whatever the upcasters load only once must reach the real caches.
+        # Convert first with the real caches. Whatever the upcasters load only once would otherwise
+        # go into the emptied caches, and be lost when those are restored.
         self._converted(sample)
         with ExitStack() as stack:
             for _, cache in caches:
@@ -79,7 +95,8 @@ class CacheTrial:
         return set(values)
 
     def _converted(self, sample: Fields) -> bytes:
-        """The encoded result; empty if an upcaster fails, since it need not cope with a sample."""
+        """Upcast a sample, and return the encoded result. Returns b"" if an upcaster fails, which
+        is no fault, since the sample's values are made up."""
         fields = deepcopy(sample)
         with localcontext(), suppress(UpcastFailed):
             for step in range(self.version, self.versions.current):

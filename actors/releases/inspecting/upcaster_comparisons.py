@@ -1,10 +1,17 @@
 """Finds upcasters that compare a plain value as if it had its declared type.
 
-An upcaster gets an enum as its value, and a Decimal, a date or a UUID as text. So
-`fields["status"] == Status.PAID` and `fields["due"] == 0` are false for every actor, without an error.
+An upcaster converts an object's fields for a new version of its class. It gets them as *plain*
+values: an enum as its value, and a Decimal, a date or a UUID as text. So
+`fields["status"] == Status.PAID` and `fields["due"] == 0` are false for every actor, without an
+error.
 
-A trial on samples sees such a comparison wherever it is made, even in a helper. It cannot see `is`, a
-lookup in a set, or a branch that no sample takes, so the upcaster's source is read for those.
+There are two searches. A *trial* runs the upcaster on made-up objects (*samples*), whose values are
+*stand-ins*: subclasses of str and int that raise at such a comparison. That finds it anywhere, even
+in a helper. But a trial cannot see `is`, a lookup in a set, or a branch that no sample takes, so
+the upcaster's source is read for those.
+
+`old` is the old build's schema, `was` its description of one class, and `now` the new build's
+upcasters for that class.
 """
 
 import ast
@@ -44,13 +51,13 @@ KINDS_BY_SAMPLE = {SCALARS[kind]: kind for kind in TYPED_PEERS}
 
 @frozen
 class Misuse:
-    """A field, and the type in it that an upcaster takes to be there."""
+    """A field whose plain value an upcaster treats as if it had the type `type_name`."""
 
     field: str
     type_name: str
 
     def sentence(self, upcaster: str) -> str:
-        """What is wrong, and the remedy."""
+        """Say what is wrong, and give the remedy."""
         return (
             f"{upcaster} tests the plain value of {self.field!r} as if it were a {self.type_name}, "
             "so the result would be wrong: give that field's type, as in "
@@ -68,11 +75,13 @@ def wrong_comparisons(old: Schema, new: App) -> Iterator[Incompatibility]:
 
 
 def _typed_fields(upcaster: object) -> dict[str, object]:
+    """Return the upcaster's `types=`. It gets those fields with their real types."""
     return getattr(upcaster, "__converts__", {})
 
 
 def _misused_type(kind: str, other: object) -> str:
-    """The type for which a plain value of this kind is taken, if that makes it unequal to `other`."""
+    """Judge a comparison of `other` with the plain value of a field of the type `kind`. If only
+    the typed value could equal `other`, return the name of that type, and otherwise ""."""
     if isinstance(other, Enum) and other != other.value:  # An IntEnum equals its value.
         return type(other).__name__
     return kind if isinstance(other, TYPED_PEERS.get(kind, ())) else ""
@@ -145,7 +154,7 @@ def _try_step(versions: Versions, step: int, fields: Fields) -> Misuse | None:
 
 
 def _watched(field: str, value: Any) -> Any:
-    """A copy of a field's value, with stand-ins for its texts and integers."""
+    """Copy a field's value, with stand-ins for its texts and integers."""
     if value.__class__ is dict:
         return {_watched(field, key): _watched(field, item) for key, item in value.items()}
     if value.__class__ is list:
@@ -205,7 +214,7 @@ def _compared_pairs(definition: ast.AST) -> Iterator[tuple[ast.expr, _Operand]]:
 
 
 def _constants_in(node: ast.expr, namespace: dict[str, Any]) -> Iterator[object]:
-    """The values of literals and of global names, and the items of a collection of those."""
+    """Yield the value of a literal or a global name, or the items of a collection of those."""
     match node:
         case ast.Constant(value):
             yield value
@@ -241,7 +250,8 @@ class _FieldReads:
         }
 
     def field_in(self, node: ast.expr) -> str | None:
-        """The name of the field that this expression reads, unless the upcaster may have replaced it."""
+        """Return the name of the field that this expression reads. Returns None if it reads none,
+        or if the upcaster may have replaced the field's value."""
         if isinstance(node, ast.Name):
             node = self._variables.get(node.id, node)
         match node:

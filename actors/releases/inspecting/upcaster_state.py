@@ -1,10 +1,11 @@
 """Finds the variables in which an upcaster carries something from one call to the next.
 
-Replicas call an upcaster in different orders, and some call it again for an actor that changes during
-the preparation. A counter, or a set of the values seen so far, would give each replica other results.
+An upcaster converts an object's fields for a new version of its class. Replicas call it for their
+actors in different orders, and call it again for an actor that changes while a release is being
+prepared. A counter, or a set of the values seen so far, would give each replica other results.
 
-This reads the code instead of watching it run, so that the verdict does not depend on the calls that
-a replica has made already. A variable that is only read, or only written, is harmless.
+This reads the bytecode instead of watching it run, so that the verdict does not depend on the calls
+that a replica has made already. A variable that is only read, or only written, is harmless.
 
 A cache is allowed too: a variable or a dict that the code tests before filling it. Whether its values
 follow from their keys is left to the trial in upcaster_caches.py.
@@ -65,13 +66,14 @@ Cache = Variable | dict[Any, Any]
 
 
 def state_of(upcaster: object) -> list[str]:
-    """The names of the variables that an upcaster and its helpers write and read, except caches."""
+    """Name the variables that an upcaster and its helpers both write and read, except caches."""
     state, caches = _state_and_caches(with_helpers([upcaster]))
     return sorted(state - caches)
 
 
 def caches_of(upcasters: list[Any]) -> list[tuple[str, Cache]]:
-    """What these upcasters and their helpers use like a cache, by name. One may be listed twice."""
+    """List what these upcasters and their helpers use like a cache, as (name, cache) pairs. A cache
+    may be listed twice."""
     functions = with_helpers(upcasters)
     _, names = _state_and_caches(functions)
     assigned = _assigned_by(functions)
@@ -119,7 +121,7 @@ def _assigned_by(functions: list[FunctionType]) -> set[str]:
 
 
 def _state_and_caches(functions: list[FunctionType]) -> tuple[set[str], set[str]]:
-    """The variables that are both written and read, and those of them that look like caches."""
+    """Return the variables that are both written and read, and the subset that look like caches."""
     assigned = _assigned_by(functions)
     uses = [use for function in functions for use in _uses(function, assigned)]
     written = {use.name for use in uses if use.writes}
@@ -139,11 +141,14 @@ def _closure_of(function: FunctionType) -> dict[str, object]:
 
 
 def _uses(function: FunctionType, assigned: set[str]) -> Iterator[_Use]:
+    """Classify each mention of a global or a closure's variable in a function. `assigned` has the
+    names of those that the upcaster or a helper rebinds."""
     code = function.__code__
     module: dict[str, object] = function.__globals__
     closure = _closure_of(function)
     instructions = [each for each in instructions_in(code) if each.opname != "COPY"]
-    # In `seen[key] = 1` and `count += 1`, the store starts where the variable's name does.
+    # Instructions are matched by their positions in the source. In `seen[key] = 1` and in
+    # `count += 1`, the store starts at the same line and column as the variable's name.
     stores = {
         _start(each): each.opname
         for each in instructions
@@ -178,6 +183,8 @@ def _class_of(value: object) -> type:
 
 
 def _use(name: str, kind: type, store: str, method: str) -> _Use:
+    """Decide whether one mention reads and whether it writes. `kind` is the class of the variable's
+    value, `store` the opcode that stores to it, if any, and `method` the attribute taken of it."""
     is_container = issubclass(kind, CONTAINERS)
     changes_items = is_container and (store in ITEM_STORES or method in WRITING_METHODS)
     if changes_items or store in VARIABLE_STORES:

@@ -1,7 +1,20 @@
-"""Tries upcasters on samples. It finds those that compute with or compare the text of a Decimal, those
-that write a field which their class lacks, and those whose results depend on more than their input.
+"""Tries a new build's upcasters on made-up objects, to find mistakes before they damage real data.
 
-The results depend only on the code of the two builds and on replicated state, so all replicas agree.
+An *upcaster* converts an object's fields for a new version of its class. It gets them as plain
+values, so a Decimal arrives as text. A *sample* is a made-up object of the old class in that form,
+and a *variant* is a number that picks its booleans, enum members and union alternatives. The trials
+find upcasters that:
+
+- compute with the text of a Decimal, so that `2 * "10"` gives "1010" (`check_upcasters`);
+- give results that depend on more than their input (`impure_upcasters`);
+- write a field that their class lacks (`invented_fields`).
+
+An upcaster that raises for a sample is not at fault, since the sample's values may make no sense.
+The results depend only on the code of the two builds and on replicated state, so all replicas
+agree.
+
+Throughout, `was` is the old schema's description of a class, `now` has the new build's upcasters
+for that class, and `table` is "actors" or "messages".
 """
 
 from collections.abc import Callable, Collection, Iterable, Iterator
@@ -29,7 +42,8 @@ from .upcaster_caches import CacheTrial
 from .upcaster_state import caches_of, state_of
 
 DECIMAL = "7531"
-"""Every Decimal in a sample. Multiplying it, or adding two, repeats this text."""
+"""The text of every Decimal in a sample. An upcaster that multiplies it, or adds two, repeats these
+digits, which `_repeats` then finds in the result."""
 SCALARS: dict[str, object] = {
     "None": None,
     "int": 2,
@@ -83,7 +97,7 @@ class _DecimalText(str):
 
 
 def try_upcasters(old: App, new: App, rules: Rules) -> None:
-    """`check_upcasters` for a build that is to be activated under these rules."""
+    """Run `check_upcasters` for a build that is to be activated under these rules."""
     with localcontext() if rules.upcasters_isolated else nullcontext():
         check_upcasters(
             old, new, may_refuse=rules.upcasters_tried, is_isolated=rules.upcasters_isolated
@@ -92,7 +106,10 @@ def try_upcasters(old: App, new: App, rules: Rules) -> None:
 
 def check_upcasters(old: App, new: App, *, may_refuse: bool, is_isolated: bool = True) -> None:
     """Warn of an upcaster that would corrupt its data, or with `may_refuse` raise UpcastFailed.
-    Unless it `is_isolated`, each run may leave a trace, so none is saved."""
+
+    With `is_isolated`, samples that are duplicates or have no Decimal are skipped. Without it, as
+    under older rules, each run of an upcaster may have lasting effects, so a replay skips none.
+    """
     schema = old.shared_schema()
     remedy = 'Name the type of that field, as in @upcast(..., types={"euros": Decimal})'
     for _, _, was, now in upcast_classes(schema, new):
@@ -115,7 +132,7 @@ def check_upcasters(old: App, new: App, *, may_refuse: bool, is_isolated: bool =
 def impure_upcasters(
     old: Schema, new: App, stored_actors: Callable[[int], list[Fields]] | None = None
 ) -> Iterator[Incompatibility]:
-    """The upcasters that could give replicas different results for the same fields.
+    """Yield a problem for each class whose upcasters could give replicas different results.
 
     `stored_actors` returns a few actors of a type, for an upcaster that rejects made-up values.
     """
@@ -152,11 +169,13 @@ def _cache_trial(was: Schema, now: Versions) -> CacheTrial | None:
 
 
 def _varying_result(old: Schema, was: Schema, now: Versions) -> str:
-    """Convert one sample twice. That shows the state which an object or a library hides.
+    """Convert one sample twice, and describe the problem if the results differ, or return "".
+
+    This finds state that reading the code cannot, because an object or a library hides it.
 
     The verdict must not depend on whether this process has made the trial before, although the
-    upcaster may remember what it has seen. So the texts of the sample are always new to it, and the
-    other values never are, because a first conversion shows them.
+    upcaster may remember what it has seen. So the compared sample has strings that the upcaster has
+    never seen. Its other values are never new, because an extra conversion comes first.
     """
     new_text: dict[object, object] = {SCALARS["str"]: f"a{next(_TRIAL_NUMBERS)}"}
     sample = _record(old, was, 0, 0)
@@ -174,7 +193,7 @@ def _varying_result(old: Schema, was: Schema, now: Versions) -> str:
 
 
 def _replaced(value: Any, scalars: dict[object, object]) -> Any:
-    """A copy of a sample, with other values in place of these made-up ones."""
+    """Copy a sample, and replace each value that is a key of `scalars`."""
     if value.__class__ is dict:
         return {key: _replaced(item, scalars) for key, item in value.items()}
     if value.__class__ is list:
@@ -185,7 +204,7 @@ def _replaced(value: Any, scalars: dict[object, object]) -> Any:
 def invented_fields(
     old: Schema, new: App, allowed: Collection[str] = ()
 ) -> Iterator[Incompatibility]:
-    """The upcasters that add a field, at any depth, which the new class lacks.
+    """Yield a problem for each class whose upcasters add a field, at any depth, that it lacks.
 
     A sample's made-up keys may end up as fields, so only names that the upcasters spell out count.
     The conversion checks the actors' own fields again, on the real data (versions.py).
@@ -219,7 +238,7 @@ def _invention(
 def _unknown_keys(
     schema: Schema, record: Schema, owner: str, fields: dict[Any, Any], depth: int
 ) -> Iterator[tuple[str, list[str], Any]]:
-    """Each key of an upcaster's result that is not a field, after its class and that one's fields."""
+    """Yield (class name, its fields, key) for each key of an upcaster's result that is no field."""
     types = {name: field["type"] for field in record["fields"] for name in names_of(field)}
     for name, value in fields.items():
         if name in types:
@@ -231,7 +250,7 @@ def _unknown_keys(
 
 
 def _objects(schema: Schema, type_: Any, value: Any) -> Iterator[tuple[str, dict[Any, Any]]]:
-    """The dicts in a plain value of this type that stand for objects, with their classes."""
+    """Yield (class name, dict) for each dict in a plain value that stands for an object."""
     options = [split_type(option)[:2] for option in alternatives(schema, type_)]
     is_tagged = sum(kind == "class" for kind, _ in options) > 1
     is_map = value.__class__ is dict
@@ -278,8 +297,8 @@ def classes_of(app: App) -> Iterator[tuple[str, int, Versions]]:
 
 
 def upcast_classes(old: Schema, new: App) -> Iterator[tuple[str, str, Schema, Versions]]:
-    """The classes that the new build upcasts: each one's table, id, old description and upcasters.
-    No made-up value stands for a real object, so those whose upcasters get such are left out."""
+    """Yield (table, id, was, now) for each class that the new build upcasts. A class whose
+    upcasters get real objects instead of plain values is left out, since samples have none."""
     found = _all_upcast_classes(old, new)
     return (each for each in found if not _gets_objects(new, *each[:3]))
 
@@ -302,6 +321,7 @@ def _all_upcast_classes(old: Schema, new: App) -> Iterator[tuple[str, str, Schem
 def _repeating_step(
     schema: Schema, was: Schema, now: Versions, variants: list[int]
 ) -> tuple[str, object] | None:
+    """Return the name and the function of an upcaster that repeats a Decimal's text, or None."""
     for variant in variants:
         fields = _record(schema, was, variant, 0)
         with suppress(UpcastFailed):  # It need not cope with a sample.
@@ -315,6 +335,7 @@ def _repeating_step(
 def _comparing_step(
     schema: Schema, was: Schema, now: Versions, variants: list[int]
 ) -> tuple[str, object] | None:
+    """Return the name and the function of an upcaster that orders a Decimal's text, or None."""
     for variant in variants:
         fields = _record(schema, was, variant, 0)
         for step in range(was["version"], now.current):
@@ -331,7 +352,7 @@ def _comparing_step(
 
 
 def _watched(value: Any, depth: int = 0) -> Any:
-    """A copy of a sample, in which the text of each Decimal notices a comparison."""
+    """Copy a sample, so that the text of each Decimal notices a comparison."""
     if value.__class__ is dict and depth < 2 * DEPTH_MAX:
         return {key: _watched(item, depth + 1) for key, item in value.items()}
     if value.__class__ is list and depth < 2 * DEPTH_MAX:
@@ -340,17 +361,19 @@ def _watched(value: Any, depth: int = 0) -> Any:
 
 
 def _distinct_variants(schema: Schema, record: Schema, count: int) -> dict[str, int]:
-    """The variants whose samples differ, by the sample's text. An upcaster may be slow."""
+    """Map the text of each distinct sample to one variant that gives it. An upcaster may be slow,
+    so equal samples are tried only once."""
     return {repr(_record(schema, record, variant, 0)): variant for variant in range(count)}
 
 
 def _record(schema: Schema, record: Schema, variant: int, depth: int) -> dict[str, Any]:
+    """Make a sample of the class that `record` describes."""
     fields = record["fields"]
     return {field["name"]: _sample(schema, field["type"], variant, depth + 1) for field in fields}
 
 
 def _sample(schema: Schema, type_: Any, variant: int, depth: int) -> object:
-    """A value of this type, as an upcaster gets it."""
+    """Make up a value of this type, in the form in which an upcaster gets it."""
 
     def sample(inner: Any) -> Any:
         return _sample(schema, inner, variant, depth + 1) if depth < DEPTH_MAX else None
@@ -387,7 +410,7 @@ def _sample(schema: Schema, type_: Any, variant: int, depth: int) -> object:
 
 
 def _repeats(value: object, depth: int) -> bool:
-    """Whether a value shows the repeated text, also after a conversion to a number."""
+    """Tell whether a value contains DECIMAL twice in a row, even after a conversion to a number."""
     if isinstance(value, dict | list | tuple):
         parts = cast(Any, value).values() if isinstance(value, dict) else cast(Any, value)
         return depth < 2 * DEPTH_MAX and any(_repeats(part, depth + 1) for part in parts)

@@ -1,8 +1,10 @@
 """The *stand-ins*: classes that replace others in the state, or while the state is read.
 
 Some classes of the standard library keep their data in C, where the undo log sees no write. A
-commit replaces an instance by a stand-in, which behaves alike but keeps its data in attributes or
-in a dict.
+failed command could then not undo `next(self.ids)` on an `itertools.count`, for example. So the
+commit that stores such an object replaces it by a stand-in, which behaves alike but keeps its data
+in attributes or in a dict. The stand-in's `__class__` is the original class, so `isinstance` still
+works.
 """
 
 import re
@@ -44,10 +46,11 @@ class StoredOrder(dict[Any, Any]):
         # The stored key may be another, equal object.
         if type(key) not in (int, str, bytes) and key in self:
             key = self._stored(key)
+        # If the key is already at that end, leave the dict alone.
         if RUNNING_ENTRY.rules.builtins_followed and [
             *islice(reversed(self) if last else self, 1)
         ] == [key]:
-            return  # The key is there already, and a running loop must not fail.
+            return  # Inserting it again would fail a running loop over the dict.
         self[key] = self.pop(key)
         if last:
             return
@@ -56,6 +59,7 @@ class StoredOrder(dict[Any, Any]):
             self[other] = self.pop(other)
 
     def _stored(self, key: Any) -> Any:
+        """Return the very key object in this dict that equals `key`."""
         finder = _KeyFinder(key)
         try:
             self.get(finder)

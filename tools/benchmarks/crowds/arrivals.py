@@ -1,5 +1,9 @@
 """Buyers who arrive at random, whether or not earlier ones were served, and the figures of a peak.
 
+The benchmark ../crowd.py offers a system some multiple of its capacity for a while, which is a
+*peak*. *Goodput* is the work that is served before its deadline. The *generator* is this process,
+which starts each buyer when that buyer is due.
+
 A latency counts from the moment at which its call was due, so a late generator cannot hide a queue.
 Rates count work rather than calls, so serving only the cheap calls cannot pass for full goodput.
 """
@@ -25,7 +29,8 @@ LATE_S_MAX = 0.25
 """A generator that is later than this skips buyers, which shows as a lower offered load."""
 CALM_LOAD = 0.5
 SLICE_S, RECOVERED_SLICES, RECOVERED_SHARE = 0.5, 4, 0.9
-"""A system has recovered once it serves this share of the calls in so many slices of time in a row."""
+"""Time is cut into slices of SLICE_S. A system has recovered once it serves RECOVERED_SHARE of the
+calls in each of RECOVERED_SLICES consecutive slices."""
 
 
 class Outcome(Enum):
@@ -35,6 +40,7 @@ class Outcome(Enum):
     REFUSED = auto()
     """The call is known to have changed nothing."""
     UNKNOWN = auto()
+    """No answer came in time, so the call may or may not have run."""
 
 
 @frozen
@@ -61,7 +67,7 @@ class Attempt:
 
 @frozen
 class Peak:
-    """What the buyers of one peak saw. The benchmark's docstring defines the figures."""
+    """What the buyers of one peak saw. The docstring of ../crowd.py defines the figures."""
 
     offered: float
     goodput: float
@@ -123,7 +129,7 @@ class Crowd:
         return Buyer(next(self._seats), self._rng.choice(self.costs_us))
 
     def _average_calls(self, buyers: list[Buyer]) -> float:
-        """The work of these buyers, in calls of average cost."""
+        """Return the work of these buyers, as a number of calls of average cost."""
         return sum(buyer.cost_us for buyer in buyers) / fmean(self.costs_us)
 
     async def _rate_with(self, callers: int, seconds: float) -> float:
@@ -144,7 +150,7 @@ class Crowd:
     async def _offer(
         self, buyers: asyncio.TaskGroup, load: float, retries: int, until_s: float
     ) -> int:
-        """Returns how many buyers have arrived."""
+        """Start buyers as a Poisson process at `load` times the capacity. Returns their number."""
         due_s = now_s = monotonic()
         arrived = 0
         while (due_s := due_s + self._rng.expovariate(load * self.capacity_per_s)) < until_s:
@@ -170,10 +176,12 @@ class Crowd:
             if attempt.outcome is Outcome.SERVED:
                 if attempt.ended_s <= due_s + self.deadline_s:
                     return
-                attempt.outcome = Outcome.UNKNOWN  # A busy generator's timeouts fire late.
+                # It was served after its deadline. A busy generator's timeouts can fire that late.
+                attempt.outcome = Outcome.UNKNOWN
 
 
 def _recovery_s(attempts: list[Attempt], since_s: float) -> float | None:
+    """Return how long after `since_s` the system has recovered, or None if it has not yet."""
     made, served = Counter[int](), Counter[int]()
     for attempt in attempts:
         number = int((attempt.due_s - since_s) / SLICE_S)

@@ -1,4 +1,9 @@
-"""Starts each system that a crowd visits, with default settings, and says how a buyer calls it."""
+"""Starts each system that the benchmark ../crowd.py overloads, and says how a buyer calls it.
+
+A *venue* is such a system, with default settings. leftfold runs either a ticket sale (sale_app.py)
+or a sportsbook (../mixes/sportsbook.py). In the sale, a buyer holds a seat, and each hold starts a
+payment in a worker.
+"""
 
 import asyncio
 import random
@@ -61,7 +66,9 @@ class Venue:
     """A client that no buyer uses, if the system takes payments."""
 
     async def payment_wait_s(self) -> float | None:
-        """Wait for the open payments, and return the longest wait since the last call, if any."""
+        """Wait until the open payments are done, and return the longest time that one has waited to
+        begin since this was last called. Returns None without payments, and PATIENT_S on a
+        timeout."""
         if self.office is None:
             return None
         with suppress(TimeoutError):
@@ -130,7 +137,8 @@ async def _open_book(client: Client) -> None:
 
 @contextmanager
 def _cluster(source: str, replicas: int, directory: Path | None) -> Generator[str]:
-    """Run a copy of the app, so that it counts as a user's code. Yields the addresses."""
+    """Run a cluster, and yield its addresses. It runs a copy of the app outside of leftfold's
+    package, so that the app is treated as a user's code."""
     with (
         tempfile.TemporaryDirectory(prefix="leftfold-bench-", dir=directory) as scratch,
         chdir(scratch),
@@ -150,7 +158,7 @@ def _cluster(source: str, replicas: int, directory: Path | None) -> Generator[st
 async def leftfold(
     via: str, replicas: int, clients: int, directory: Path | None
 ) -> AsyncGenerator[Venue]:
-    """A cluster with the sportsbook, or with the sale and its worker."""
+    """Run a cluster with the sportsbook, or with the sale and its worker, as `via` requires."""
     async with AsyncExitStack() as stack:
         module = BOOK if via in BOOK_CALLS else SALE
         addresses = stack.enter_context(_cluster(module.__file__, replicas, directory))
@@ -178,8 +186,8 @@ async def leftfold(
 
 @asynccontextmanager
 async def postgresql(directory: Path | None) -> AsyncGenerator[Venue]:
-    """The sale's holds, behind a pool with a timeout. As on leftfold, they run one at a time: each
-    spends its cost while it has the lock on the show's row."""
+    """Run PostgreSQL with the sale's holds, behind a pool with a timeout. As on leftfold, the holds
+    run one at a time: each spends its cost while it has the lock on the show's row."""
     async with (
         postgresql_bank.empty_database(directory) as (url, connection),
         postgresql_bank.pool(url) as execute,

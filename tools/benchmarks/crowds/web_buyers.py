@@ -1,6 +1,8 @@
 """Buyers who come through the web server: with HTTP, or with pages.
 
-Both speak their protocol directly, since a general client would take more CPU time than the server.
+A *page* imitates leftfold's browser client, which sends its commands over a WebSocket. Both kinds
+of buyer speak their protocol directly, since a general client would take more CPU time than the
+server. arrivals.py decides when buyers come.
 """
 
 import asyncio
@@ -80,7 +82,7 @@ class HttpConnection(asyncio.Protocol):
             self._end(outcome if self._loop.time() <= self.until_s else Outcome.UNKNOWN)
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """A request without a response may have run."""
+        """End the attempt as UNKNOWN, since a request without a response may have run."""
         self._end(Outcome.UNKNOWN)
 
     def _end(self, outcome: Outcome) -> None:
@@ -147,8 +149,12 @@ def _request(buyer: Buyer, port: int) -> bytes:
 
 
 class Page(WSListener):
-    """A page's commands have no deadline. So while it is `behind`, this one disables its button
-    until its last click is answered. A click on the disabled button counts as refused."""
+    """A browser page with a button that holds a seat.
+
+    A page's commands have no deadline, so the page has to hold back by itself under overload. While
+    the server says that it is `behind`, the page disables its button until its clicks are answered.
+    A click on the disabled button counts as refused.
+    """
 
     def __init__(self) -> None:
         self.opened = asyncio.Event()

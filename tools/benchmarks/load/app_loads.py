@@ -1,4 +1,8 @@
-"""The loads of the everyday benchmark that also run on bare objects: two apps, and math functions."""
+"""The loads of ../everyday.py that also run without leftfold: two apps, and math functions.
+
+Each load runs once on a state machine, and once on *bare objects*, which are the same classes with
+leftfold stubbed out (bare_objects.py). The difference is what leftfold costs.
+"""
 
 import time
 from collections.abc import Callable, Iterator
@@ -23,13 +27,15 @@ class Load(NamedTuple):
     """The calls to one app."""
 
     source: str
+    """The name of the app's module in this folder."""
     calls: Callable[[Any], Iterator[Call]]
     """Yields the calls, given the app's module."""
     setup_calls: int = 1
     """How many of the first calls are not measured."""
     step_calls: int = 1
+    """How many calls are timed together, as one log entry."""
     units: int = 1
-    """What the time of a call is divided by."""
+    """How many operations one call performs. The time is reported per operation."""
 
 
 def _orders(fx: Any) -> Iterator[Call]:
@@ -62,12 +68,12 @@ APPS = {
 
 
 def apply_to_actors(driver: Driver, calls: list[Call]) -> float:
-    """Returns the nanoseconds per call."""
+    """Apply the calls to a state machine, and return the nanoseconds per call."""
     return driver.apply((key, getattr(cls, name)(*values)) for cls, key, name, values in calls)
 
 
 def apply_to_objects(calls: list[Call]) -> float:
-    """Returns the nanoseconds per call."""
+    """Make the calls on bare objects, and return the nanoseconds per call."""
     started_ns = time.thread_time_ns()
     for cls, key, name, values in calls:
         getattr(cls.at(key), name)(*values)
@@ -75,14 +81,14 @@ def apply_to_objects(calls: list[Call]) -> float:
 
 
 def module_of(load: Load, *, is_bare: bool) -> Any:
-    """The app of a load."""
+    """Import the module of a load's app, with or without leftfold."""
     if is_bare:
         return on_bare_objects(Path(__file__).parent / f"{load.source}.py")
     return import_module(f".{load.source}", __package__)
 
 
 def step_of(name: str, *, is_bare: bool) -> Callable[[], float]:
-    """A function that runs the next calls of a load, and returns their nanoseconds per unit."""
+    """Make a function that runs a load's next calls, and returns their nanoseconds per unit."""
     load = APPS[name]
     module = module_of(load, is_bare=is_bare)
     apply = apply_to_objects if is_bare else partial(apply_to_actors, Driver(module.app))

@@ -34,12 +34,12 @@ Results = dict[str, float]
 
 
 def account_names(count: int) -> list[str]:
-    """The keys of the accounts."""
+    """Return the keys of the accounts."""
     return [f"account-{number}" for number in range(count)]
 
 
 def picker(names: list[str]) -> Callable[[], str]:
-    """A function that returns a random name, faster than `random.choice` does."""
+    """Make a function that returns a random name, faster than `random.choice` does."""
     count = len(names)
     return lambda: names[int(random() * count)]
 
@@ -58,7 +58,7 @@ class Stopwatch:
         self.began_s, self._cpu_s = time.perf_counter(), time.process_time()
 
     def results(self, calls: int) -> Results:
-        """The rate, and the CPU time for each call."""
+        """Return the rate of this many calls so far, and the CPU time for each."""
         return {
             "calls": calls,
             "per_s": calls / (time.perf_counter() - self.began_s),
@@ -102,7 +102,7 @@ async def in_batches(send: Callable[[], Awaitable[int]], seconds: float) -> Resu
 
 
 def succeeded(replies: list[Any]) -> int:
-    """The number of replies of `ask_many`. Raises the first failure among them."""
+    """Raise the first failure among the replies of `ask_many`, or else return their number."""
     for reply in replies:
         if isinstance(reply, Exception):
             raise reply
@@ -138,7 +138,8 @@ async def _owners(
 async def measure(
     load: str, blocking: BlockingClient, names: list[str], seconds: float
 ) -> Results | None:
-    """Run one load, such as "transfer 1000" or "ask_many blocking"."""
+    """Run one load, such as "transfer 1000" or "ask_many blocking". The second word is the number
+    of tasks, the kind of client, or Zipf's exponent. Returns None if the call is not available."""
     bank: Any = import_module("bank")
     deposit, transfer, balance, pick = bank.Deposit, bank.Transfer, bank.GetBalance, picker(names)
     kind, variant = load.split()

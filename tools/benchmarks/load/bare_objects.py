@@ -17,7 +17,7 @@ K = TypeVar("K")
 
 
 class Actor(Generic[K]):
-    """Stands in for leftfold's."""
+    """A minimal replacement for `leftfold.Actor`."""
 
     context = SimpleNamespace(now=datetime.now(UTC), emit=deque[object](maxlen=1).append)
     instances: ClassVar[dict[Any, Any]]
@@ -32,17 +32,18 @@ class Actor(Generic[K]):
 
     @classmethod
     def at(cls, key: K) -> Self:
-        """The object with this key, which is created on first use."""
+        """Return the object with this key, which is created on first use."""
         return cls.instances.get(key) or cls.instances.setdefault(key, cls(key))
 
     @classmethod
     def find(cls, **condition: object) -> list[Self]:
-        """The objects with this value in one field."""
+        """Return the objects that have this value in one field."""
         ((name, value),) = condition.items()
         return [one for one in cls.instances.values() if getattr(one, name) == value]
 
 
 def _unchanged(value: object = None, **options: object) -> object:
+    """Return the value. Given options, as in `@command(allow=...)`, return a no-op decorator."""
     return _unchanged if options else value
 
 
@@ -52,7 +53,7 @@ STAND_INS = SimpleNamespace(
 
 
 def on_bare_objects(source: Path, stand_ins: object = STAND_INS) -> ModuleType:
-    """A new module from this file, which gets stand-ins for what it imports from leftfold."""
+    """Run this file as a new module, which gets stand-ins for what it imports from leftfold."""
 
     def import_module(name: str, *arguments: Any) -> object:
         return stand_ins if name == "leftfold" else __import__(name, *arguments)

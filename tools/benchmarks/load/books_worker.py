@@ -50,11 +50,12 @@ def _cpu_s(work: Callable[[], object]) -> float:
 
 
 def _fills(orders: int) -> list[int]:
+    """Split a number of orders into the sizes of the commands that create them."""
     return [len(part) for part in itertools.batched(range(orders), FILL_MAX, strict=False)]
 
 
 def _filled(books: Any, orders: int) -> tuple[Folded, Any]:
-    """A machine with one book, and the same book in plain Python."""
+    """Return a state machine with one book, and the same book in plain Python."""
     fold, book = Folded(books.app, strict=False), books.Book()
     for count in _fills(orders):
         fold.at(books.Market, 0).fill(count)
@@ -63,7 +64,7 @@ def _filled(books: Any, orders: int) -> tuple[Folded, Any]:
 
 
 def _trading(dice: random.Random, book: Any) -> Iterator[Call]:
-    """Calls that keep the size of a book about the same."""
+    """Yield calls that keep the size of a book about the same."""
     prices, last_number = list(book.levels), book.last_number
     for _ in range(RUN_CALLS // 4):
         yield "offer", (dice.choice(prices), 5, "seller")
@@ -73,7 +74,7 @@ def _trading(dice: random.Random, book: Any) -> Iterator[Call]:
 
 
 def command(orders: int) -> dict[str, float]:
-    """The microseconds of a call of a book with this many orders."""
+    """Measure the microseconds of a call to a book with this many orders, in both forms."""
     books, dice = _books(), random.Random(0)
     fold, book = _filled(books, orders)
     machine = fold.machine
@@ -111,11 +112,11 @@ def command(orders: int) -> dict[str, float]:
 
 
 def storage(orders: int) -> dict[str, dict[str, float]]:
-    """The milliseconds for writing and for reading a book with this many orders."""
+    """Measure the milliseconds for writing and for reading a book with this many orders."""
     books = _books()
     fold, book = _filled(books, orders)
     machine = fold.machine
-    sys.setrecursionlimit(100 * books.ORDERS_PER_PRICE)  # pickle recurses along a level.
+    sys.setrecursionlimit(100 * books.ORDERS_PER_PRICE)  # pickle recurses along linked orders.
     chunks, pickled = list(machine.snapshot()), pickle.dumps(book)
     steps: dict[tuple[str, str], Callable[[], object]] = {
         ("snapshot", "pickle"): lambda: pickle.dumps(book),
@@ -140,17 +141,18 @@ def _wait_out_snapshot(run: Probed) -> None:
 
 
 def _snapshot_wait_ms(run: Probed) -> int:
-    """Measure the longest wait during a snapshot. The pause comes at its start. Writing it takes
-    long, since that gives way to all other work."""
+    """Measure the longest wait during a snapshot. The pause comes at the snapshot's start, so
+    this does not wait for the writing, which gives way to other work and takes long."""
     _wait_out_snapshot(run)
     run.measure("snapshot", run.snapshot)
     return run.waits_ms["snapshot"]
 
 
 def pauses(orders: int, actors: int, *, is_declared: bool) -> dict[str, int]:
-    """The longest waits of a replica's client in milliseconds.
+    """Measure a client's longest wait during a snapshot and during a release, in milliseconds.
 
-    Both builds enter the log while the state is empty, so that the release needs no restart.
+    The new build is released and rolled back while the state is still empty. Both builds are then
+    in the log, so the measured switch needs no restart.
     """
     run = Probed(SOURCE, replicas=1)
     market = run.app.DeclaredMarket if is_declared else run.app.Market

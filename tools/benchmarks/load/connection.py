@@ -23,7 +23,9 @@ class LoadConnection:
 
     link: socket.socket
     index: int
+    """The number of this connection within its load."""
     window: int
+    """The most commands that may be unanswered."""
     count: int = field(default=0, init=False)
     commands: memoryview = field(default=memoryview(b""), init=False)
     frame_bytes: int = field(default=0, init=False)

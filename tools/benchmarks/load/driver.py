@@ -11,6 +11,7 @@ from ....actors.testing import SESSION, Folded
 
 ENTRY_COMMANDS = 250
 Request = tuple[str, object]
+"""An actor's key, and the command for it."""
 
 
 class Driver:
@@ -47,7 +48,8 @@ class Driver:
 
 
 def compare(commands: int, **variants: tuple[Driver, Callable[[], Request]]) -> dict[str, float]:
-    """The median nanoseconds per command of each variant."""
+    """Return the median nanoseconds per command of each variant. A variant is a driver with the
+    function that makes its next request. The variants take turns, an entry at a time."""
     samples: dict[str, list[float]] = {name: [] for name in variants}
     for _ in range(max(1, commands // ENTRY_COMMANDS)):
         for name, (driver, request) in variants.items():

@@ -1,8 +1,8 @@
 """A process of the everyday benchmark: for each name on stdin, it prints that load's nanoseconds.
 
-It runs as a script, on whichever release PYTHONPATH names, but always with the loads of this one.
-With the argument `bare` it runs the apps on bare objects, in an interpreter that leftfold has not
-patched.
+It runs as a script, on whichever release of leftfold PYTHONPATH names. The loads always come from
+the release that has this file, so that both releases do the same work. With the argument `bare`, it
+runs the apps on plain objects (bare_objects.py), in an interpreter that leftfold has not patched.
 """
 
 import gc
@@ -20,6 +20,7 @@ OWN = (
 
 
 def _import_own(name: str) -> Any:
+    """Import a benchmark's module from this file's release, in place of the measured release's."""
     path = Path(__file__).parents[1].joinpath(*name.split(".")).with_suffix(".py")
     spec = importlib.util.spec_from_file_location(f"leftfold.tools.benchmarks.{name}", path)
     assert spec is not None and spec.loader is not None

@@ -44,10 +44,11 @@ timer."""
 PAUSE_S, PATIENCE_S = 0.01, 60.0
 
 Callers = dict[str, Callable[[], object]]
+"""By the name of its row, a function that sends one command and waits for the reply."""
 
 
 def start_cluster(stack: ExitStack) -> Cluster:
-    """Three replicas."""
+    """Write the app into the current directory, and start three replicas of it."""
     for name in ("click_room.py", "fix_app.py"):
         shutil.copy(LOAD / name, name)
     Path("failover_app.py").write_text(SOURCE)
@@ -63,7 +64,8 @@ def start_cluster(stack: ExitStack) -> Cluster:
 
 
 def start_servers(stack: ExitStack, cluster: Cluster, node: str) -> Callers:
-    """A FIX member behind an acceptor, and a page behind a web server."""
+    """Connect a FIX counterparty (a *member*) through an acceptor. If there is a Node.js, also
+    connect a page, which is the browser's client, through a web server."""
 
     def port_of(*arguments: str) -> int:
         addresses = ",".join(f"{host}:{port}" for host, port in cluster.layout.addresses)
@@ -120,7 +122,8 @@ def measure(
             assert member.process is not None
             pids = [member.process.pid, *read_status(member.replica.directory)["pids"].values()]
             for pid in pids:
-                with suppress(ProcessLookupError):  # The four die with their supervisor.
+                # A replica's four processes may already have died with their supervisor.
+                with suppress(ProcessLookupError):
                     os.kill(pid, fault)
             began_s = time.monotonic()
             for name, end_s in zip(callers, pool.map(answered_s, callers.values()), strict=True):

@@ -1,8 +1,8 @@
 """`leftfold import` and `set --from`, compared with a script that passes the same rows to `ask_many`.
 
-Each way is a program of its own, which credits or corrects every customer of one replica once. Its
-figures include its start. CPU time counts the program and the replica's logic process, since the
-other processes spin while they wait.
+Each *way* of loading is a program of its own, which credits or corrects every customer of one
+replica once. Its figures include its start. CPU time counts only the program and the replica's
+logic process, since the replica's other processes spin while they wait.
 
     python -m leftfold.tools.benchmarks.load.file_loads [--rows N] [--runs N] [--json]
 """
@@ -93,7 +93,7 @@ def _enroll(address: str, keys: list[str]) -> None:
 
 
 def _ways(address: str) -> dict[str, list[str]]:
-    """The module and the arguments of each program. Each fails unless it applies every row."""
+    """Return the module and arguments of each program. Each fails unless it applies every row."""
     import_ = ["leftfold.tools", "import", APP, "--connect", address, "--from"]
     set_ = ["leftfold.tools", "set", "Customer", "--connect", address, "--from"]
     return {

@@ -1,9 +1,10 @@
 """Load on a replica of the ledger: transfers per second, and the latency of one.
 
+This speaks the wire protocol itself, without a client. A *frame* is one message of that protocol.
 The frames are encoded before the clock starts and the replies are counted in C, so the generator
-uses little of the cores that it shares with the replica. The accounts live in one ledger, or in an
-actor each. Sessions are closed at the end. Results are plain dicts, for callers to print and
-compare. open_loop.py sends the same transfers at a fixed rate.
+uses little of the cores that it shares with the replica. All accounts live in one actor, the
+ledger. Sessions are closed at the end. Results are plain dicts, for callers to print and compare.
+open_loop.py sends the same transfers at a fixed rate.
 """
 
 import secrets
@@ -25,8 +26,9 @@ if TYPE_CHECKING:
     from ....runtime._native import CData
 
 APP = "leftfold.tools.benchmarks.load.plain_ledger_app:app"
-"""What the benchmarks serve. The bundled ledger takes the same frames."""
+"""The app that the benchmarks run. The example app `ledger` accepts the same frames."""
 LEDGER = "load"
+"""The key of the actor that holds the accounts."""
 ACCOUNTS = 1000
 WINDOW = 1024
 SCATTER = 7
@@ -35,22 +37,22 @@ BUFFER_BYTES = 512 * 1024
 
 
 def opening_cents(number: int) -> int:
-    """The first deposit into an account: amounts vary, but encode to the same length."""
+    """Return an account's first deposit. The amounts vary, but encode to the same length."""
     return OPENING_CENTS + number * 7_919 % 1_000_003
 
 
 def account(number: int) -> str:
-    """The name of an account; all names have the same length."""
+    """Return the name of an account. All names have the same length."""
     return f"account{number:06}"
 
 
 def opening(number: int) -> Call:
-    """The command that opens the account with this number."""
+    """Encode the command that opens the account with this number."""
     return call(LEDGER, Deposit(account(number), opening_cents(number)))
 
 
 def transfer(source: int, target: int) -> Call:
-    """The command that moves a cent between the accounts with these numbers."""
+    """Encode the command that moves a cent between the accounts with these numbers."""
     return call(LEDGER, Transfer(account(source), account(target), 1))
 
 
@@ -97,7 +99,7 @@ def throughput(
 
 
 def transfers(offset: int, count: int, accounts: int) -> Iterable[Call]:
-    """Transfers between neighbors, spread over all accounts."""
+    """Yield transfers between neighboring accounts, spread over all accounts."""
     for number in range(1, count + 1):
         source = (number * SCATTER + offset) % accounts
         yield transfer(source, (source + 1) % accounts)
@@ -135,7 +137,9 @@ class Replies:
 
     sessions: int
     highest: CData = field(init=False)
+    """The number of the last answered request of each session, by the index of its connection."""
     tally: CData = field(init=False)
+    """The C struct with the totals: `replies`, `failures` and `refused`."""
 
     def __attrs_post_init__(self) -> None:
         self.highest = ffi.new("uint64_t[]", self.sessions)
@@ -205,6 +209,8 @@ class FramesConnection(LoadConnection):
     received: CData | None = field(default=None, init=False)
     view: memoryview = field(default=memoryview(b""), init=False)
     partial_bytes: int = field(default=0, init=False)
+    """The length of an incomplete frame at the start of the buffer, which `view` and `received`
+    both refer to."""
 
     @classmethod
     def connect(cls, host: str, port: int, session: bytes, index: int) -> FramesConnection:
@@ -233,7 +239,8 @@ class FramesConnection(LoadConnection):
                 return received[0]
 
     def load(self, calls: Iterable[Call], window: int) -> None:
-        """Encode all commands. Each reports `window` unanswered commands, a safe upper bound."""
+        """Encode all commands in advance. A command has to say how many of its session's commands
+        are unanswered. That is not known yet, so each says `window`, a safe upper bound."""
         self.window = window
         encoded = [
             frames.command(
@@ -307,6 +314,7 @@ def _drive(connections: list[FramesConnection], replies: Replies) -> None:
                 if events & ~select.EPOLLOUT:
                     connection.receive(replies)
                 replied = replies.highest[connection.index]
+                # Count the connection as finished if this read has brought its last reply.
                 unfinished -= before < connection.count == replied
                 poller.modify(fd, select.EPOLLIN if connection.send(replied) else both)
     finally:

@@ -2,6 +2,11 @@
 
 It runs as a script, on whichever release PYTHONPATH names, in a directory of its own. Its arguments
 are the number of accounts, and the steps.
+
+A thread *probes* the cluster: it keeps sending a command to the actor `Probe`, and notes when each
+is answered. A step's result is the longest gap between two answers. A release is made by editing
+the text of APP and restarting the replicas. Each release also raises the number that `Probe.look`
+returns first, which tells the probe which build has answered.
 """
 
 import importlib
@@ -113,6 +118,7 @@ RELEASES: dict[str, list[tuple[str, str]]] = {
     "upcaster": [("Account(Actor[int])", "Account(Actor[int], version=1)"), ("# fields", UPCASTER)],
     "migration": [("# functions", MIGRATION)],
 }
+"""The edits of APP for each release, as (old text, new text)."""
 USUAL_TIMERS_MAX = 1_000_000
 BATCH, PROBE_S, SETTLE_PROBES, PATIENCE_S = 500, 0.002, 200, 900
 
@@ -132,6 +138,8 @@ class Probed:
         self.members: Any = Members(self.layout)
         self.addresses = ",".join(f"{host}:{port}" for host, port in self.layout.addresses)
         self.answers: list[float] = []
+        """When each probe was answered, by the monotonic clock."""
+        # The two numbers in the probe's last answer.
         self.build = self.reminded = 0
         self.waits_ms: dict[str, int] = {}
 
@@ -194,7 +202,7 @@ class Probed:
         self.until(lambda: len(self.answers) > last)
 
     def snapshot(self) -> None:
-        """The leader takes a snapshot, unless it is writing one anyway."""
+        """Have the leader begin a snapshot, unless it is writing one anyway."""
         leader = self.layout.replicas[leader_of(self.layout)]
         try:
             ask((leader.host, leader.port), CONTROL_SNAPSHOT)
@@ -203,7 +211,7 @@ class Probed:
                 raise
 
     def roll_back(self) -> None:
-        """`leftfold upgrade --back`, and then `--now`, so that later releases can build on it."""
+        """Roll the last release back, and then return to it, so that later ones can build on it."""
         build = self.build
         self.switch("--back", build - 1)
         self.switch("--now", build)
@@ -260,7 +268,7 @@ class Run(Probed):
         self.accounts = accounts
 
     def steps(self) -> Iterator[tuple[str, Callable[[], object]]]:
-        """All steps, in order."""
+        """Yield the name and the action of each step, in order."""
         account, everyone = self.app.Account, range(self.accounts)
         tenth = everyone[: self.accounts // 10]
         yield "idle", lambda: time.sleep(1)

@@ -60,6 +60,7 @@ UPCASTER = """
         return order | {"venue": Venue(order["venue"].name.upper())}
 """
 Edits = list[tuple[str, str]]
+"""Replacements in the text of APP, as (old, new)."""
 DECLARING: Edits = [
     ("class Venue:", "@dataclass\nclass Venue:\n    name: str"),
     ("class Order:", "@dataclass\nclass Order:\n    number: int\n    size: int\n    venue: Venue"),
@@ -67,6 +68,7 @@ DECLARING: Edits = [
     ("orders: dict", "orders: dict[int, Order]"),
     ("5, venue)", '5, Venue("east"))'),
 ]
+"""The edits that turn the plain objects into declared records, each with its own venue."""
 CHANGES: dict[str, Edits] = {
     "code": [],
     "add": [("note = 0", "note = 0\n    fee = 0")],
@@ -128,8 +130,12 @@ class Orders(Probed):
         return round(tree_cpu_ns(started.process.pid) / 1e6)
 
     def release_and_return(self, edits: Edits, restart_ms: int) -> dict[str, int | None]:
-        """Measure a release, its replay beyond an ordinary restart, and its rollback. The replay is
-        None if the follower has finished its next snapshot too soon, as it may with few orders."""
+        """Measure a release, its replay and its rollback.
+
+        The replay's cost is that of restarting a follower that has to replay the release, minus
+        `restart_ms`, the cost of an ordinary restart. It is None if the follower has finished its
+        next snapshot too soon, as it may with few orders.
+        """
         source = self.source
         self.restart_with([*edits, KEEPING_THE_INDEX], 1)
         first_answer = len(self.answers) - 1
@@ -137,6 +143,7 @@ class Orders(Probed):
         id = self.kill_follower()
         self.settle()
         release_ms = self.longest_wait_ms(first_answer)
+        # For this app, `reminded` is the index of the last probe before the release.
         has_to_replay = self.counter(id, "snapshot_index") <= self.reminded
         replay_ms = self.restart_ms(id) - restart_ms
         self.wait_out_snapshots()
@@ -180,7 +187,9 @@ def attributes(orders: int) -> dict[str, object]:
 def upcaster(orders: int, edits: Edits) -> int:
     """Return the longest wait during a release with the upcaster, for the app with these edits.
 
-    Both builds enter the log while the state is empty, so that the release needs no restart."""
+    The new build is released and rolled back while the state is still empty. Both builds are then
+    in the log, so the measured switch needs no restart.
+    """
     source = APP
     for old, new in edits:
         source = source.replace(old, new)

@@ -1,7 +1,8 @@
 """The process of the benchmark `objects`: it times the tools on one actor, and prints that as JSON.
 
 It runs in a directory that has the app as `subject.py` (venue_app.py). Its arguments are the number of
-objects, and the names of the steps.
+objects, and the names of the steps. A *unit* is what one command adds to the model, such as an
+order, and may consist of several objects.
 """
 
 import asyncio
@@ -49,7 +50,8 @@ APP, KEY, DATA = "subject:app", "main", "data"
 PATIENCE_S = 120.0
 POLL_S, PROBE_S = 0.01, 0.002
 FOLDED_COMMANDS = 5_000
-"""The commands that are timed in `Folded`. They include a check of 200,000 objects."""
+"""How many commands are timed in `Folded`, the machine for tests. It checks the whole state from
+time to time, and this many commands include one such check with 200,000 objects."""
 MIRRORED_COMMANDS, MIRRORED_GAP_S = 6, 0.13
 PAGES, LIVE_S = 500, 2.0
 RUNS = 3
@@ -117,7 +119,8 @@ class Bench:
             wait_for_line(mirror, "Mirroring")
             start_ns = tree_cpu_ns(mirror.pid)
             for number in range(MIRRORED_COMMANDS):
-                time.sleep(number * MIRRORED_GAP_S % 0.5)  # It meets each phase of the batches.
+                # Vary the pause, so that commands arrive at different points between two batches.
+                time.sleep(number * MIRRORED_GAP_S % 0.5)
                 before = session.value(self.subject.MIRRORED_SUM)
                 self.client.ask(KEY, self.subject.Subject.change(1))
                 began_s = time.monotonic()
@@ -156,7 +159,8 @@ class Bench:
         return figures
 
     def _longest_wait_ms(self, action: Callable[[int], None]) -> tuple[float, float]:
-        """Return the medians of a client's longest wait during an action, and of its seconds."""
+        """Run an action RUNS times. Returns the median of a client's longest wait meanwhile, in
+        milliseconds, and the median duration of the action, in seconds."""
         waits_s, times_s = list[float](), list[float]()
         probe = self.subject.Subject.peek(0)
         with ThreadPoolExecutor(1) as pool:
@@ -171,7 +175,7 @@ class Bench:
         return median(waits_s) * 1e3, median(times_s)
 
     def live(self) -> Figures:
-        """Measure all of the web server's CPU time, for each rerun whose answer stays the same."""
+        """Measure the web server's CPU time per rerun of a live query with an unchanged answer."""
         with web_sidecar(APP, f"127.0.0.1:{self.replica.port}", 0) as server:
             url = server.wait_until_ready(PATIENCE_S)["url"].replace("http", "ws", 1) + PATH
             return asyncio.run(self._live(url, server.pid))
@@ -204,6 +208,7 @@ class Page(WSListener):
         hello = {"type": "hello", "version": VERSION, "session": session.hex()}
         transport.send(WSMsgType.TEXT, json.dumps(hello).encode())
         query = frames.query(self.message_id, session, 1, KEY.encode(), self.body, 0)
+        # Bytes 4 and 5 are the frame's type. Changing it makes the query a live one.
         transport.send(WSMsgType.BINARY, query[:4] + LIVE.to_bytes(2, "little") + query[6:])
 
 

@@ -49,8 +49,8 @@ class Schedule:
 
     @classmethod
     def of(cls, per_second: float, seconds: int) -> Schedule:
-        """The schedule for this rate. Below one command per millisecond and connection there is
-        only one connection.
+        """Make the schedule for this rate. If the rate is too low to give each of CONNECTIONS a
+        command every millisecond, only one connection is used.
         """
         connections = CONNECTIONS if per_second * BURST_NS / 1e9 >= CONNECTIONS else 1
         burst = max(1, round(per_second / connections * BURST_NS / 1e9))
@@ -78,6 +78,7 @@ class OpenLoop:
     elapsed_ns: int = field(default=0, init=False)
     """The time from the first burst to the last reply."""
     stall_ns: int = field(default=0, init=False)
+    """The longest time without a reply."""
     steal_percent: float = field(default=0.0, init=False)
 
     @classmethod

@@ -1,7 +1,7 @@
-"""A provider on loopback, for the benchmark `neighbors`. It notes each request.
+"""A fake provider of mails and texts on loopback, for the benchmark `neighbors`.
 
-POST /mail/TENANT takes 50 ms, once the provider is open. POST /text has a rate limit, and answers 429
-beyond it. Any other path is answered at once.
+It notes each request. POST /mail/TENANT waits until the benchmark sets `opened`, and then takes
+50 ms. POST /text has a rate limit, and answers 429 beyond it. Any other path is answered at once.
 """
 
 import asyncio
@@ -28,7 +28,7 @@ def is_accepted(path):
         connection.request("POST", path)
         return connection.getresponse().status == 200
 """
-"""The source of the function with which tasks call it."""
+"""The source of the function with which tasks call the provider."""
 
 
 class Call(NamedTuple):
@@ -40,7 +40,7 @@ class Call(NamedTuple):
 
 @define(eq=False)
 class Provider:
-    """Pass `serve` to `asyncio.start_server`."""
+    """The provider's state. To run it, pass `serve` to `asyncio.start_server`."""
 
     calls: list[Call] = field(factory=list[Call], init=False)
     refusals: int = field(default=0, init=False)

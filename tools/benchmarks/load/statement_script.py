@@ -24,7 +24,7 @@ class Line(msgspec.Struct):
 
 
 def main(address: str, path: str) -> None:
-    """Raises the error of the first command that fails."""
+    """Send each line's credit. Raises the error of the first command that fails."""
     credit: Any = Customer.credit
     with BlockingClient.connect(address) as client, open(path, "rb") as file:
         lines = map(msgspec.json.Decoder(Line).decode, file)

@@ -61,7 +61,7 @@ class LeftfoldStore:
 
 
 class Buyer:
-    """Carries out the benchmark's orders on one store."""
+    """Carries out the benchmark's instructions on one store."""
 
     def __init__(self, store: Store, number: int) -> None:
         self._store = store
@@ -102,7 +102,7 @@ def _open_store(system: str, address: str) -> Store:
 
 
 def main() -> None:
-    """Carry out the orders on stdin, until it is closed."""
+    """Carry out the instructions on stdin, until it is closed."""
     system, address, number = sys.argv[1:]
     buyer = Buyer(_open_store(system, address), int(number))
     for line in sys.stdin:

@@ -1,4 +1,8 @@
-"""The users of tally_app.py, over HTTP and on pages. Each connection has one request at a time."""
+"""Generates the load on tally_app.py, for the benchmarks of the web server.
+
+HTTP requests come from wrk. A *page* imitates the browser's client, over a WebSocket. Each
+connection has one request at a time.
+"""
 
 import asyncio
 import json
@@ -49,7 +53,7 @@ function request()
 end
 """
 REQUESTS_PER_DOT = 32
-"""The script shows its progress with dots."""
+"""The script prints a dot after this many requests, so that they can be counted while wrk runs."""
 COMMAND = ("POST", "/ask/Tally/%d/add", '{"by":1}')
 QUERY = ("GET", "/query/Tally/%d/value")
 ADD_ONE = msgspec.msgpack.encode({"by": 1})
@@ -101,7 +105,7 @@ def http_load(
 def http_rate(
     port: int, request: tuple[str, ...], users: int, connections: int, seconds: int
 ) -> float:
-    """The requests a second of a whole `http_load`, in which each user's token is its name."""
+    """Run an `http_load` in which each user's token is their name, and return its rate."""
     tokens = map(str, range(1, users + 1))
     with http_load(f"http://127.0.0.1:{port}", request, tokens, connections, seconds) as load:
         pass
@@ -128,6 +132,7 @@ class Page(WSListener):
         data = frame.get_payload_as_bytes()
         if frame.msg_type == WSMsgType.BINARY:
             *_, number, _, _, status, _ = REPLY.unpack_from(data)
+            # Reply number 0 is for opening the session.
             self.served += number > 0 and status == Status.OK
             key = self._user.encode()
             command = frames.command(self._add_id, self._session, number + 1, 1, key, ADD_ONE)
@@ -141,7 +146,7 @@ class Page(WSListener):
 
 
 async def page_rate(port: int, connections: int, seconds: int) -> float:
-    """The successful commands a second of so many pages, each with its own user."""
+    """Measure the successful commands a second of `connections` pages, each with its own user."""
     pages: list[Page] = []
     with ExitStack() as cleanup:
         for user in range(1, connections + 1):

@@ -29,7 +29,7 @@ class TokenIssuer(ThreadingHTTPServer):
         self.public_key = RSAAlgorithm.to_jwk(private_key.public_key(), as_dict=True)
 
     def token_of(self, user: str) -> str:
-        """A token that outlasts the benchmark."""
+        """Sign a token that outlasts the benchmark."""
         claims = {"iss": self.url, "aud": AUDIENCE, "sub": user, "exp": time.time() + TOKEN_S}
         return jwt.encode(claims, self.key, "RS256", {"kid": KEY_ID})
 

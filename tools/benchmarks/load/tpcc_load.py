@@ -19,7 +19,7 @@ LOADED = datetime(2026, 1, 1, tzinfo=UTC)
 SYLLABLES = "BAR", "OUGHT", "ABLE", "PRI", "PRES", "ESE", "ANTI", "CALLY", "ATION", "EING"
 PERCENTAGES = {"new_order": 45, "payment": 43, "order_status": 4, "delivery": 4, "stock_level": 4}
 BATCH_ROWS = 70
-"""How many customers fit into a request."""
+"""The rows in one batch. The limit is how many customers fit into a request."""
 FIRST_PAYMENT = Decimal("10.00")
 
 Row = tuple[Any, ...]
@@ -28,7 +28,7 @@ Tables = Iterator[tuple[str, Iterable[Row]]]
 
 @frozen
 class Scale:
-    """The standard has 100,000 items, and 3,000 customers in each district."""
+    """The database's size. The standard has 100,000 items, and 3,000 customers per district."""
 
     warehouses: int
     items: int
@@ -47,7 +47,7 @@ class Dice(Random):
     """The standard's kinds of random value."""
 
     def text(self, shortest: int, longest: int) -> str:
-        """Letters and digits."""
+        """Draw a string of letters and digits."""
         length = self.randint(shortest, longest)
         return b64encode(self.randbytes(length), b"xy")[:length].decode()
 
@@ -66,14 +66,14 @@ class Dice(Random):
         return f"{text[:at]}ORIGINAL{text[at + 8 :]}" if self.random() < 0.1 else text
 
     def address(self) -> Address:
-        """A random address for a warehouse, a district or a customer."""
+        """Draw an address for a warehouse, a district or a customer."""
         street_1, street_2, city = (self.text(10, 20) for _ in range(3))
         return Address(
             street_1, street_2, city, self.text(2, 2), f"{self.randrange(10_000):04}11111"
         )
 
     def site(self) -> Row:
-        """The name, the address and the tax of a warehouse or a district."""
+        """Draw the name, the address and the tax of a warehouse or a district."""
         return self.text(6, 10), self.address(), self.decimal(0, 2000, 4)
 
 
@@ -143,7 +143,7 @@ def _orders(dice: Dice, scale: Scale, district: tuple[int, int]) -> Tables:
 
 
 def transactions(scale: Scale) -> Iterator[Transaction]:
-    """An endless stream, in which each hundred has the standard's shares."""
+    """Yield transactions forever. Each hundred has the standard's mix of kinds."""
     dice, deck = Dice(2), [name for name, share in PERCENTAGES.items() for _ in range(share)]
     while True:
         dice.shuffle(deck)
@@ -155,6 +155,7 @@ def _transaction(dice: Dice, scale: Scale, name: str) -> Transaction:
     district, customer = (warehouse, dice.choice(DISTRICTS)), dice.skewed(1023, 1, scale.customers)
 
     def remote(chance: float) -> int:
+        """Draw another warehouse with this probability, and otherwise return the home one."""
         if scale.warehouses == 1 or dice.random() >= chance:
             return warehouse
         return dice.choice([one for one in range(1, scale.warehouses + 1) if one != warehouse])

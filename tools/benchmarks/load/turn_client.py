@@ -6,7 +6,8 @@ TARGET is JSON: the number of `accounts`, and either PostgreSQL's `url` and `con
 `addresses` and `options` of leftfold's clients. Each line on stdin is a JSON array, with the name of
 a method of its driver and the arguments. The result is a line of JSON.
 
-It imports the app as `bank`, and uses only what the previous release has too.
+It imports the app as `bank`. It may run on the previous release of leftfold, as the baseline, so it
+uses only what that release has too.
 """
 
 import asyncio
@@ -54,11 +55,11 @@ class LeftfoldDriver:
         await stack.enter_async_context(self.client)
 
     async def transfers(self, tasks: int, seconds: float) -> Results:
-        """One turn of commands."""
+        """Measure one turn of transfers."""
         return await closed_loop(lambda: self._transfer(self.client), tasks, seconds)
 
     async def queries(self, tasks: int, seconds: float) -> Results:
-        """One turn of queries."""
+        """Measure one turn of queries."""
 
         def query() -> Awaitable[Any]:
             owner = self.pick()
@@ -67,7 +68,7 @@ class LeftfoldDriver:
         return await closed_loop(query, tasks, seconds)
 
     async def wait_ms_after_kill(self, pids: list[int]) -> float:
-        """How long a blocking client waits for a command that it sends right after the kill."""
+        """Kill these processes, and return the time until a blocking client's next reply."""
         self._transfer(self.blocking)
         began_s = time.monotonic()
         for pid in pids:
@@ -94,7 +95,7 @@ class PostgresqlDriver:
         self.execute = await stack.enter_async_context(self.pool)
 
     async def transfers(self, tasks: int, seconds: float) -> Results:
-        """One turn of commands."""
+        """Measure one turn of transfers."""
 
         def transfer() -> Awaitable[Any]:
             payer = self.pick()

@@ -37,14 +37,16 @@ class Contender:
     client: subprocess.Popen[str]
 
     def turn(self, calls: str, tasks: int, seconds: float) -> Results:
-        """The rate, the latencies, and the CPU time of a call in the client and in the servers."""
+        """Let the client make `calls` ("transfers" or "queries") from this many tasks. Returns the
+        rate, the latencies, and the CPU time per call in the client and in the servers."""
         self._order(calls, tasks, min(RAMP_S, seconds))
         before_ns = self._cpu_ns()
         results = self._order(calls, tasks, seconds)
         return results | {"servers_us": (self._cpu_ns() - before_ns) / results["calls"] / 1e3}
 
     def wait_until_disk_is_idle(self) -> None:
-        """A new journal fills its files with zeros meanwhile, which would slow the others' syncs."""
+        """Wait until the servers have almost stopped writing. A new replica first fills its log
+        files with zeros, which would slow the syncs of the other systems."""
         end_s = time.monotonic() + SETTLE_S_MAX
         while time.monotonic() < end_s:
             before_bytes = self._written_bytes()
@@ -80,7 +82,8 @@ class Cluster(Contender):
     def start(
         cls, stack: ExitStack, project: Path, accounts: int, *, has_tls: bool, release: Path | None
     ) -> Self:
-        """`release` is a directory with another leftfold. Raises OperatorError."""
+        """Deploy the bank in the new directory `project`, and start its replicas and its client.
+        `release` is the directory of another leftfold to use. Raises OperatorError."""
         project.mkdir()
         Path(plain_bank_app.__file__).copy(project / "bank.py")
         deployment = LocalDeployment.write(project, "bank:app", REPLICAS, "--backup=beside-data")
@@ -97,7 +100,8 @@ class Cluster(Contender):
         target = {"accounts": accounts, "addresses": addresses, "options": options}
         client = _start_client(stack, python, project, target)
         cluster = cls(replicas, client, deployment, stack, leftfold)
-        # A replica's id decides which of the others shares its core, so all clusters lead alike.
+        # A replica's id decides which of the others shares its core. Make replica 1, which has the
+        # index 0, the leader of every cluster, so that the clusters are comparable.
         if leader := cluster._find_leader():
             deployment.transfer(deployment.hosts[leader], 1, leftfold)
         return cluster
@@ -122,6 +126,8 @@ class Cluster(Contender):
         self.wait_until_disk_is_idle()
 
     def _find_leader(self) -> int:
+        """Wait for a leader, and return its index in `servers`."""
+
         async def find() -> int:
             for index, host in enumerate(self.deployment.hosts):
                 with suppress(OSError):

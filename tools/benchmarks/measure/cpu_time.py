@@ -8,7 +8,7 @@ from ....runtime.replica.cpu_time import cpu_time_ns
 
 
 def process_tree(pid: int) -> Iterator[int]:
-    """A process and its descendants."""
+    """Yield the pids of a process and of its descendants."""
     yield pid
     for children in Path(f"/proc/{pid}/task").glob("*/children"):
         with suppress(OSError):  # The thread has ended.
@@ -17,7 +17,7 @@ def process_tree(pid: int) -> Iterator[int]:
 
 
 def tree_cpu_ns(pid: int) -> int:
-    """The CPU time of a process and of its descendants that still run."""
+    """Return the CPU time of a process and of those of its descendants that still run."""
     total_ns = 0
     for member in process_tree(pid):
         with suppress(OSError):

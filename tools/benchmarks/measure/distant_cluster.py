@@ -31,7 +31,8 @@ import socket
 connect = socket.socket.connect_ex
 socket.socket.connect_ex = lambda self, address: connect(self, {proxies!r}.get(address, address))
 """
-"""A replica advertises the address at which it listens, so the proxies are put in where it dials."""
+"""The part of a replica's sitecustomize.py that redirects its connections to the proxies. Listing
+the proxies as its peers would not work, since each replica advertises its real address."""
 
 
 def wait_until(condition: Callable[[], object], what: str) -> None:
@@ -113,7 +114,7 @@ class DistantCluster:
         return members["leader"]
 
     def term(self) -> int:
-        """The highest term of any replica."""
+        """Return the highest term of any replica."""
         return max(self.counter(id, "term") for id in IDS)
 
     def client(self) -> BlockingClient:
@@ -122,7 +123,7 @@ class DistantCluster:
         return BlockingClient.connect(listed, connect_s=WAIT_S, deadline_s=WAIT_S)
 
     def latencies_ns(self, commands: int, warm_up: int) -> list[int]:
-        """The times of commands that are sent one at a time."""
+        """Send commands one at a time, and return how long each has taken."""
         took_ns: list[int] = []
         with self.client() as client:
             for key in range(warm_up + commands):

@@ -90,7 +90,7 @@ class LocalDeployment:
         return self.start(stack, host, [*leftfold, "run", "--config", str(self._settings_of(host))])
 
     def wait_until_ready(self, replica: Server, host: str) -> None:
-        """Raises OperatorError if the replica does not become ready."""
+        """Wait until the replica is ready. Raises OperatorError if it does not become so."""
 
         async def probe() -> None:
             self.probe(host, "/readyz")
@@ -105,7 +105,7 @@ class LocalDeployment:
         )
 
     def probe(self, host: str, path: str) -> None:
-        """Raises OSError unless this health check of the replica passes."""
+        """Request a health check of the replica on this host. Raises OSError unless it passes."""
         with closing(HTTPConnection(host, int(self.ports[HEALTH_PORT]))) as connection:
             connection.request("GET", path)
             response = connection.getresponse()
@@ -116,7 +116,7 @@ class LocalDeployment:
         return self.project / "deploy" / host / "leftfold.toml"
 
     def start_nginx(self, stack: ExitStack, web_port: int) -> tuple[Server, str]:
-        """A proxy for the servers that have this port on each host; also its URL."""
+        """Start nginx before the servers at this port of each host. Returns it and its URL."""
         assert NGINX is not None
         [port] = free_ports("127.0.0.1", 1)
         changes = {
@@ -141,7 +141,7 @@ class LocalDeployment:
 
 
 def wait_for_port(running: Server, host: str, port: int) -> None:
-    """Raises OperatorError if the server does not come to listen there."""
+    """Wait until the server listens at this address. Raises OperatorError if it never does."""
 
     async def connect() -> None:
         socket.create_connection((host, port)).close()

@@ -1,8 +1,12 @@
 """Tells a program's pauses from the pauses of the machine under it.
 
 A hypervisor can hold a core back for a tenth of a second. The guest may not learn of that, and then
-charges the time to whichever process was running. There are two ways to detect this: a probe oversleeps
-without having waited for its core, and a stalled core has no scheduler ticks.
+charges the time to whichever process was running. This file sees through such a *stall* in two
+ways:
+
+- `watching_for_stalls` runs a probe on each core, which sleeps briefly again and again. If a probe
+  oversleeps, and not because other processes had its core, then the core was stalled.
+- `ticked_cpu_ns` counts a process's CPU time by scheduler ticks, which a stalled core does not get.
 """
 
 import multiprocessing
@@ -37,7 +41,7 @@ class Stall:
 
 
 def stalled_ns(stalls: Iterable[Stall], began_ns: int, ended_ns: int) -> int:
-    """The longest time that any one core has lost between these times."""
+    """Return the most time that any one core has lost between these times."""
     lost_ns: dict[int, int] = {}
     for stall in stalls:
         lost_ns[stall.core] = lost_ns.get(stall.core, 0) + stall.lost_between(began_ns, ended_ns)
@@ -45,7 +49,7 @@ def stalled_ns(stalls: Iterable[Stall], began_ns: int, ended_ns: int) -> int:
 
 
 def ticked_cpu_ns(pid: int) -> int:
-    """The CPU time of a process, in steps of a few milliseconds. A stalled core does not tick."""
+    """Return the CPU time of a process without stalls, in steps of a few milliseconds."""
     return time.clock_gettime_ns(~pid << 3)  # The kernel calls this clock CPUCLOCK_PROF.
 
 
@@ -86,11 +90,14 @@ def _probe(core: int, pipe: Connection, parent: int) -> None:
         if lost_ns >= STALL_NS_MIN:
             stalls.append(Stall(core, began_ns, ended_ns, lost_ns))
         began_ns, queued_ns = ended_ns, now_queued_ns
-    pipe.send(stalls if queued_ns else [])  # Without that clock, a busy core looks stalled.
+    # A kernel that does not count the waits for a core reports 0. A busy core would then look
+    # stalled, so report nothing.
+    pipe.send(stalls if queued_ns else [])
 
 
 def _clocks_ns() -> tuple[int, int]:
-    """The time, and how long this process has waited for a core until then."""
+    """Return the time, and how long this process has waited for a core until then. The loop repeats
+    if the process was preempted between the two readings."""
     while True:
         queued_ns = core_wait_ns(os.getpid())
         now_ns = time.monotonic_ns()

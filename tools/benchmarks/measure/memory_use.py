@@ -1,14 +1,15 @@
 """The memory of a process.
 
-In the sum of several processes' PSS, a shared page counts once. The kernel walks all page tables to
-compute it, so read it at most a few times a second.
+The proportional set size (PSS) divides each shared page among the processes that share it, so the
+page counts once in their sum. The kernel walks all page tables to compute the PSS, so read it at
+most a few times a second.
 """
 
 from pathlib import Path
 
 
 def pss_bytes(pid: int) -> int:
-    """The PSS of one process; 0 if it is gone."""
+    """Return the PSS of one process, or 0 if it is gone."""
     try:
         lines = Path(f"/proc/{pid}/smaps_rollup").read_text().splitlines()
     except OSError:
@@ -17,5 +18,5 @@ def pss_bytes(pid: int) -> int:
 
 
 def resident_bytes(process: str) -> int:
-    """The anonymous resident memory of the process with this id, or of `self`."""
+    """Return the anonymous resident memory of a process, given its pid or "self"."""
     return 1024 * int(Path(f"/proc/{process}/status").read_text().split("RssAnon:")[1].split()[0])

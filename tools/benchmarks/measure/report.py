@@ -63,7 +63,7 @@ def program(run: Callable[..., dict[str, Any]], show: Show) -> Callable[..., Non
 
 
 def command_line(docstring: str | None) -> argparse.ArgumentParser:
-    """A parser with --json, described by the first paragraph of the program's docstring."""
+    """Make a parser with --json, described by the first paragraph of the program's docstring."""
     parser = argparse.ArgumentParser(description=(docstring or "").partition("\n\n")[0])
     parser.add_argument("--json", action="store_true", help="print the results as a JSON object")
     return parser
@@ -97,6 +97,7 @@ def _add_flag(parser: argparse.ArgumentParser, parameter: inspect.Parameter) -> 
     if kind is bool:
         options["action"] = "store_true"
     else:
+        # The type of one value: `int` for `Sequence[int]`, for `int | None` and for `int` itself.
         options |= {"type": (*get_args(kind), kind)[0], "choices": flag.choices}
         options["metavar"] = None if flag.choices else name.removeprefix("--").upper()
     if get_origin(kind) is Sequence:
@@ -106,7 +107,8 @@ def _add_flag(parser: argparse.ArgumentParser, parameter: inspect.Parameter) -> 
 
 
 def check_baseline(baseline: Path | None) -> None:
-    """Refuse a `--baseline` without a release: this one would silently be compared with itself."""
+    """Refuse a `--baseline` directory that has no leftfold package. Python would import the
+    installed one instead, which would silently be compared with itself."""
     if baseline is not None and not (baseline / "leftfold").is_dir():
         raise OperatorError(f"{baseline} has no leftfold package: unpack a wheel there.")
 

@@ -36,7 +36,7 @@ START_NS = 20_000_000
 
 
 def systems() -> list[str]:
-    """The systems that are installed here."""
+    """Return the names of the systems that are installed here."""
     return [RING, *([ONE] if find_spec("faster_fifo") else []), STANDARD]
 
 
@@ -50,7 +50,7 @@ def measure(system: str, per_second: float, count: int) -> Curve:
 
 
 def through_ring(per_second: float, count: int) -> array[int]:
-    """The latencies through leftfold's ring."""
+    """Measure the latencies through leftfold's ring in nanoseconds, including the warm-up."""
     channel = RingPlace()
     try:
         peer, own = bells(channel.segment)
@@ -75,7 +75,7 @@ def through_ring(per_second: float, count: int) -> array[int]:
 
 
 def through_queue(system: str, per_second: float, count: int) -> array[int]:
-    """The latencies through a queue with put() and get()."""
+    """Measure the latencies through a queue with put() and get(), as `through_ring` does."""
     queue = faster_fifo() if system == ONE else SPAWN.Queue()
     took: array[int] = array("q")
 

@@ -14,7 +14,8 @@ import os, sys
 if "LD_PRELOAD" not in os.environ:
     os.execve(sys.executable, sys.orig_argv, {{**os.environ, "LD_PRELOAD": {library!r}}})
 """
-"""A replica's processes do not inherit LD_PRELOAD, so their Python re-executes with it."""
+"""The source of a sitecustomize.py. A replica's processes do not inherit LD_PRELOAD, so this makes
+their Python execute itself again with the variable set."""
 
 
 @contextlib.contextmanager

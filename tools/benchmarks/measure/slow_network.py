@@ -18,7 +18,8 @@ HOST = "127.0.0.1"
 PIECE_BYTES = 32 * 1024
 PIECES_MAX = 4096
 QUEUE_S = 0.01
-"""How much data may wait for a limited link. The rest stays in the sender's socket."""
+"""How many seconds' worth of data may wait for a link with limited bandwidth. The rest stays in the
+sender's socket."""
 
 
 @define(eq=False)
@@ -28,6 +29,7 @@ class Route:
     delay_s: float
     bytes_per_s: float = inf
     _free_s: float = field(default=0.0, init=False)
+    """When the link will have sent all that it has accepted so far."""
     _lock: threading.Lock = field(factory=threading.Lock, init=False)
 
     def send(self, size_bytes: int) -> float:

@@ -27,6 +27,6 @@ class CpuTicks:
         return cls(ticks[-1], sum(ticks))
 
     def steal_percent(self) -> float:
-        """The share of the cores' time that was stolen since this reading."""
+        """Return the percentage of the cores' time that was stolen since this reading."""
         now = self.now()
         return 100 * (now.stolen - self.stolen) / max(1, now.total - self.total)

@@ -1,7 +1,11 @@
-"""The mixes: each sets its app up, and then takes some orders, tickets or bets a day through
-their lives.
+"""The calls that each app of the benchmark ../untuned.py gets, one simulated day at a time.
 
-They draw from a fixed seed, so every side gets the same calls.
+A *mix* sets its app up, and then takes some orders, tickets or bets a day through their whole life
+cycle. It makes its calls on a *side* (side.py), which is a state machine or bare Python objects.
+Each call is a tuple: (actor class, key, caller, method, *arguments). The string that comes with a
+list of calls names the step under which their time is reported.
+
+The mixes draw from a fixed seed, so every side gets the same calls.
 """
 
 from abc import ABC, abstractmethod
@@ -39,7 +43,8 @@ def draw_cart(rng: Random, skus: list[str]) -> dict[str, int]:
 
 
 def fate_of(number: int) -> int:
-    """Spread consecutive orders evenly over 0 to 99."""
+    """Return a number from 0 to 99 that decides what happens to an order. Consecutive orders get
+    evenly spread numbers, so `some(15, 20)` in the mixes selects 5 of 100 orders."""
     return number * 37 % 100
 
 

@@ -1,4 +1,9 @@
-"""Runs a mix on bare Python objects: only the app's handlers and its `allow` functions are timed."""
+"""Runs an app's calls (days.py) on bare Python objects, without leftfold.
+
+Only the app's handlers and its `allow` functions are timed. That is the *floor*: the least that the
+app could cost. stand_ins.py replaces what the app imports from leftfold, and side.py describes the
+methods.
+"""
 
 from collections.abc import Callable, Iterable
 from datetime import timedelta
@@ -15,7 +20,7 @@ Run = tuple[Callable[..., object], object, tuple[object, ...]]
 
 
 class FloorSide(Side):
-    """Calls the app's methods directly. Its lookups give `answers`, in turn."""
+    """Calls the app's methods directly. `find` and `count` return the `answers` in turn."""
 
     def __init__(self, name: str, answers: Iterable[object] = ()) -> None:
         self._context = Context()

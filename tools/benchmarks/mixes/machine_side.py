@@ -1,8 +1,10 @@
-"""Runs a mix on a state machine as a replica builds it, without strict mode.
+"""Runs an app's calls (days.py) on a state machine that is set up as in a replica.
 
-It gets what the real programs send: `caller=` with each call, a worker's poll, lease and result for
-each effect, a web server's live queries and polls, and TIME entries. Only the machine's time counts,
-including its garbage collections. The encoding of requests does not.
+The machine gets what the real programs would send it: `caller=` with each call, a worker's poll,
+lease and result for each effect, a web server's live queries and polls, and the TIME entries that
+fire timers. Each request is encoded as a *slot*, which is the bytes of one message. Only the
+machine's time counts, including its garbage collections, and not the encoding. The extra checks of
+strict mode are off. side.py describes the public methods.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -46,7 +48,7 @@ from ....runtime.metrics.definitions import HANDLERS_MAX
 from .side import DAY, START, Call, Partners, Side
 
 COLLECTION_BYTES = 1 << 20
-"""Logic collects garbage after this much of the log."""
+"""A replica's logic process collects garbage after this much of the log, and so does this side."""
 STEPS_PER_ENTRY = 100
 QUERY_SESSION = b"q" * 16
 
@@ -198,7 +200,8 @@ def _words(count: int) -> memoryview:
 
 
 def _replies(outputs: bytes, expected: Status = Status.OK) -> list[bytes]:
-    """The bodies of the replies or answers among these outputs."""
+    """Return the bodies of the replies among these outputs, which must all have this status. Byte 4
+    of a slot is its type."""
     bodies: list[bytes] = []
     for slot in slots_of(outputs):
         if slot[4] != SlotType.EVENT:

@@ -1,4 +1,8 @@
-"""What a mix needs from whatever runs its app."""
+"""The interface between a *mix*, which makes an app's calls (days.py), and whatever runs them.
+
+There are two such *sides*: a state machine (machine_side.py), and bare Python objects
+(floor_side.py). The benchmark ../untuned.py compares their CPU times.
+"""
 
 from abc import ABC, abstractmethod
 from collections import Counter
@@ -56,7 +60,7 @@ class Side(ABC):
 
     @abstractmethod
     def actors(self) -> Iterable[object]:
-        """All actors, in any order."""
+        """Return all actors, in any order."""
 
     def checksum(self) -> int:
         """Return a checksum of the numbers, enums and lengths in all fields."""

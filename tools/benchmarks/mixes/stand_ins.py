@@ -1,7 +1,8 @@
-"""What the apps import from leftfold, at the least cost that still lets their handlers run.
+"""Minimal replacements for what the apps import from leftfold, for floor_side.py.
 
-There are no messages, checks or undo log. A lookup costs nothing, since it repeats an answer that an
-earlier run of the same mix has recorded.
+They cost as little as still lets the handlers run: there are no messages, checks or undo log. A
+lookup (`find` or `count`) costs almost nothing, since it only repeats an answer. A `Recorder` has
+computed those answers in an earlier, untimed run of the same calls.
 """
 
 from collections import defaultdict, deque
@@ -46,7 +47,7 @@ class Context:
     def schedule(
         self, message: Message, cron: str = "", every: timedelta = 7 * DAY, **_: str
     ) -> int:
-        """The only `cron` of these apps is Monday morning."""
+        """Set a recurring timer. Any `cron` is taken for Monday at 05:00, the apps' only one."""
         self.last_id = id = self.last_id + 1
         first = timedelta(days=-self.now.weekday() % 7, hours=5) if cron else every
         self.timers[id] = self.now + first - every, every, self.actor, message, True
@@ -166,7 +167,9 @@ class Recorder:
         return count
 
     def _matching(self, cls: Any, filters: dict[str, object]) -> list[Any]:
-        """Actors are grouped by a lookup's first field, which never changes in these apps."""
+        """Return the actors that meet the filters. To avoid a full scan, actors are indexed by the
+        first filter's field. In these apps that field never changes, so only the actors that are
+        new since the last call have to be added."""
         actors = cls.instances.values()
         first = next(iter(filters), None)
         if first and first.partition("__")[2] in ("", "startswith"):

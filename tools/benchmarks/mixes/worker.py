@@ -1,8 +1,11 @@
-"""One side of a mix: `worker.py floor|machine APP PER_DAY DAYS`.
+"""The process that runs one app for the benchmark ../untuned.py.
 
-For each line of input it runs a day, and prints the calls and the CPU time of its steps. At the end it
-prints a checksum of the state. It runs as a script, on whichever release PYTHONPATH names, but always
-with the mixes of this one.
+    python worker.py floor|machine APP PER_DAY DAYS
+
+`floor` runs the app on bare objects, and `machine` on a state machine. For each line of input, the
+process runs a simulated day, and prints the calls and the CPU time of its steps. At the end it
+prints a checksum of the state. It uses whichever release of leftfold PYTHONPATH names, but always
+the apps and the calls of this folder.
 """
 
 import gc
@@ -32,7 +35,7 @@ def _days(side: Any, app: str, per_day: int, days: int) -> Iterator[str]:
 
 
 def _floor(app: str, per_day: int, days: int) -> Any:
-    """Rehearse the mix, to record the answers of its lookups."""
+    """Make the side with bare objects. A rehearsal first records the answers of its lookups."""
     new_side, recorder = _own("floor_side").FloorSide, _own("stand_ins").Recorder()
     rehearsal = new_side(app)
     recorder.attach(rehearsal.app.Actor)

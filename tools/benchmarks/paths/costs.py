@@ -1,4 +1,8 @@
-"""What a command costs, and the rows in which breadth.py compares a path with its floor."""
+"""Measures what a command-line program costs, and defines the rows that breadth.py prints.
+
+A row compares a *path*, which is something that users do, with its *floor*, the simplest comparable
+work.
+"""
 
 import os
 import shlex
@@ -21,7 +25,8 @@ with open(report, "w") as file:
     print(usage.ru_utime + usage.ru_stime, usage.ru_maxrss / 1024, file=file)
 sys.exit(os.waitstatus_to_exitcode(status))
 """
-"""A process's peak memory begins at that of its parent, so the parent has to be a small one."""
+"""A tiny program that runs a command and reports its cost. A process's peak memory starts at its
+parent's, so the command must not be a child of the large benchmark process."""
 
 
 class Cost(NamedTuple):
@@ -63,6 +68,7 @@ def cost_of(command: list[str], directory: Path, output: str = os.devnull) -> Co
 
 
 def best_of_each(*runs: Callable[[], T]) -> list[T]:
-    """The lowest of a few results of each. They take turns, so a slow phase affects all alike."""
+    """Call each function RUNS times, and return its lowest result. The functions take turns, so a
+    slow phase of the machine affects all alike."""
     rounds = [[run() for run in runs] for _ in range(RUNS)]
     return [min(results) for results in zip(*rounds, strict=True)]

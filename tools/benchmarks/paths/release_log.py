@@ -46,7 +46,7 @@ METHOD = """
 
 
 def source_of(release: int) -> str:
-    """The app's module in this release."""
+    """Return the source of the app's module in this release."""
     methods = "".join(METHOD.format(number=number) for number in range(METHODS))
     classes = "".join(CLASS.format(number=number) + methods for number in range(CLASSES))
     names = ", ".join(f"Account{number}" for number in range(CLASSES))
@@ -89,7 +89,7 @@ def _release_in_fork(project: Path, number: int) -> tuple[bytes, bytes]:
 
 
 def _release(project: Path, number: int) -> tuple[bytes, bytes]:
-    """The record of a build, and the commands that it applies."""
+    """Write the source of a release. Returns its encoded build record, and its encoded commands."""
     os.chdir(project)
     Path("released.py").write_text(source_of(number))
     written = load_app(APP, project)

@@ -38,7 +38,7 @@ def _tenth(releases: int) -> int:
 
 
 def measure_last(logs: Path, releases: int) -> Iterator[Row]:
-    """The tools that show the last command, next to their cost after one release."""
+    """Measure the tools that show the last command, next to their cost after one release."""
     projects = prepare(logs, releases)
     many, one = projects[releases], projects[1]
     indexes = {project: _last_command(project) for project in (many, one)}
@@ -49,7 +49,7 @@ def measure_last(logs: Path, releases: int) -> Iterator[Row]:
 
 
 def measure(logs: Path, releases: int) -> Iterator[Row]:
-    """The tools that read the whole log, next to their cost after a tenth of the releases."""
+    """Measure the tools that read the whole log, next to their cost after a tenth as many."""
     projects, few = prepare(logs, releases), _tenth(releases)
     floors = _whole_log(projects[few])
     for name, cost in _whole_log(projects[releases]).items():

@@ -27,8 +27,11 @@ QUIET_S = 1.0
 
 
 def measure(scratch: Path, count: int) -> Iterator[Row]:
-    """A burst has this many subscriptions, or a quarter more on three replicas. An event is timed
-    with half as many, and a twentieth."""
+    """Measure the cost of an event, and the pause that a burst of new subscriptions causes.
+
+    The event is timed in a client with `count // 2` subscriptions, next to one with `count // 20`.
+    The burst has `count` subscriptions on one replica, and a quarter more on three.
+    """
     replica = Child(APP, scratch / "subscriptions")
     replica.start()
     try:
@@ -45,11 +48,12 @@ def measure(scratch: Path, count: int) -> Iterator[Row]:
 
 
 def _emitting(key: str) -> tuple[str, Any]:
+    """Return a key and a command that makes the account with that key emit an event."""
     return key, Account.transfer("bank", 0)
 
 
 async def _event_us(port: int, count: int) -> float:
-    """The client's CPU time for a command and its event."""
+    """Measure the CPU time for a command and its event, in a client with `count` subscriptions."""
     keys = [f"{count}-{number}" for number in range(count)]
     async with Client(HOST, port) as client:
         await client.ask_many(map(_emitting, keys))
@@ -63,6 +67,8 @@ async def _event_us(port: int, count: int) -> float:
 
 
 def _burst(address: Address, count: int) -> Row:
+    """Measure another client's longest wait while one client opens `count` subscriptions. Each
+    subscription's first event lies behind many retained events of the actor "busy"."""
     keys = [f"user-{number}" for number in range(count)]
     with BlockingClient(*address) as client:
         client.ask_many(map(_emitting, ["busy"] * (count * RETAINED_PER_SUBSCRIPTION) + keys))

@@ -1,4 +1,8 @@
-"""What an app's own tests cost: a command in `Folded` as its actor grows, and `simulate`."""
+"""What an app's own tests cost: a command in `Folded` as its actor grows, and `simulate`.
+
+`Folded` is the in-process state machine for tests. By default it is *strict*: it makes extra checks
+that a replica does not.
+"""
 
 import sys
 import time
@@ -19,7 +23,7 @@ HISTORIES = 100
 
 
 def measure_folded(records: int) -> Iterator[Row]:
-    """Measure a command in `Folded` at two sizes, so that a cliff between them would show."""
+    """Measure a command in `Folded` at two sizes, so that a sudden slowdown would show."""
     for size in records // 2, records:
         path = f"Folded: a command on {size:,} records"
         yield Row(path, _command_ms(size, strict=True), "ms", "strict=False", _command_ms(size))
@@ -36,7 +40,7 @@ def _command_ms(records: int, *, strict: bool = False) -> float:
 
 
 def measure_simulate(project: Path, subject: Subject) -> Iterator[Row]:
-    """Next to a program that only imports the app, and makes a `Folded`."""
+    """Measure `simulate`, next to a program that only imports the app and makes a `Folded`."""
     project.mkdir()
     (project / "measured.py").write_text(subject.source)
     floor = cost_of([sys.executable, "-c", IMPORT], project)

@@ -1,8 +1,9 @@
 """The commands that read, copy and check one replica's data, in CPU time.
 
-Most must replay the log, so their floor is a restart from it. For a command that writes JSON, the
-floor is msgspec reading and writing the same lines. For PostgreSQL's tables, it is COPY. The mirror
-does both.
+Each is compared with a *floor*, the simplest comparable work. Most commands must replay the log, so
+their floor is a replica's restart from that log. For a command that writes JSON, the floor is
+msgspec reading and writing the same lines. For one that fills PostgreSQL's tables, it is COPY. The
+mirror replays the log and fills tables, so its floor is a restart plus COPY.
 """
 
 import asyncio
@@ -105,11 +106,12 @@ class Bench:
             for number in range(actors):
                 line = {"key": key(number), "message": "Item.open", "fields": fields(number)}
                 print(json.dumps(line), file=file)
-        leftfold(self.project, self._export("events.jsonl"))  # The cluster now holds events for it.
+        # After this first export, the replica retains all later events for the next one.
+        leftfold(self.project, self._export("events.jsonl"))
         leftfold(self.project, f"import {APP} --from opening.jsonl --once --dir data")
 
     def restart_s(self) -> float:
-        """Kill the replica, and let it replay its log."""
+        """Kill the replica, let it replay its log, and return the CPU time of that."""
         self.replica.kill()
         self.replica.start()
         # The other processes spin, so their time says nothing.
@@ -117,14 +119,14 @@ class Bench:
         return sum(map(cpu_time_ns, pids)) / 1e9
 
     def replaying(self, restart_s: float) -> Iterator[Row]:
-        """The tools that read the whole log."""
+        """Measure the tools that read the whole log."""
         floor = "a restart", restart_s
         for name, words in REPLAYING.items():
             yield Row(name, leftfold(self.project, words).cpu_s, "s", *floor)
         yield Row("the console", console_cost(self.project).cpu_s, "s", *floor)
 
     def starting(self) -> Iterator[Row]:
-        """The commands that have little to do but start."""
+        """Measure the commands that have little to do but start."""
         key = self.subject.key(0)
         script = [sys.executable, "-c", ONE_QUERY, str(self.replica.port), key]
         floor_s = cost_of(script, self.project).cpu_s
@@ -133,7 +135,7 @@ class Bench:
             yield Row(words.split()[0], cost.cpu_s, "s", "a script with one query", floor_s)
 
     def writing_json(self) -> Iterator[Row]:
-        """`log`, and an export to a file."""
+        """Measure `log`, and an export to a file."""
         costs = {
             "log": ("log.jsonl", leftfold(self.project, "log data", "log.jsonl")),
             "export to a file": (
@@ -146,7 +148,8 @@ class Bench:
             yield Row(name, cost.cpu_s, "s", "msgspec", floor.cpu_s)
 
     async def in_postgresql(self, restart_s: float) -> list[Row]:
-        """The mirror's first load, with its replay, and an export. Both include the server's work."""
+        """Measure the mirror's first load, with its replay, and an export to a table. Both include
+        the work of PostgreSQL's server."""
         async with postgresql_bank.empty_database(None) as (url, _):
             mirror = await asyncio.to_thread(self._mirror, url, restart_s)
             return [mirror, await asyncio.to_thread(self._export_rows, url)]
@@ -172,7 +175,7 @@ class Bench:
         return Row("the mirror's start", cpu_s, "s", "a restart and COPY", restart_s + copy_s)
 
     def reload(self) -> Row:
-        """The time from a save until `leftfold dev` serves again, and that of its start."""
+        """Measure the time from a save until `leftfold dev` serves again, next to its start."""
         command = [*LEFTFOLD, "dev", APP, "--dir", "data", "--port", "0", "--no-console"]
         began_s = time.perf_counter()
         with self._running(command) as dev:
@@ -201,7 +204,7 @@ class Bench:
 
 
 def _copy_s(url: str, table: str) -> float:
-    """What it costs to load this table's rows into another, with the same indexes."""
+    """Measure a COPY of this table's rows into another table with the same indexes."""
     with (
         import_module("psycopg").connect(url) as connection,
         connection.cursor().copy(f"COPY {table} TO STDOUT") as rows,

@@ -1,7 +1,7 @@
 """The HTTP API of load/tally_app.py as users would write it themselves, for `uvicorn --factory`.
 
-The variable STORE has the address of the replica, or of Redis. None of these has limits, idempotency
-keys or overload control.
+The environment variable STORE has the address of the replica, or of Redis. Unlike `leftfold web`,
+none of these servers has limits, idempotency keys or overload control.
 """
 
 import os
@@ -42,7 +42,7 @@ def starlette(
     add: Callable[[str, int, str], Awaitable[Any]] = _add,
     value: Callable[[str, str], Awaitable[Any]] = _value,
 ) -> Starlette:
-    """Starlette with the asyncio client."""
+    """Make the Starlette app, which by default calls a replica through the asyncio client."""
 
     async def post(request: Request) -> Response:
         fields = await request.json()
@@ -59,7 +59,7 @@ def starlette(
 
 
 def fastapi() -> FastAPI:
-    """FastAPI with the asyncio client."""
+    """Make the FastAPI app, which calls a replica through the asyncio client."""
 
     async def post(
         key: str, by: Annotated[int, Body(embed=True)], authorization: Annotated[str, Header()]
@@ -76,7 +76,7 @@ def fastapi() -> FastAPI:
 
 
 def starlette_with_redis() -> Starlette:
-    """Starlette with redis-py's asyncio client."""
+    """Make a Starlette app that calls Redis through redis-py's asyncio client."""
     host, _, port = os.environ["STORE"].partition(":")
     redis = Redis(host=host, port=int(port), decode_responses=True, max_connections=10_000)
 

@@ -36,12 +36,12 @@ HEADERS = {"Content-Type": "application/json"}
 
 
 def program() -> str | None:
-    """The path of etcd, if it is installed."""
+    """Return the path of etcd, or None if it is not installed."""
     return shutil.which("etcd")
 
 
 def body(number: int) -> bytes:
-    """A put of what a ledger would store for an account."""
+    """Return the JSON of a put of what a ledger would store for an account."""
     key = base64.b64encode(b"account%06d" % (number % KEYS)).decode()
     value = base64.b64encode(b"%016d" % number).decode()
     return json.dumps({"key": key, "value": value}).encode()
@@ -55,7 +55,7 @@ class Etcd:
     reached_at: Callable[[tuple[str, int]], tuple[str, int]] = lambda address: address
     """Maps the address at which a node listens for its peers to the one that they dial."""
     wrapper: Sequence[str] = ()
-    """A command that executes etcd."""
+    """A command to put before etcd's own, such as strace with its options."""
     processes: list[subprocess.Popen[bytes]] = field(
         factory=list[subprocess.Popen[bytes]], init=False
     )
@@ -95,7 +95,7 @@ class Etcd:
         self.leader()
 
     def leader(self) -> tuple[str, int]:
-        """Where the leader serves clients; waits until there is one."""
+        """Wait until there is a leader, and return the address at which it serves clients."""
         deadline = time.monotonic() + READY_S
         while time.monotonic() < deadline:
             for host, port in self.addresses:
@@ -106,7 +106,7 @@ class Etcd:
         raise OperatorError(f"etcd has no leader within {READY_S:.0f} s: see {self.directory}.")
 
     def term(self) -> int:
-        """The highest term of any node that answers."""
+        """Return the highest term of any node that answers."""
         statuses = (_ask(host, port, STATUS, b"{}") for host, port in self.addresses)
         return max(int(status["raftTerm"]) for status in statuses if status)
 
@@ -120,7 +120,7 @@ class Etcd:
         return time.monotonic() - began_s
 
     def latencies_ns(self, commands: int, warm_up: int) -> list[int]:
-        """The times of puts that are sent one at a time, to the leader."""
+        """Send puts to the leader one at a time, and return how long each has taken."""
         took_ns: list[int] = []
         link = http.client.HTTPConnection(*self.leader(), timeout=STALLED_S)
         link.connect()
@@ -141,7 +141,7 @@ class Etcd:
         return took_ns[warm_up:]
 
     def throughput(self, commands: int, clients: int) -> float:
-        """Puts per second by this many clients with one put in flight each, all at the leader."""
+        """Measure the puts per second at the leader, from clients with one put in flight each."""
         leader = self.leader()
         head = f"POST {PUT} HTTP/1.1\r\nHost: etcd\r\nContent-Type: application/json\r\nContent-Length: "
         requests: list[bytes] = []
@@ -192,7 +192,7 @@ class Etcd:
 
 
 def _is_complete(answer: bytes) -> bool:
-    """Whether the answer is complete. Raises OperatorError if it is an error."""
+    """Tell whether an HTTP response is complete. Raises OperatorError if it is an error."""
     head, separator, rest = answer.partition(b"\r\n\r\n")
     if not separator:
         return False

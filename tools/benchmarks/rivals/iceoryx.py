@@ -2,9 +2,9 @@
 
 A sample is a slice of bytes, which the subscriber reads in place. The publisher waits while the
 subscriber's buffer is full, so nothing is lost; the subscriber polls, which is iceoryx2's fastest
-mode. The names of a service's files in /dev/shm begin with its own, so that they can be removed
-without harm to other programs. The folder /tmp/iceoryx2 stays, since all programs that use iceoryx2
-share it.
+mode. The names of a service's files in /dev/shm begin with the service's name, so that they can be
+removed without harm to other programs. The folder /tmp/iceoryx2 stays, since all programs that use
+iceoryx2 share it.
 """
 
 import ctypes
@@ -16,7 +16,7 @@ PACKAGE = "iceoryx2"
 
 
 def open_service(name: str, samples_max: int) -> Any:
-    """The service of this name. It is removed when nobody refers to it any more."""
+    """Open or create the service of this name. It is removed when nobody refers to it any more."""
     iceoryx = import_module(PACKAGE)
     iceoryx.set_log_level(iceoryx.LogLevel.Error)
     config = iceoryx.config.default()
@@ -35,7 +35,7 @@ def open_service(name: str, samples_max: int) -> Any:
 
 
 def publisher_of(service: Any, bytes_max: int) -> Any:
-    """A publisher of samples of up to this size."""
+    """Create a publisher of samples of up to this size."""
     waits = import_module(PACKAGE).BackpressureStrategy.RetryUntilDelivered
     builder = service.publisher_builder().initial_max_slice_len(bytes_max)
     return builder.backpressure_strategy(waits).create()
@@ -49,7 +49,7 @@ def publish(publisher: Any, run: bytes) -> None:
 
 
 def payloads(subscriber: Any) -> Iterator[memoryview]:
-    """The bytes of each sample, which are valid until the next one is asked for."""
+    """Yield the bytes of each sample, which are valid until the next one is asked for."""
     while True:
         sample = subscriber.receive()
         if sample is not None:

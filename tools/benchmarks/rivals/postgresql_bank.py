@@ -46,7 +46,8 @@ END $$ LANGUAGE plpgsql;
 """
 TRANSFER = "SELECT transfer(%s, %s, %s, %s)"
 
-# Changing the user clears the parent-death signal, so it has to come first.
+# A program with the arguments PARENT_PID UID COMMAND... It runs the command as that user, and makes
+# it die with the parent. Changing the user clears the parent-death signal, so setuid comes first.
 START_AS_USER = (
     "import os, sys; from leftfold.shm import die_with_parent; os.setuid(int(sys.argv[2])); "
     "die_with_parent(int(sys.argv[1])); os.execv(sys.argv[3], sys.argv[3:])"
@@ -60,7 +61,7 @@ def _initdb() -> Path | None:
 
 
 def missing() -> str | None:
-    """How to install what is missing; None if nothing is."""
+    """Say how to install PostgreSQL or psycopg if one is missing, and otherwise return None."""
     if _initdb() is None:
         return "apt install postgresql"
     return None if find_spec("psycopg") else "pip install 'psycopg[binary]'"
@@ -68,7 +69,7 @@ def missing() -> str | None:
 
 @frozen
 class Installation:
-    """Runs PostgreSQL's programs in a directory, as a user that they accept."""
+    """Runs PostgreSQL's programs in a directory. They refuse root, so root uses `nobody`."""
 
     scratch: Path
     user: int = field(factory=lambda: os.geteuid() or pwd.getpwnam("nobody").pw_uid)
@@ -105,13 +106,14 @@ class Installation:
         initdb = _initdb()
         assert initdb is not None
         as_user = [sys.executable, "-P", "-c", START_AS_USER, str(os.getpid()), str(self.user)]
-        # Its clients look for certificates in the home directory, and fail if they may not.
+        # PostgreSQL's clients look for certificates in the home directory, and fail if they are not
+        # allowed to read it.
         at_home = ["/usr/bin/env", f"HOME={self.scratch}"]
         return [*as_user, *at_home, str(initdb.with_name(program)), *arguments]
 
 
 async def connect_once_ready(postgres: Server, url: str) -> Any:
-    """A connection to a server that is starting."""
+    """Connect to a server that is starting, as soon as it accepts connections."""
     psycopg = import_module("psycopg")
     return await postgres.once_ready(
         lambda: psycopg.AsyncConnection.connect(url, autocommit=True), psycopg.OperationalError
@@ -120,7 +122,7 @@ async def connect_once_ready(postgres: Server, url: str) -> Any:
 
 @asynccontextmanager
 async def empty_database(directory: Path | None) -> AsyncGenerator[tuple[str, Any]]:
-    """A new server. Yields its URL and a connection."""
+    """Run a new server. Yields its URL and a connection."""
     with Installation.temporary(directory) as installation:
         await installation.create("data", "--auth=trust")
         (port,) = free_ports("127.0.0.1", 1)
@@ -140,14 +142,14 @@ async def open_accounts(connection: Any, names: list[str]) -> None:
 
 @asynccontextmanager
 async def database(names: list[str], directory: Path | None) -> AsyncGenerator[tuple[str, Any]]:
-    """A new server with these accounts. Yields its URL and a connection."""
+    """Run a new server with these accounts. Yields its URL and a connection."""
     async with empty_database(directory) as (url, connection):
         await open_accounts(connection, names)
         yield url, connection
 
 
 async def total_of(connection: Any) -> int:
-    """The sum of all accounts, in cents."""
+    """Return the sum of all accounts, in cents."""
     cursor = await connection.execute("SELECT sum(balance) FROM accounts")
     return int((await cursor.fetchone())[0] / CENT)
 
@@ -178,7 +180,7 @@ async def pool(
 
 @asynccontextmanager
 async def running(names: list[str], directory: Path | None) -> AsyncGenerator[Bank]:
-    """The bank, with these accounts."""
+    """Run the bank, with these accounts, for the duration of the block."""
     async with database(names, directory) as (url, first), pool(url) as execute:
 
         def transfer(payer: str, payee: str) -> Awaitable[Any]:

@@ -22,7 +22,7 @@ class CopyCost:
 
 
 def server_pid(url: str) -> int:
-    """The parent of all processes of a server on this machine."""
+    """Return the pid of a local server's main process, which is the parent of all its others."""
     with import_module("psycopg").connect(url) as connection:
         status = Path(f"/proc/{connection.info.backend_pid}/status").read_text()
     return int(status.split("PPid:")[1].split()[0])

@@ -1,7 +1,8 @@
 """TPC-C's transactions on PostgreSQL: as one call of a stored function, or as statements from Python.
 
 Both use READ COMMITTED and prepared statements, and return the records that leftfold's app returns.
-An order that is rolled back returns None.
+An order that is rolled back returns None. In the SQL, w, d, c, o and i are the numbers of a
+warehouse, a district, a customer, an order and an item. postgresql_tpcc.sql defines the tables.
 """
 
 from collections.abc import Iterable
@@ -60,6 +61,7 @@ async def load(connection: Any, batches: Iterable[tuple[str, list[Row]]]) -> int
 
 
 def _columns(table: str, row: Row) -> list[Any]:
+    """Convert a row of leftfold's app to a table's columns, with one for each part of a key."""
     if table in ("customer", "orders"):  # The app repeats two parts of their keys as fields.
         row = (row[0], *row[3:])
     columns: list[Any] = []
@@ -133,7 +135,7 @@ class Procedures(Terminal):
 
 
 class Statements(Terminal):
-    """The logic is Python, as on leftfold, and each statement is a round trip."""
+    """A terminal whose logic is in Python, as on leftfold. Each statement is a round trip."""
 
     async def __call__(self, transaction: Transaction) -> object:
         name, key, arguments = transaction

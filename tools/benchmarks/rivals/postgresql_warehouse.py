@@ -49,7 +49,7 @@ async def _set_up(connection: Any) -> None:
 
 @asynccontextmanager
 async def running(directory: Path | None) -> AsyncGenerator[System]:
-    """The warehouse, with its worker."""
+    """Run the warehouse and its worker for the duration of the block."""
     async with empty_database(directory) as (url, listener), AsyncExitStack() as stack:
         await _set_up(listener)
         await listener.execute("LISTEN results")

@@ -34,7 +34,7 @@ OPENING_CENTS = 10**9
 
 
 def is_installed() -> bool:
-    """Whether PySyncObj can be imported."""
+    """Tell whether PySyncObj can be imported."""
     return find_spec("pysyncobj") is not None
 
 
@@ -150,7 +150,7 @@ def _node(settings: dict[str, Any]) -> Any:
 
 
 def main() -> None:
-    """One node, until it is killed."""
+    """Run one node until it is killed. The node that becomes the leader also measures."""
     settings: dict[str, Any] = json.loads(sys.argv[1])
     die_with_parent(settings["parent"])
     node = _node(settings)

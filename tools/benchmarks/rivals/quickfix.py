@@ -28,7 +28,7 @@ TargetCompID={member}
 
 
 def build(directory: Path) -> Path | None:
-    """The program; None if QuickFIX or the compiler is not installed."""
+    """Compile the acceptor and return its path, or None if QuickFIX or g++ is not installed."""
     if not (shutil.which("g++") and Path("/usr/include/quickfix").is_dir()):
         return None
     program, source = directory / "quickfix", Path(__file__).with_name("quickfix_acceptor.cpp")

@@ -40,14 +40,15 @@ class Benchmark:
 
 
 def missing() -> str | None:
-    """A message that says what to install; None if nothing is missing."""
+    """Say what to install, or return None if nothing is missing."""
     if shutil.which("redis-server") and shutil.which("redis-benchmark"):
         return None
     return "redis-server and redis-benchmark are not installed: apt install redis-server"
 
 
 def synced_server(directory: Path, *, logs: bool = True) -> tuple[Server, int]:
-    """An unstarted server that syncs before it replies, or has no log, and its port."""
+    """Return a server that is not yet started, and its port. With `logs`, it syncs its log before
+    each reply. Without, it has no log at all."""
     program = shutil.which("redis-server")
     assert program is not None
     [port] = free_ports(LOOPBACK, 1)
@@ -139,7 +140,7 @@ class Server:
         self._process.wait()
 
     def info(self, section: str, name: str) -> str:
-        """One value of INFO."""
+        """Return one value from a section of INFO."""
         lines = self.ask(b"INFO", section.encode()).decode().splitlines()
         return next(line.partition(":")[2] for line in lines if line.startswith(f"{name}:"))
 
@@ -148,7 +149,7 @@ class Server:
         self._socket.sendall(data)
 
     def ask(self, *arguments: bytes) -> bytes:
-        """The reply to a command: a line, or a bulk string."""
+        """Send a command, and return its reply: a line, or the content of a bulk string."""
         self._socket.sendall(command(arguments))
         line = self.line()
         if not line.startswith(b"$"):
@@ -160,11 +161,11 @@ class Server:
         return text
 
     def log(self) -> str:
-        """The server's log."""
+        """Return the text of the server's log file."""
         return (self.directory / "log").read_text()
 
     def line(self) -> bytes:
-        """The next line of its answer."""
+        """Read the next line that the server sends."""
         while (end := self._received.find(b"\r\n")) < 0:
             self._receive()
         line, self._received = self._received[:end], self._received[end + 2 :]

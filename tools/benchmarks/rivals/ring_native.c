@@ -60,6 +60,7 @@ static void produce(struct ring_end *end, uint64_t messages, uint64_t batch)
             back_off(&spins);
             continue;
         }
+        /* `room` is the address of the claimed space, or else a small error code. */
         if (room < 16)
             abort();
         uint64_t count = ring_claimed(end) / SLOT_BYTES;
@@ -77,6 +78,7 @@ static uint64_t consume(struct ring_end *end, uint64_t messages)
     unsigned spins = 0;
     uint64_t total = 0;
     for (uint64_t received = 0; received < messages;) {
+        /* The high half is the offset of the waiting bytes, and the low half their number. */
         uint64_t peeked = ring_peek_upto(end, CAPACITY / 8);
         uint32_t bytes = (uint32_t)peeked;
         if (!peeked) {

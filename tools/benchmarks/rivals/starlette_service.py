@@ -1,7 +1,7 @@
 """The command of load/tally_app.py on Starlette, with the JWT login, for benchmarks/deployed.py.
 
 It has no limits, idempotency keys or overload control. Its modules `tally` and `login` are the
-copies that the replicas run, and its variables say how to reach the replicas.
+copies that the replicas run. Its environment variables say how to reach the replicas.
 """
 
 import os
@@ -26,7 +26,7 @@ who: Any = import_module("login").who
 REMEMBER_S = 60
 
 _logins: dict[str, tuple[str, float]] = {}
-"""The user of each token, and until when that is believed."""
+"""A cache of verified tokens: the user of each, and when it has to be verified again."""
 
 
 async def _caller_of(request: Request) -> str:

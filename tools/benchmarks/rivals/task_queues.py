@@ -50,7 +50,7 @@ class TaskQueue:
 
 
 def missing(name: str) -> str | None:
-    """A message that says what to install; None if nothing is missing."""
+    """Say what to install for this system, or return None if nothing is missing."""
     if not (find_spec(name) and find_spec("redis")):
         return f"{name} is not installed: {how_to_install(name, 'redis')}"
     if not shutil.which("redis-server"):
@@ -71,7 +71,8 @@ def load_tasks(directory: Path, source: str) -> Any:
 
 @asynccontextmanager
 async def running(name: str, directory: Path, function: str) -> AsyncGenerator[TaskQueue]:
-    """`function` is the source of `note_start`, which becomes the task."""
+    """Run Redis, and yield this system's queue. `function` is the source of `note_start`, which
+    becomes the task."""
     redis, port = synced_server(directory / "redis")
     with redis:
         url = f"redis://{LOOPBACK}:{port}"
