@@ -6,8 +6,8 @@ each record, since it shares the GIL with the app. A forked child has no such th
 nothing.
 
 A tracker also inspects the variables of each frame, and a handler's variables lead to the live
-state. So the tracker gets a stand-in for the exception, with the same class name, message, files,
-lines and functions.
+state. So the tracker gets a stand-in for the exception, which has no variables, but has the same
+class name, message, files, lines and functions.
 """
 
 import logging
@@ -151,8 +151,8 @@ def _log(report: ErrorReport) -> None:
 
 @lru_cache(CLASSES_MAX)
 def _stand_in_class(module: str, name: str) -> type[Exception]:
-    """Return a stand-in for an exception class. It is cached: a class is a reference cycle, and
-    logic never frees one that has survived its collections."""
+    """Return a stand-in for an exception class. It is cached: a class is a reference cycle, and the
+    logic process never frees a cycle that has survived its garbage collections."""
     return type(name, (Exception,), {"__module__": module})
 
 

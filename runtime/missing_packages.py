@@ -8,7 +8,7 @@ from .errors import OperatorError
 
 
 def how_to_install(*packages: str) -> str:
-    """A command or an instruction, without a final period."""
+    """Return a command or an instruction that installs these packages, without a final period."""
     environment, names = Path(sys.prefix), " ".join(packages)
     if (environment / "uv-receipt.toml").exists():
         options = " ".join(f"--with {package}" for package in packages)

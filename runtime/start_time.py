@@ -32,8 +32,8 @@ PACKAGES = (" leftfold.", " cyclopts.")
 """The packages whose methods are cached. Their number is bounded, unlike applications' classes."""
 APP_CLASSES_MAX = 512
 _compile_for_app: Callable[[str, str, str], CodeType] = lru_cache(APP_CLASSES_MAX)(compile)
-"""A cached `compile` for an app's classes. One process often imports several builds of an app, and
-most of their classes are the same."""
+"""A cached `compile` for an app's classes. One process often imports several versions of an app,
+and most of their classes are the same."""
 
 
 def shorten_start() -> None:
@@ -87,7 +87,7 @@ def compile_once(source: str, filename: str, mode: str, *flags: Any, **options: 
     # The hash differs between versions of Python whose bytecode differs.
     name = source_hash(f"{filename} {mode} {sys.flags.optimize} {source}".encode()).hex()
     path = f"{CACHE}/{name}.methods"
-    # Avoid `open`, which logic monitors to find the files that an app reads
+    # Avoid `open`, which the logic process monitors to find the files that an app reads
     # (builds/build_loader.py).
     with suppress(OSError), FileIO(path) as file:
         checksum, cached = file.read(8), file.readall()

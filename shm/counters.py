@@ -330,6 +330,7 @@ def _read_layout(path: Path | str, mapping: mmap.mmap) -> tuple[dict[str, Any], 
     try:
         layout: dict[str, Any] = json.loads(mapping[16 : 16 + size])
     except ValueError:
+        # The JSON itself is cut off. A size that cannot fit makes the check below say so.
         layout = {"size_words": len(mapping)}
     if first_byte + 8 * layout.get("size_words", 0) > len(mapping):
         raise LayoutMismatch(f"{path} is cut off")

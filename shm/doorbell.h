@@ -1,5 +1,9 @@
 /* doorbell: a process that writes to a ring wakes the process that sleeps until there is data.
  *
+ * A *ring* is a queue in shared memory (ring.h). To *post* is to make the system call that wakes
+ * the sleeper. The *gateway* is the process that owns a replica's sockets. This file also declares
+ * a few system calls for which Python has no function.
+ *
  * Each process that sleeps has one doorbell, which any number of processes may ring. It consists of
  * a flag in shared memory, the only word there with several writers. The sleeper blocks on it as a
  * futex. The gateway sleeps in epoll, because it waits for sockets too, so its doorbell has an
@@ -95,13 +99,13 @@ struct ring_end;
 
 /* The sleeper's state; only waiting.c reads and writes it. */
 struct waiting {
-    atomic_int inside;
-    uint32_t count;
+    atomic_int inside; /* 1 while a thread is inside a call on this handle */
+    uint32_t count; /* the length of `ends` */
     struct ring_end **ends;
     struct doorbell_counts counts;
     uint64_t *words, *parked_ns, *awake_ns; /* counts and histograms to fill, or NULL */
     int64_t asleep_since_ns, awake_since_ns;
-    int64_t crowded_until_ns;
+    int64_t crowded_until_ns; /* no spinning until then: see doorbell_yield */
     int is_idle; /* whether the last wait timed out */
 };
 
@@ -109,7 +113,7 @@ struct doorbell {
     _Atomic uint32_t *flag;
     int event_fd;           /* -1: the sleeper blocks on the flag */
     int closed;
-    unsigned generation;
+    unsigned generation;    /* fork_generation when the handle was opened */
     _Atomic uint64_t rings; /* posts through this handle; tests post from several threads */
     struct waiting waiting;
 };

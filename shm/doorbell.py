@@ -1,8 +1,9 @@
 """Python's interface to doorbells, by which one process wakes another. See doorbell.h.
 
-A process opens the doorbell of each process at the other end of its rings, and passes the handle to
-its ring ends as `peer_bell`. The ring ends then ring it by themselves when they write data or free
-space. Sleeping on a process's own doorbell is in waiting.py.
+A *ring* is a queue in shared memory (ring.py). A process opens the doorbell of each process at the
+other end of its rings, and passes the handle to its ring ends as `peer_bell`. The ring ends then
+ring it by themselves when they write data or free space. Sleeping on a process's own doorbell is in
+waiting.py.
 """
 
 from __future__ import annotations
@@ -60,7 +61,7 @@ def adopt_orphans(adopt: bool) -> None:
 
 
 def request_slice(pid: int, slice_ns: int) -> bool:
-    """Set the length of a process's time slices; 0 restores the default. False if refused.
+    """Set the length of a process's time slices; 0 restores the default. Return False if refused.
 
     From Linux 6.12 on, a process with short slices preempts a running one as soon as it is woken.
     """

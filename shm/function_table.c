@@ -1,4 +1,5 @@
-/* function_table: see function_table.h. */
+/* function_table: the table of this module's functions, which the C of other extension modules
+ * calls. function_table.h says why it exists. */
 #include "function_table.h"
 
 #include "histogram.h"

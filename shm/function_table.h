@@ -11,6 +11,9 @@ struct ring_end;
 struct doorbell;
 #endif
 
+/* Each member is the function of the same name in ring.h, waiting.h, doorbell.h or histogram.h,
+ * without its prefix. `yield_core` is doorbell_yield, and `table_bytes` is the size of this
+ * struct. */
 struct shm_calls {
     uint64_t table_bytes;
     uint64_t (*claim_upto)(struct ring_end *end, uint64_t minimum, uint64_t maximum);

@@ -1,4 +1,5 @@
-/* histogram: see histogram.h for the layout.
+/* histogram: histograms and counters that other processes may read at any time. histogram.h has the
+ * layout.
  *
  * All atomics are relaxed, because no word publishes other memory. There is one writer, so a load,
  * an addition and a store are enough, without a locked instruction. */
@@ -22,6 +23,8 @@ static void store(uint64_t *word, uint64_t value) {
 uint32_t histogram_bucket(uint64_t value) {
     if (value >> HISTOGRAM_BITS_MAX) return HISTOGRAM_BUCKETS - 1;
     if (value < PER_OCTAVE) return (uint32_t)value;
+    /* Keep the value's 7 highest bits, which give a number from 64 to 127. Each further bit that is
+     * shifted out moves the bucket up by 64. */
     uint32_t shift = 63 - (uint32_t)__builtin_clzll(value) - HISTOGRAM_BITS;
     return shift * PER_OCTAVE + (uint32_t)(value >> shift);
 }

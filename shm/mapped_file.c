@@ -1,7 +1,8 @@
-/* mapped_file: see mapped_file.h.
+/* mapped_file: keeps a process alive when the disk under a mapped file is full. mapped_file.h has
+ * the approach.
  *
- * The handler runs where our own code stores into a counter, so it interrupts no function of the C
- * library, and may call any.
+ * The SIGBUS handler runs where our own code stores into a counter, so it interrupts no function of
+ * the C library, and may call any.
  */
 #ifndef _GNU_SOURCE
 #define _GNU_SOURCE
@@ -37,6 +38,8 @@ static struct page pages[PAGES_MAX];
 static atomic_int returning; /* whether the thread runs */
 static struct sigaction previous_action;
 
+/* Write a detached page to its file, and map it from there again. Returns 0 if that fails, as on a
+ * disk that is still full. */
 static int return_page(struct page *page) {
     off_t at = page->start - page->file->start;
     int fd = page->file->descriptor;
@@ -46,6 +49,7 @@ static int return_page(struct page *page) {
     return mapped != MAP_FAILED;
 }
 
+/* The thread: try once a second to return each detached page, until none is left. */
 static void *return_pages(void *none) {
     int left = 1;
     while (left) {
@@ -57,6 +61,8 @@ static void *return_pages(void *none) {
             else left = 1;
         }
         if (left) continue;
+        /* Look once more after clearing the flag. A page that was detached just before found the
+         * flag set, and so started no thread. */
         atomic_store(&returning, 0);
         for (int i = 0; i < PAGES_MAX; i++) left |= atomic_load(&pages[i].is_detached);
         if (left && atomic_exchange(&returning, 1)) break; /* another thread has begun */
@@ -64,6 +70,8 @@ static void *return_pages(void *none) {
     return none;
 }
 
+/* Detach a page: replace it with private memory of the same content, and start the thread if it is
+ * not running. Returns 0 on failure. */
 static int replace(uint8_t *start, const struct file *file) {
     uint8_t content[PAGE] = {0};
     struct page *page = pages;

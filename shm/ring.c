@@ -1,4 +1,5 @@
-/* ring: see ring.h for the layout and the guarantees.
+/* ring: a lock-free queue in shared memory, with one producer and one consumer. ring.h has the
+ * terms, the layout and the guarantees.
  *
  * Each end keeps its own position and a copy of the other end's position in private memory. It
  * reads the other end's cache line only when the copy shows too few bytes for the call. The copies
@@ -28,12 +29,14 @@ _Static_assert(__BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__, "slots are little-endi
 _Static_assert(ATOMIC_LLONG_LOCK_FREE == 2, "positions must be lock-free between processes");
 _Static_assert(ATOMIC_INT_LOCK_FREE == 2, "flags must be lock-free between processes");
 
-/* For every STAMPS_PER_DOUBLING stamps that wait, a stamp stands for twice as many runs. */
+/* A stamp records when a run was published, for the metric wait_ns. The queue of stamps must not
+ * fill up while the consumer stalls. So for every STAMPS_PER_DOUBLING stamps that wait, a stamp
+ * stands for twice as many runs. */
 enum { STAMPS = 224, STAMPS_PER_DOUBLING = 16 };
 
 struct stamp {
     uint32_t position; /* its low bits, which are enough for RING_CAPACITY_MAX */
-    uint32_t runs;
+    uint32_t runs; /* how many runs it stands for */
     uint64_t at_ns;
 };
 
@@ -80,12 +83,12 @@ struct ring_end {
     uint64_t peeked;   /* consumer: bytes returned by the last peek and not yet released */
     uint64_t released; /* consumer: the head after the last release, or at the start */
     int waits;         /* producer: copy of shared->producer_waits */
-    int role;
+    int role;          /* RING_PRODUCER or RING_CONSUMER */
     int closed;
-    unsigned generation;
+    unsigned generation; /* fork_generation when the end was opened */
     atomic_int inside;
     struct doorbell *peer_bell;
-    int records;
+    int records;       /* whether ring_record was called */
     struct ring_metrics metrics;
     uint64_t stamps;   /* producer: how many it has written; consumer: how many it has taken */
     uint32_t runs;     /* producer: those since the last stamp */
@@ -301,8 +304,12 @@ static void record_release(struct ring_end *end, uint64_t size) {
     add_to_trail(end, size, (uint64_t[]){record_waits(end, size, since_ns), since_ns, now_ns});
 }
 
+/* Whether `tail` is at or after `wanted`. The difference is right even if the positions have wrapped
+ * past 2^64. */
 static int reaches(uint64_t tail, uint64_t wanted) { return (int64_t)(tail - wanted) >= 0; }
 
+/* Producer: make the bytes up to `tail` visible, and wake the consumer if its low-water mark is
+ * reached. */
 static void publish_tail(struct ring_end *end, uint64_t tail) {
     INVARIANT(end->role == RING_PRODUCER && end->inside == IN_CALL);
     INVARIANT(tail != end->position && tail - end->position <= known_space(end));
@@ -319,6 +326,7 @@ static void publish_tail(struct ring_end *end, uint64_t tail) {
         doorbell_ring(end->peer_bell);
 }
 
+/* Consumer: free the bytes up to `head`, and wake the producer if it waits for space. */
 static void publish_head(struct ring_end *end, uint64_t head) {
     INVARIANT(end->role == RING_CONSUMER && end->inside == IN_CALL);
     INVARIANT(head != end->position && is_contiguous(end, end->position, head - end->position));
@@ -459,6 +467,8 @@ int ring_commit(struct ring_end *end, uint64_t size) {
     return error;
 }
 
+/* Consumer: the unread bytes. The shared tail is read only if the private copy shows fewer than
+ * `maximum`. */
 static uint64_t bytes_available(struct ring_end *end, uint64_t maximum) {
     if (end->other - end->position < maximum)
         /* Acquire: pairs with publish_tail(), before which the producer wrote the bytes. */
@@ -515,6 +525,7 @@ uint64_t ring_peek_upto(struct ring_end *end, uint64_t maximum) {
             }
             break;
         }
+        /* The next slot is padding. Skip it, and look again at offset 0. */
         publish_head(end, end->position + padding);
     }
     leave(end, FREE);

@@ -1,7 +1,7 @@
 /* ring: a lock-free queue in shared memory, with one producer and one consumer.
  *
- * The layout of the memory follows. Words that different processes write are 128 bytes apart, and
- * not 64: processors prefetch cache lines in pairs, so 64 bytes would still cause false sharing.
+ * The layout of the memory follows; I1 is an invariant in ARCHITECTURE.md. Words that different processes write are 128
+ * bytes apart, and not 64: processors prefetch cache lines in pairs, so 64 bytes would still cause false sharing.
  *
  *        0  magic u64 | layout u64 | capacity u64          written once, by ring_format
  *      128  tail u64                                       written by the producer only      (I1)
@@ -24,6 +24,9 @@
  * the rest with a padding slot and writes the run at offset 0. It publishes the padding even if the
  * run does not fit at offset 0 yet. Otherwise a ring whose free space is split between its end and
  * its beginning could refuse a run forever.
+ *
+ * The producer either copies a run into the ring, or *claims* space, builds the run there and *commits* it. The
+ * consumer *peeks* at the slots where they are, and *releases* them when it is done.
  *
  * Guarantees: the consumer sees either the whole run or nothing of it, because one store of tail
  * publishes it. So a producer may be killed at any instant, and there is nothing to repair. A new

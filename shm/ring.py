@@ -5,7 +5,8 @@ use an end; a second one at the same time gets RingBusy. No method blocks. If th
 the producer's methods return False or 0, and a Waiter that watches the producer then wakes once,
 when there is room for that run. If the ring is empty, peek() returns an empty view.
 
-A run is one or more slots, each padded with zero bytes to a multiple of 8: see padded().
+A *slot* is one message. A *run* is one or more slots, each padded with zero bytes to a multiple of
+8: see padded().
 """
 
 from __future__ import annotations
@@ -71,7 +72,9 @@ class _End:
 
     memory: Memory = field(repr=False)
     own_bell: Doorbell | None = None
+    """The doorbell on which this process sleeps."""
     peer_bell: Doorbell | None = None
+    """The doorbell of the process at the other end, which this end rings."""
     capacity: int = field(init=False)
     handle: CData = field(init=False, repr=False)  # struct ring_end *, for C code in other modules
     _pinned: CData = field(init=False, repr=False)
@@ -147,6 +150,7 @@ class Producer(_End):
     """The end that writes."""
 
     _claimed: int = field(init=False, default=0, repr=False)
+    """The address of the last claim, or 0 if it was refused."""
 
     def record(self, claim_ns: Histogram | None = None) -> None:
         """Stamp runs from now on, for the consumer's wait_ns, and record how long claims last."""
@@ -156,7 +160,7 @@ class Producer(_End):
         self._open(lib.RING_PRODUCER)
 
     def write(self, run: bytes | bytearray | memoryview) -> bool:
-        """Write and publish a run. False if the ring is too full; then nothing was written."""
+        """Write and publish a run. Return False, and write nothing, if the ring is too full."""
         if type(run) is bytes:
             result = lib.ring_write(self.handle, run, len(run))
         else:

@@ -1,6 +1,8 @@
 """Named shared memory (POSIX), and the removal of what dead processes left in /dev/shm.
 
-A segment has a header of one page, and then `size` bytes for a ring or for doorbells:
+A segment has a header of one page, and then `size` bytes for a ring (ring.h) or for doorbells
+(doorbell.h). The *generation* is a number that the creator chooses, so that memory from an earlier
+start is recognized:
 
        0  magic u64 | layout u64 | size u64 | generation u64 | ready u64
     4096  memory[size]

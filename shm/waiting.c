@@ -1,4 +1,5 @@
-/* waiting: see waiting.h.
+/* waiting: a process sleeps until one of its rings has data or free space. waiting.h has the guarantees, and doorbell.h
+ * the handshake with the process that wakes it.
  *
  * Timeouts use CLOCK_MONOTONIC, since an operator may set the wall clock.
  */
@@ -36,6 +37,7 @@ void doorbell_record(struct doorbell *bell, uint64_t *words, uint64_t *parked_ns
     bell->waiting.awake_ns = awake_ns;
 }
 
+/* Copy the counts to the metrics, if these are recorded. */
 static void publish(struct doorbell *bell) {
     if (!bell->waiting.words) return;
     struct doorbell_counts counts;
@@ -92,6 +94,7 @@ static void take_tokens(struct doorbell *bell) {
     if (read(bell->event_fd, &tokens, sizeof tokens) < 0) return;
 }
 
+/* Remove the posts that are left in the eventfd, so that they do not end the next sleep. */
 static void drain(struct doorbell *bell) {
     if (bell->event_fd < 0) return;
     struct pollfd waiting = {.fd = bell->event_fd, .events = POLLIN};
@@ -142,6 +145,7 @@ int doorbell_yield(struct doorbell *bell) {
     return 0;
 }
 
+/* Poll the ring ends until one is ready or the time is up. Returns whether one is ready. */
 static int spin(struct doorbell *bell, int64_t until_ns) {
     do {
         for (int i = 0; i < LOOKS_PER_YIELD; i++) {
@@ -166,6 +170,7 @@ static int after_timeout(struct doorbell *bell) {
     return serve(bell);
 }
 
+/* The sleeper's side of the handshake in doorbell.h: set the flag, check the rings, and only then block. */
 static int sleep_until(struct doorbell *bell, int64_t deadline_ns) {
     for (;;) {
         drain(bell);
@@ -194,6 +199,7 @@ static int sleep_until(struct doorbell *bell, int64_t deadline_ns) {
     }
 }
 
+/* Begin a call on the handle. Returns 0, or an error if this thread or process may not use it now. */
 static int enter(struct doorbell *bell) {
     if (bell->generation != fork_generation) return DOORBELL_FORKED;
     if (bell->closed) return DOORBELL_CLOSED;

@@ -1,8 +1,8 @@
 /* waiting: a process sleeps until one of its ring ends is ready, that is, has data or free space.
  *
- * This is the sleeper's side of a doorbell; doorbell.h shows the handshake. The sleeper checks all
- * of its ring ends. It blocks in the kernel only if it finds none ready after it has set the
- * doorbell's flag.
+ * A *ring* is a queue in shared memory (ring.h). This is the sleeper's side of a *doorbell*, by which another process
+ * wakes it with a system call, the *post*; doorbell.h shows the handshake. The sleeper checks all of its ring ends. It
+ * blocks in the kernel only if it finds none ready after it has set the doorbell's flag.
  *
  * Guarantee: a lost wakeup is counted. timeout_rescues is the number of waits that timed out
  * although a ring end was ready and no waker was about to post. It stays 0 unless a waker was
@@ -13,9 +13,10 @@
  *
  * A process may spin before it blocks. Between checks it yields the core to any process that can run there. Waking a
  * virtual core takes 31 us, and a command needs five wakeups; a process that spins keeps its core awake and takes
- * almost no time from the others. So gateway and consensus spin for 500 us while they process commands, which makes a
- * single command 1.8 times faster. If a yield takes a millisecond, a CPU-bound program is using that core, and the
- * process stops spinning for 50 ms. runtime/replica/placement.py sets which processes spin, and for how long.
+ * almost no time from the others. So the gateway and consensus processes spin for 500 us while they process commands,
+ * which makes a single command 1.8 times faster. If a yield takes a millisecond, a CPU-bound program is using that
+ * core, and the process stops spinning for 50 ms. runtime/replica/placement.py sets which processes spin, and for how
+ * long.
  */
 #ifndef CFFI_CDEF
 #pragma once

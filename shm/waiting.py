@@ -80,7 +80,8 @@ class Waiter(Doorbell):
         return REASONS[result]
 
     def arm(self, ends: Ends) -> bool:
-        """Call this before blocking on fileno(). False: do not block, since an end is ready."""
+        """Call this before blocking on fileno(). Return False if an end is ready, and the caller
+        must not block."""
         self.watch(ends)
         result = lib.doorbell_arm(self.handle)
         if result < 0:

@@ -1,7 +1,8 @@
 """The metrics of one web process or FIX acceptor, in a file of its replica's directory.
 
-Each has a counters file of its own, such as `web-1.counters`, since it outlives the replica's four
-processes and their file. A process that replaces another continues its counts.
+Each such *server* has a counters file of its own, such as `web-1.counters`. It cannot use the
+replica's file, because it keeps running when the replica's own processes and their file are
+replaced. A process that replaces another continues its counts.
 
 Guarantees: a file has one writer. A server that has no replica, or cannot write the file, serves all
 the same. Nothing in a file comes from a request: no user, key or path.
@@ -51,7 +52,8 @@ class ServerMetrics:
 
     @classmethod
     def reporting_to(cls, directory: Path | None, name: str) -> Self:
-        """The metrics of this process, under this name among the servers of a replica."""
+        """Open the metrics of this process, under `name` among the servers of the replica in
+        `directory`. If that is not possible, return private metrics."""
         # Write only into a directory that is already a replica's, since a new replica refuses a
         # directory that is not empty.
         if directory is not None and (directory / IDENTITY_NAME).exists():
@@ -135,7 +137,7 @@ def _read(path: Path) -> ServerReading | None:
 
 
 def _started_ticks(pid: int) -> int | None:
-    """When a process started, in clock ticks since the boot; None if it has exited."""
+    """Return when a process started, in clock ticks since the boot, or None if it has exited."""
     try:
         fields = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
     except OSError:

@@ -1,7 +1,9 @@
 """The records of the slow log, and their wording. None of this is replicated.
 
-Logic makes the records for its own thread (runtime/logic/slow_calls.py), and the supervisor makes
-the others and keeps them all (runtime/supervisor/slow_log.py).
+The *slow log* lists what has held up a replica for longer than --slow-ms. A *burst* is a series of
+calls that are slow together, although none is by itself. *Logic*, the process that runs the app's
+handlers, makes the records for its own thread (runtime/logic/slow_calls.py), and the supervisor
+makes the others and keeps them all (runtime/supervisor/slow_log.py).
 """
 
 import time
@@ -33,11 +35,13 @@ class SlowEvent(msgspec.Struct, frozen=True, omit_defaults=True):
     """The actor's key, as Python writes it."""
     caller: str | None = None
     position: str | None = None
-    """INDEX.ORDINAL; for a query, the index of the last entry before it."""
+    """Where the call is in the log: INDEX.ORDINAL, the index of its entry and its number within
+    that entry. For a query, it is the index of the last entry before it."""
     burst_calls: int = 0
     """How often the costliest method ran, if no single call was slow. The key, the caller and the
     position then come from one of its calls."""
     burst_calls_ms: float = 0.0
+    """The time that those calls took together."""
     omitted: int = 0
     """How many events before this one were left out, to limit the rate."""
     is_ongoing: bool = False
@@ -66,7 +70,7 @@ class SlowEvent(msgspec.Struct, frozen=True, omit_defaults=True):
         return "." in (self.position or "")
 
     def remedy(self, directory: object) -> str:
-        """The command that finds the slow code, if there is any."""
+        """Return the shell command that finds the slow code, or "" if there is none."""
         if self.is_starved:
             return ""
         if self.is_replayable:
@@ -74,7 +78,7 @@ class SlowEvent(msgspec.Struct, frozen=True, omit_defaults=True):
         return f"leftfold profile {directory}" if self.method else ""
 
     def line(self) -> str:
-        """The time and the sentence."""
+        """Format the event as a line of the log: its time and its sentence."""
         began = time.strftime("%Y-%m-%d %H:%M:%S", time.gmtime(self.began_s))
         return f"{began} UTC {self.sentence()}"
 

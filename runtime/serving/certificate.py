@@ -60,6 +60,8 @@ class Certificate:
     _recorded_s: float = field(default=0.0, init=False)
     context: _Relay = field(factory=lambda: _Relay(ssl.PROTOCOL_TLS_SERVER), init=False)
     _seen: list[tuple[int, int, int]] = field(init=False)
+    """The stamps of certificate, key and authority when they were last read. A stamp changes with
+    its file."""
 
     def __attrs_post_init__(self) -> None:
         self._seen = self._stamps()

@@ -1,4 +1,5 @@
-"""Paces a server's reports of who is connected, so that their wills do not run too early.
+"""Paces a server's reports of who is connected, so that their wills do not run too early. The
+servers are the web server and the FIX acceptor.
 
 A *will* is a command that the cluster runs for a user who has been absent for a grace period.
 """
@@ -22,8 +23,8 @@ def reported_grace_ns(grace_s: float) -> int:
 async def keep_reporting(report: Callable[[], Coroutine[Any, Any, None]], grace_s: float) -> None:
     """Call `report` at intervals until cancelled, without waiting for the previous reply.
 
-    Log time passes while a slow disk or handler delays that reply. If the next report waited for
-    it, the cluster would conclude that everyone who is connected has left.
+    The cluster's clock goes on while a slow disk or handler delays that reply. If the next report
+    waited for it, the cluster would conclude that everyone who is connected has left.
     """
     room = asyncio.Semaphore(REPORTS_IN_FLIGHT_MAX)
     async with asyncio.TaskGroup() as reports:

@@ -8,8 +8,11 @@ class Bucket:
     """A token bucket that starts full."""
 
     size: float
+    """The most tokens that the bucket holds, which is the size of a burst."""
     per_s: float
+    """How many tokens are refilled each second."""
     _used: float = field(default=0.0, init=False)
+    """The tokens that were missing at `_updated_s`. After `borrow`, this may exceed `size`."""
     _updated_s: float = field(default=0.0, init=False)
 
     def take(self, now_s: float) -> bool:

@@ -1,5 +1,8 @@
 """Mutes the libraries that handlers may report through, in a process that only repeats a command.
 
+Every replica runs each command, and so does every replay. Only the leader should report it, or an
+error tracker would get each event several times.
+
 An *outlet* is the function by which a library hands over a finished event, span or measurement. The
 library's code before the outlet runs in every process, and no outlet raises in one process but not
 in another. So a handler has the same outcome whether or not it is muted. `logging` is left to
@@ -79,7 +82,8 @@ def _send(send: Callable[..., Any], /, *arguments: Any, **keywords: Any) -> Any:
     return None
 
 
-# A muted measurement goes to a copy of its metric, so that a wrong amount raises as it does elsewhere.
+# A muted measurement is not dropped, but goes to a copy of its metric. An invalid amount then
+# raises the same error as in a process that is not muted.
 
 
 def _count(add: Callable[..., None], value: object, amount: object) -> None:

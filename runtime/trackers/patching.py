@@ -1,7 +1,7 @@
 """Wraps functions of optional libraries: at once, or as soon as their module is imported.
 
-A handler or a later build may be the first to import one. A function that the installed version of
-its library lacks is skipped.
+Such a library may be imported late: by a handler, or by a later version of the app. So an import
+hook waits for it. A function that the installed version of its library lacks is skipped.
 """
 
 import sys
@@ -39,11 +39,14 @@ def _replace(module: ModuleType, path: str, wrapper: Wrapper) -> None:
     def wrapped(*arguments: Any, **keywords: Any) -> Any:
         return wrapper(original, *arguments, **keywords)
 
+    # A class method was read from its class, so `original` is already bound.
     is_class_method = hasattr(original, "__self__")
     setattr(owner, name, staticmethod(wrapped) if is_class_method else wrapped)
 
 
 class _Loader(SourceFileLoader):
+    """Loads a module as usual, and then wraps its functions."""
+
     def exec_module(self, module: ModuleType) -> None:
         super().exec_module(module)
         for path, wrapper in _waiting[self.name]:
@@ -51,6 +54,8 @@ class _Loader(SourceFileLoader):
 
 
 class _Finder:
+    """An import hook that gives `_Loader` to the modules that have wrappers waiting."""
+
     def find_spec(
         self, name: str, path: Sequence[str] | None, target: ModuleType | None = None, /
     ) -> ModuleSpec | None:

@@ -1,8 +1,10 @@
-"""Gives each command, query and attempt its own Sentry scopes, as a web framework does each request.
+"""Gives each command, query and attempt at an effect its own Sentry scopes, as a web framework does
+each request.
 
-The scopes hold the user, the tags and the breadcrumbs. Each call begins with what the app set when it
-was imported. No Python runs between two handlers, so the logic process switches scopes only when Sentry
-asks for one: a handler that neither logs nor calls Sentry costs nothing.
+The scopes hold the user, the tags and the breadcrumbs. Each call begins with what the app set when
+it was imported. In the *logic* process, which runs the handlers, no Python runs between two of
+them. So that process switches scopes only when Sentry asks for a scope: a handler that neither logs
+nor calls Sentry costs nothing.
 """
 
 import sys
@@ -41,6 +43,7 @@ class HandlerScopes:
     _recent: OrderedDict[Hashable, Context] = field(
         factory=OrderedDict[Hashable, Context], init=False
     )
+    """The contexts of the latest calls, for reporting a failure after its call has ended."""
 
     def install(self) -> None:
         """Take effect in this process."""
@@ -60,6 +63,7 @@ class HandlerScopes:
         return get()
 
     def _switch_to(self, call: Hashable) -> None:
+        """Make the scopes of `call` the current ones. None stands for the time between calls."""
         if call == self._call:
             return
         scopes = sys.modules["sentry_sdk.scope"].Scope
@@ -86,6 +90,8 @@ def _hides_frame(usual: Callable[[FrameType], bool], frame: FrameType) -> bool:
 
 
 def _extra_of(usual: Callable[..., dict[str, object]], *arguments: object) -> dict[str, object]:
+    """Leave the actor's key and the caller out of a Sentry event, unless the app lets Sentry send
+    personal data."""
     extra = usual(*arguments)
     if sys.modules["sentry_sdk"].get_client().options.get("send_default_pii"):
         return extra
