@@ -11,5 +11,5 @@ PARAMETER = re.compile(
 
 
 def redact(text: str) -> str:
-    """The text without the credentials in its URLs and connection strings."""
+    """Return the text without the credentials in its URLs and connection strings."""
     return USER_INFO.sub("...@", PARAMETER.sub(r"\1...", text))

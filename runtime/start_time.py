@@ -58,7 +58,8 @@ def cache_methods() -> None:
 
 
 def _is_private(directory: str) -> bool:
-    """Whether only this user can put code into the directory. Under sudo, it may be another's."""
+    """Return whether only this user can put code into the directory. Under sudo, it may be
+    another's."""
     if sys.platform == "win32":
         return False
     try:

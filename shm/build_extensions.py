@@ -60,7 +60,7 @@ HEADERS = b"#include <Python.h>\n#include <stdatomic.h>\n"
 
 
 def unsupported() -> str:
-    """The requirement that this system fails to meet; empty if it is supported."""
+    """Return the requirement that this system fails to meet; empty if it is supported."""
     system = platform.system()
     if system == "Windows":
         return "its wheel on Windows, which `make wheel` builds on Linux or in WSL"
@@ -156,7 +156,7 @@ class build_ext(setuptools_build_ext.build_ext):
         super().finalize_options()
 
     def is_for(self, system: str) -> bool:
-        """Whether the name of the target platform begins with this."""
+        """Return whether the name of the target platform begins with this."""
         _, named = self.distribution.get_option_dict("bdist_wheel").get("plat_name", ("", ""))
         return re.sub("^(many|musl)", "", named or self.plat_name).startswith(system)
 
@@ -213,12 +213,12 @@ class build_ext(setuptools_build_ext.build_ext):
 
 
 def asks_for_debug_information() -> bool:
-    """Whether CFLAGS has a flag such as -g. Python's own flags have one in any case."""
+    """Return whether CFLAGS has a flag such as -g. Python's own flags have one in any case."""
     return any(flag.startswith("-g") for flag in os.environ.get("CFLAGS", "").split())
 
 
 def files_of(folder: Path, pattern: str, roots: Collection[Path]) -> list[Path]:
-    """The files in a folder, at any depth, except those in another of `roots`."""
+    """Return the files in a folder, at any depth, except those in another of `roots`."""
     return sorted(
         file
         for file in folder.rglob(pattern)

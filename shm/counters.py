@@ -121,7 +121,7 @@ class Snapshot:
 
 
 def _clamped(value: int) -> int:
-    """The nearest value that a word can hold. A wrong metric must not end its process."""
+    """Return the nearest value that a word can hold. A wrong metric must not end its process."""
     return min(max(value, 0), (1 << 64) - 1)
 
 
@@ -310,7 +310,7 @@ def _map(path: Path | str, descriptor: int, access: int) -> mmap.mmap:
 
 @contextlib.contextmanager
 def _reading(path: Path | str) -> Generator[tuple[dict[str, Any], CData]]:
-    """The offsets by role, and the words that they refer to."""
+    """Yield the offsets by role, and the words that they refer to."""
     with Path(path).open("rb") as file:
         mapping = _map(path, file.fileno(), mmap.ACCESS_READ)
     try:

@@ -102,7 +102,7 @@ class Assembly:
         self._add_proposing()
 
     def consensus(self) -> Consensus:
-        """The finished process."""
+        """Return the finished process."""
         return Consensus(
             config=self.config,
             clock=self.startup.clock,
@@ -453,8 +453,8 @@ class Assembly:
         return Admission(costs, feed, headroom, self.startup.producers["send"], self.counters)
 
     def _initial_members(self) -> Mapping[int, str]:
-        """The peer addresses of the initial members. A replica that started alone is its cluster's
-        only member."""
+        """Return the peer addresses of the initial members. A replica that started alone is its
+        cluster's only member."""
         if (
             self.startup.identity.founders
             or self.startup.identity.joining

@@ -59,7 +59,7 @@ class JournalWrites:
         return self.waiting_bytes > self.ring.capacity // WAITING_SHARE
 
     def room(self) -> int:
-        """How many bytes the ring can accept now."""
+        """Return how many bytes the ring can accept now."""
         return 0 if self.waiting else self.ring.free()
 
     def persist(self, persist: Persist) -> None:
@@ -156,7 +156,7 @@ class JournalWrites:
 
 
 def entry_in(slot: memoryview) -> Entry:
-    """The entry in an ENTRY slot without its padding."""
+    """Return the entry in an ENTRY slot without its padding."""
     head = slots.unpack_entry(slot)
     body = bytes(slot[slots.ENTRY_HEADER_BYTES :])
     return Entry(head.index, head.term, head.time_ns, head.kind, body, head.note)

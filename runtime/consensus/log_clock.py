@@ -55,7 +55,7 @@ class LogClock:
         self.time = None
 
     def leap_ns(self) -> int:
-        """The size of a forward jump in log time that must be logged, or 0."""
+        """Return the size of a forward jump in log time that must be logged, or 0."""
         ahead_ns = self.ahead_ns()
         return -ahead_ns if ahead_ns < -LEAP_NS else 0
 
@@ -70,14 +70,14 @@ class LogClock:
         self._report_skew()
 
     def ahead_ns(self) -> int:
-        """How far log time is ahead of the wall clock; negative if it is behind."""
+        """Return how far log time is ahead of the wall clock; negative if it is behind."""
         if self.time is None:
             return 0
         now_ns = self.clocks.clock.monotonic_ns()
         return self.clocks.wall().ahead_ns(self.time.at(now_ns))
 
     def warning(self) -> str:
-        """A message saying that log time is ahead, and for how long; empty if it is not."""
+        """Return a message saying that log time is ahead, and for how long; empty if it is not."""
         ahead_ns = self.ahead_ns()
         if ahead_ns <= LEAP_NS:
             return ""
@@ -88,7 +88,7 @@ class LogClock:
         )
 
     def status(self) -> dict[str, Any]:
-        """The clock and log time, for `leftfold status`."""
+        """Return the clock and log time, for `leftfold status`."""
         wrong = self.clocks.wrong()
         return {
             "log_ahead_s": round(self.ahead_ns() / 1e9, 1),

@@ -140,7 +140,8 @@ class MemberClocks:
         return WallTime(own_ns + lower, own_ns + upper)
 
     def wrong(self) -> dict[int, int]:
-        """The replicas whose clocks are wrong, and how far each is ahead of the time of day."""
+        """Return the replicas whose clocks are wrong, and how far each is ahead of the time of
+        day."""
         own_ns, wall = self.clock.wall_ns(), self.wall()
         if wall.latest_ns - wall.earliest_ns > WRONG_NS:
             return {}

@@ -64,11 +64,11 @@ class Network:
                 self.clocks.ask(replica)
 
     def round_trip_ns(self, replica: int) -> int:
-        """The round trip to a replica; 0 if it is this one, or not measured."""
+        """Return the round trip to a replica, or 0 if it is this one, or not measured."""
         return min(self._samples.get(replica, ()), default=0)
 
     def sync_ns(self, replica: int) -> int:
-        """How long a replica's disk has lately taken to sync; 0 if that is unknown."""
+        """Return how long a replica's disk has lately taken to sync, or 0 if that is unknown."""
         if replica == self.raft.id:
             return self.clocks.sync_ns
         condition = self.clocks.known.get(replica)
@@ -85,7 +85,7 @@ class Network:
         return round_trips[others_needed - 1]
 
     def rows(self) -> list[MemberRow]:
-        """The measurements of all members, for the metrics."""
+        """Return the measurements of all members, for the metrics."""
         linked = {self.raft.id, *self._samples}
         return [
             MemberRow(id, id in linked, self.round_trip_ns(id), self.sync_ns(id))

@@ -139,7 +139,7 @@ class PeerMessages:
     # Members
 
     def addresses(self) -> dict[int, str]:
-        """The addresses at which the members listen for replicas."""
+        """Return the addresses at which the members listen for replicas."""
         membership = self.raft.membership
         recorded = {id: address.decode() for id, address in membership.addresses}
         initial = {

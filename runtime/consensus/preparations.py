@@ -171,13 +171,13 @@ class Preparations:
         return own.forecast
 
     def _own_progress(self, goal: Goal) -> Progress:
-        """How far this leader's logic has come toward a goal."""
+        """Return how far this leader's logic has come toward a goal."""
         if goal is not self._goal:
             return Progress()
         return self.progress.get(self.raft.id, Progress())
 
     def serves_operator(self, now_ns: int) -> bool:
-        """Whether an operator's command is waiting for this leader's preparation."""
+        """Return whether an operator's command is waiting for this leader's preparation."""
         return self.raft.role is Role.LEADER and now_ns < self._operator_until_ns
 
     def forget(self) -> None:
@@ -192,7 +192,7 @@ class Preparations:
         return self._own_progress(Goal.ROLLOUT).failure
 
     def status(self, replica: int) -> dict[str, Any] | None:
-        """How far a replica is, for the tools; None unless a build is being prepared."""
+        """Return how far a replica is, for the tools, or None unless a build is being prepared."""
         progress = self.progress.get(replica)
         if progress is None:
             return None
@@ -250,7 +250,7 @@ class Preparations:
         self._asked_ns = now_ns
 
     def _lacks_memory(self) -> bool:
-        """Whether logic has no copy, and no room to begin one."""
+        """Return whether logic has no copy, and no room to begin one."""
         if self._copy in (CopyState.ASKED, CopyState.HELD):
             return False
         return self._copy is CopyState.TOO_LARGE or self.memory.level != ROOMY

@@ -253,8 +253,8 @@ class Consensus:
         publish_fill(self.counters, self.rings.consumers, self.rings.producers)
 
     def ends(self) -> Ends:
-        """The ring ends that wake this process: its outputs, and the inputs that there is room
-        for."""
+        """Return the ring ends that wake this process: its outputs, and the inputs that there is
+        room for."""
         if self.rings.no_room:
             return self.rings.watched_full
         return self.rings.watched_serving if self._takes_clients else self.rings.watched_replay
@@ -599,7 +599,7 @@ class Consensus:
         return self.term.serve_from is not None and self.feed.feedable >= self.term.serve_from
 
     def _is_quiet(self) -> bool:
-        """Whether logic has been given every command and query that was accepted."""
+        """Return whether logic has been given every command and query that was accepted."""
         through = self.raft.log.last if self.lifecycle.leader else self.feed.feedable
         return self.feed.fed == through and not self.feed.readable and not self.queries.waiting
 

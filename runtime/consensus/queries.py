@@ -100,7 +100,7 @@ class Queries:
     # Refusing
 
     def refusal(self) -> Refusal | None:
-        """The refusal for commands now; None if they are accepted."""
+        """Return the refusal for commands now, or None if they are accepted."""
         if self.leads and not self.floor.is_reached:
             obstacle = self.floor.obstacle
             return Refusal.of(slots.REFUSED_NOT_READY, obstacle, self.send.slot_bytes_max)

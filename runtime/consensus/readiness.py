@@ -82,7 +82,8 @@ class Readiness:
         return self.has_caught_up(now_ns, reached, serve_from)
 
     def has_caught_up(self, now_ns: int, applied: int, serve_from: int | None) -> bool:
-        """Whether logic has applied the log as it was at the start, and what was committed then."""
+        """Return whether logic has applied the log as it was at the start, and what was committed
+        then."""
         if serve_from is not None:
             return applied >= serve_from
         if not self._follows():
@@ -134,8 +135,9 @@ class Readiness:
             )
 
     def _replay_goal(self, now_ns: int, applied: int) -> int:
-        """The index that logic must reach before this replica serves, or 0 if there is no progress
-        to report. A follower's goal grows with the committed entries that it has received."""
+        """Return the index that logic must reach before this replica serves, or 0 if there is no
+        progress to report. A follower's goal grows with the committed entries that it has
+        received."""
         raft, goal = self.raft, self.recovered_last
         if applied >= raft.commit:
             self._lagging_since_ns = NEVER_NS

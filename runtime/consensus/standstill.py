@@ -100,7 +100,7 @@ class Standstill:
         return f"{cause} {REMEDY.format(voters)}{_best_survivor(raft, self.linked)}"
 
     def _cause(self) -> str:
-        """Why progress is blocked, as far as this replica knows; empty if it is not."""
+        """Return why progress is blocked, as far as this replica knows; empty if it is not."""
         raft = self.raft
         if raft.role is Role.LEADER:
             unavailable = self._unavailable_voters() if raft.commit < raft.log.last else []
@@ -115,7 +115,7 @@ class Standstill:
         return "No leader is known here." if leaderless else ""
 
     def _unavailable_voters(self) -> list[str]:
-        """The voters that cannot help the leader to commit, each with the reason."""
+        """Return the voters that cannot help the leader to commit, each with the reason."""
         raft = self.raft
         voters: list[str] = []
         for id in sorted(raft.membership.electors - {raft.id}):

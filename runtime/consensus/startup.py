@@ -112,11 +112,11 @@ class Startup:
         return done
 
     def is_done(self) -> bool:
-        """Whether `consensus` has been made."""
+        """Return whether `consensus` has been made."""
         return self.consensus is not None
 
     def ends(self) -> Ends:
-        """The rings whose first message has not arrived yet."""
+        """Return the rings whose first message has not arrived yet."""
         waits = (("read", self.recovered is None), ("applied", self.build is None))
         return tuple(self.consumers[name] for name, waiting in waits if waiting)
 
@@ -202,8 +202,8 @@ def log_of(recovered: slots.Recovered) -> Log:
 
 
 def damage_of(recovered: slots.Recovered) -> Damage | None:
-    """The entries after the last one that the journal has lost, or may have lost; None if there are
-    none."""
+    """Return the entries after the last one that the journal has lost, or may have lost, or None if
+    there are none."""
     if recovered.damage is None:
         return None
     return Damage(recovered.last + 1, *recovered.damage)

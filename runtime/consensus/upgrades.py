@@ -76,7 +76,7 @@ class Upgrades:
         return self.entry_for(evolve(self.offered, rules=rules))
 
     def entry_for(self, record: BuildRecord) -> bytes:
-        """The body of an entry that activates a build."""
+        """Return the body of an entry that activates a build."""
         entropy = self.random_bytes(entropy_bytes_under(record.rules)) if self.history_id else b""
         return evolve(record, history_id=self.history_id, entropy=entropy).encode()
 
@@ -86,7 +86,8 @@ class Upgrades:
         return split_build(body, self.part_bytes)
 
     def offers_of_voters(self) -> dict[int, BuildOffer]:
-        """What each voter offers, including this one; empty for a voter that is unreachable."""
+        """Return what each voter offers, including this one; empty for a voter that is
+        unreachable."""
         offered = self.offered
         own = BuildOffer(Build.read(offered.names), offered.rules, bool(offered.sources))
         known = {**self.offers, self.raft.id: own}
@@ -106,7 +107,8 @@ class Upgrades:
         return self.record(rules) if is_alone or self._is_wanted(rules) else None
 
     def _is_wanted(self, rules: int) -> bool:
-        """Whether the offered build, its data files or a newer cluster version needs activating."""
+        """Return whether the offered build, its data files or a newer cluster version needs
+        activating."""
         current = self.active
         if any(map(self.offered.is_called, (current.withdrawn, current.refused))):
             return False
@@ -116,7 +118,7 @@ class Upgrades:
         return not active.strictly_matches(offered) or has_new_data or rules > current.rules
 
     def due(self, now_ns: int) -> bytes | None:
-        """The body of the UPGRADE entry that the leader has to propose now, or None."""
+        """Return the body of the UPGRADE entry that the leader has to propose now, or None."""
         if not self.is_settled:
             return None
         rules = self.common_version()
@@ -138,7 +140,7 @@ class Upgrades:
         return None
 
     def refusal(self, *, back: bool) -> str:
-        """Why an operator cannot change the build now; empty if the change is allowed."""
+        """Return why an operator cannot change the build now; empty if the change is allowed."""
         if not self.is_settled:
             return "Another build may be taking effect just now: try again in a moment."
         if back and not self.active.has_previous and self.active.withdrawn:
@@ -167,7 +169,7 @@ class Upgrades:
         return ""
 
     def refusal_to_drop(self, classes: Any, *, back: bool) -> str:
-        """Why a request cannot drop the actors of these classes; empty if it can try."""
+        """Return why a request cannot drop the actors of these classes; empty if it can try."""
         are_names = classes.__class__ is list and all(
             isinstance(name, str) and name.isprintable() for name in classes
         )
@@ -176,7 +178,7 @@ class Upgrades:
         return ""
 
     def now(self) -> bytes:
-        """The body of an UPGRADE entry with the offered build, which all voters offer."""
+        """Return the body of an UPGRADE entry with the offered build, which all voters offer."""
         return self.record(self.common_version() or self.offered.rules)
 
     def common_version(self) -> int | None:

@@ -102,7 +102,7 @@ class Windows:
             del self._bulk[peer]
 
     def bulk_bytes_in_flight(self, peer: int) -> int:
-        """How much of a snapshot or a catch-up a peer has yet to acknowledge."""
+        """Return how much of a snapshot or a catch-up a peer has yet to acknowledge."""
         progress = self.raft.progress.get(peer)
         if progress is None:
             return 0

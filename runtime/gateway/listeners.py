@@ -122,7 +122,7 @@ def _require_local_clients(host: str) -> None:
 
 
 def require_certificates(config: ReplicaConfig, peers: Iterable[str]) -> TlsFiles | None:
-    """The TLS files that the configuration names, or None if it names none and needs none.
+    """Return the TLS files that the configuration names, or None if it names none and needs none.
 
     Raises OperatorError if other machines could connect without TLS. `peers` are the addresses of
     the other replicas.

@@ -41,7 +41,7 @@ UserFinder = Callable[[socket.socket], int | None]
 
 
 def is_own_user(descriptor: int) -> bool:
-    """Whether this process's user, or root, has made the accepted connection."""
+    """Return whether this process's user, or root, has made the accepted connection."""
     connection = socket.socket(fileno=descriptor)
     try:
         return _user_finder()(connection) in (0, os.geteuid())
@@ -60,7 +60,7 @@ def has_hung_up(connection: socket.socket) -> bool:
 
 
 def can_tell_users() -> bool:
-    """Whether this system says which user has made a connection."""
+    """Return whether this system says which user has made a connection."""
     return _is_working(_user_finder())
 
 

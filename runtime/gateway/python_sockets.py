@@ -29,7 +29,7 @@ class PythonSockets:
     """The descriptors that were registered since the current poll."""
 
     def fileno(self) -> int:
-        """The epoll's own descriptor: readable while any of the sockets is ready."""
+        """Return the epoll's own descriptor: readable while any of the sockets is ready."""
         return self._epoll.fileno()
 
     def watch(self, fd: int, events: int, call: Callable[[int], None]) -> None:

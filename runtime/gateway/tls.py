@@ -62,7 +62,8 @@ def peer_contexts(files: TlsFiles) -> PeerContexts:
 
 
 def client_context(files: TlsFiles) -> ssl.SSLContext:
-    """The context for clients: only the replica presents a certificate. Raises OperatorError."""
+    """Return the context for clients: only the replica presents a certificate. Raises
+    OperatorError."""
     return _context(ssl.PROTOCOL_TLS_SERVER, files)
 
 
@@ -154,7 +155,8 @@ class TlsEngine:
             self._tls.unwrap()
 
     def names(self) -> frozenset[str]:
-        """The hosts that the other side's certificate names; IP addresses in their usual form."""
+        """Return the hosts that the other side's certificate names; IP addresses in their usual
+        form."""
         names: set[str] = set()
         certificate = self._tls.getpeercert()
         for kind, name in (certificate or {}).get("subjectAltName", ()):  # pyright: ignore[reportUnknownVariableType]
@@ -163,13 +165,13 @@ class TlsEngine:
         return frozenset(names)
 
     def end_s(self) -> int:
-        """When the other side's certificate expires, in seconds since 1970."""
+        """Return when the other side's certificate expires, in seconds since 1970."""
         certificate = self._tls.getpeercert()
         assert certificate, "a dialed connection has checked the certificate"
         return int(ssl.cert_time_to_seconds(str(certificate["notAfter"])))
 
     def describe_failure(self) -> str:
-        """Why TLS has failed, as a clause about the other side."""
+        """Return why TLS has failed, as a clause about the other side."""
         error = self.failure
         if error is None:
             return "it does not speak TLS, which this replica requires"

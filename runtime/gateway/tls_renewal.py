@@ -129,14 +129,14 @@ class Certificates:
             )
 
     def _stamps(self) -> tuple[tuple[int, int, int], ...]:
-        """The files' stamps, which change when the files do."""
+        """Return the files' stamps, which change when the files do."""
         return tuple(
             map(file_stamp, (self.files.certificate, self.files.key, self.files.authority))
         )
 
 
 def expiry_warning(end_s: int, now_s: float) -> str:
-    """A warning if the certificate expires within WARN_DAYS, or else an empty string."""
+    """Return a warning if the certificate expires within WARN_DAYS, or else an empty string."""
     days = (end_s - now_s) / DAY_S
     if not end_s or days > WARN_DAYS:
         return ""

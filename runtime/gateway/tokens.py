@@ -242,7 +242,8 @@ class Tokens:
 
 
 def describe(frame: bytes) -> str:
-    """What a request asks for, from its first bytes. The fields of an app's messages are left out."""
+    """Return what a request asks for, from its first bytes. The fields of an app's messages are
+    left out."""
     _, kind, tag, _, _, _, key_bytes, number = COMMAND.unpack_from(frame)
     if kind == SlotType.OPEN:
         return "open a session for a caller"

@@ -36,7 +36,7 @@ START_TIME_FIELD = 19
 
 
 def web_process_name(number: int) -> str:
-    """The name of one of a web server's processes, which count from 1."""
+    """Return the name of one of a web server's processes, which count from 1."""
     return f"web-{number}"
 
 
@@ -90,7 +90,7 @@ class ServerReading:
 
 
 def read_servers(directory: Path) -> dict[str, ServerReading]:
-    """The servers that have reported to a replica since it started, by name."""
+    """Return the servers that have reported to a replica since it started, by name."""
     paths = sorted(directory.glob(f"*{SUFFIX}"), key=lambda path: (len(path.name), path.name))
     return {path.stem: reading for path in paths if (reading := _read(path)) is not None}
 

@@ -127,7 +127,7 @@ class SlowEvent(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 def slow_events(status: Mapping[str, Any]) -> list[SlowEvent]:
-    """The latest events in a replica's status, the oldest first."""
+    """Return the latest events in a replica's status, the oldest first."""
     return msgspec.convert(status.get("slow") or (), list[SlowEvent])
 
 

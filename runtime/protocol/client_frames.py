@@ -144,7 +144,7 @@ class Proof:
     signature: bytes
 
     def encode(self) -> bytes:
-        """The frame."""
+        """Return the frame."""
         return HEADER.pack(HEADER.size + len(self.signature), SlotType.PROOF, 0) + self.signature
 
 
@@ -480,7 +480,7 @@ def fitted_token(token: str) -> str:
 
 
 def hello(cluster_id: bytes = ANY_CLUSTER, token: str | bytes = "") -> bytes:
-    """The first frame of a connection. Only a replica that requires a token checks it."""
+    """Return the first frame of a connection. Only a replica that requires a token checks it."""
     secret = fitted_token(token).encode() if isinstance(token, str) else token
     assert len(secret) <= TOKEN_BYTES_MAX, "no replica knows a token of that length"
     length = HELLO.size + len(secret)
@@ -488,7 +488,7 @@ def hello(cluster_id: bytes = ANY_CLUSTER, token: str | bytes = "") -> bytes:
 
 
 def secret_frame(secret: Secret) -> bytes:
-    """The frame in which a gateway sends a client its secret."""
+    """Return the frame in which a gateway sends a client its secret."""
     return SECRET.pack(SECRET.size, SlotType.SECRET, 0, secret.key_id, secret.value)
 
 
@@ -543,8 +543,8 @@ def query(
     caller: bytes = b"",
     stamp: int = 0,
 ) -> bytes:
-    """A query. Queries are numbered separately from commands. `caller` identifies the sender, and
-    needs no open session."""
+    """Return a query. Queries are numbered separately from commands. `caller` identifies the
+    sender, and needs no open session."""
     length = COMMAND.size + len(key) + len(body) + len(caller)
     caller_field = CALLER_FOLLOWS + len(caller) if caller else 0
     fields = (message_id, session, number, caller_field | stamp, len(key), version)
@@ -602,12 +602,12 @@ def recall(kind: SlotType, session: bytes, first: int, last: int = LAST_REQUEST_
 
 
 def ping(number: int) -> bytes:
-    """A PING; the gateway answers with a PONG of the same number."""
+    """Return a PING; the gateway answers with a PONG of the same number."""
     return PING.pack(PING.size, SlotType.PING, 0, number)
 
 
 def failure_text(body: bytes) -> str:
-    """The reason in a reply whose status is not OK."""
+    """Return the reason in a reply whose status is not OK."""
     return reason_in(body)
 
 

@@ -38,7 +38,7 @@ class Control:
 
 
 def pack_control(control: Control) -> bytes:
-    """The CONTROL slot, padded."""
+    """Return the CONTROL slot, padded."""
     length = _CONTROL.size + len(control.body)
     fields = (control.operation, control.session, control.request, 0, 0, 0)
     return with_padding(_CONTROL.pack(length, CONTROL, *fields) + control.body)

@@ -67,7 +67,7 @@ _CULPRIT = struct.Struct("<IHHQ")
 
 
 def pack_digests(first: int, digests: array[int]) -> bytes:
-    """A DIGESTS slot with the digests after the entries from `first` on."""
+    """Return a DIGESTS slot with the digests after the entries from `first` on."""
     length = _DIGESTS.size + 4 * len(digests)
     head = _DIGESTS.pack(length, slots.DIGESTS, 0, first)
     return head + digests.tobytes() + bytes(-length % 8)
@@ -90,7 +90,7 @@ class Digests:
 
 
 def pack_state_digest(index: int, digest: int) -> bytes:
-    """A STATE_DIGEST slot with the digest of the state after entry `index`."""
+    """Return a STATE_DIGEST slot with the digest of the state after entry `index`."""
     return _STATE_DIGEST.pack(_STATE_DIGEST.size, slots.STATE_DIGEST, 0, index, digest)
 
 
@@ -190,7 +190,7 @@ class AskCulprit:
 
 
 def pack_ask_culprit(request: AskCulprit) -> bytes:
-    """An ASK_CULPRIT slot."""
+    """Return an ASK_CULPRIT slot."""
     length = _ASK_CULPRIT.size + len(request.command)
     head = _ASK_CULPRIT.pack(
         length, slots.ASK_CULPRIT, request.difference, request.index, request.ordinal
@@ -206,7 +206,7 @@ def unpack_ask_culprit(slot: memoryview) -> AskCulprit:
 
 
 def pack_culprit(kind: int, body: bytes, bytes_max: int) -> Iterator[bytes]:
-    """The CULPRIT slots, of at most `bytes_max` bytes, that ask for an entry of this kind."""
+    """Yield the CULPRIT slots, of at most `bytes_max` bytes, that ask for an entry of this kind."""
     room = bytes_max - _CULPRIT.size
     for at in range(0, len(body) or 1, room):
         part = body[at : at + room]
@@ -222,7 +222,7 @@ def unpack_culprit(slot: memoryview) -> tuple[int, bytes, bool]:
 
 
 def pack_settled(index: int) -> bytes:
-    """A SETTLED slot."""
+    """Return a SETTLED slot."""
     return _CULPRIT.pack(_CULPRIT.size, slots.SETTLED, 0, index)
 
 

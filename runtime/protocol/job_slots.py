@@ -39,7 +39,7 @@ def pack_offer(index: int, offer: Offer) -> bytes:
 
 
 def unpack_offer(slot: memoryview) -> tuple[int, Offer]:
-    """The inverse of `pack_offer`."""
+    """Decode what `pack_offer` has encoded."""
     length, _, _, index, time_ns, copies_max, first_bytes = _HEAD.unpack_from(slot)
     bodies = bytes(slot[_HEAD.size : length])
     return index, Offer(bodies[:first_bytes], bodies[first_bytes:], time_ns, copies_max)

@@ -61,7 +61,7 @@ def json_object(line: str) -> dict[str, Any] | None:
 
 
 def fitted(text: str) -> str:
-    """A record's text, cut off if it is too long for its line."""
+    """Return a record's text, cut off if it is too long for its line."""
     if len(text) > TEXT_MAX and json_object(text) and len(text.encode()) <= JSON_BYTES_MAX:
         return text
     return text[:TEXT_MAX]

@@ -102,7 +102,7 @@ def pack_entry_header(
     tag: int = 0,
     note: int = 0,
 ) -> bytes:
-    """The header of an ENTRY slot: the 40 bytes before its body."""
+    """Return the header of an ENTRY slot: the 40 bytes before its body."""
     length = ENTRY_HEADER_BYTES + body_bytes
     return ENTRY_FIELDS.pack(
         length, ENTRY, tag, index, term, time_ns, kind, *read_outputs_note(note)
@@ -215,12 +215,12 @@ def unpack_skip(slot: memoryview) -> tuple[int, int]:
 
 
 def pack_skip_body(index: int, ordinal: int) -> bytes:
-    """The body of a SKIP entry."""
+    """Return the body of a SKIP entry."""
     return POSITION_FIELDS.pack(index, ordinal, 0)
 
 
 def pack_drain() -> bytes:
-    """The slot that follows the last command through all rings when a replica stops."""
+    """Return the slot that follows the last command through all rings when a replica stops."""
     return HEADER.pack(HEADER_BYTES, DRAIN, 0)
 
 

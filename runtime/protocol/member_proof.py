@@ -59,7 +59,7 @@ class MemberKeys:
 
     @classmethod
     def decode(cls, encoded: bytes = b"") -> MemberKeys:
-        """The keys that `encode` wrote, or a new key if there are none."""
+        """Return the keys that `encode` wrote, or a new key if there are none."""
         return cls(_by_id(encoded) or _by_id(secrets.token_bytes(KEY_BYTES)))
 
     def encode(self) -> bytes:
@@ -74,7 +74,7 @@ class MemberKeys:
         return True
 
     def secret_for(self, token: str) -> Secret:
-        """What to send a client whose token has been accepted."""
+        """Return what to send a client whose token has been accepted."""
         return _secret(self._own, token)
 
     def answer(self, challenge: bytes, tokens: Iterable[str], address: str) -> bytes | None:
@@ -97,7 +97,7 @@ class MemberKeys:
 
 
 def _by_id(encoded: bytes) -> dict[bytes, bytes]:
-    """The first KEYS_MAX distinct keys. An incomplete one at the end is ignored."""
+    """Return the first KEYS_MAX distinct keys. An incomplete one at the end is ignored."""
     ends = range(KEY_BYTES, len(encoded) + 1, KEY_BYTES)
     keys = list(dict.fromkeys(encoded[end - KEY_BYTES : end] for end in ends))
     return {_id_of(key): key for key in keys[:KEYS_MAX]}

@@ -81,7 +81,7 @@ def pack_request(rules: int, goal: Goal = Goal.ROLLOUT) -> bytes:
 
 
 def unpack_request(slot: memoryview) -> tuple[int, Goal]:
-    """The cluster version and the goal in a request."""
+    """Return the cluster version and the goal in a request."""
     rules, goal = map(int, bytes(slot[HEADER_BYTES:]).split())
     return rules, Goal(goal)
 

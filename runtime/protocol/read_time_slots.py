@@ -31,20 +31,21 @@ class NeededTime(NamedTuple):
     hint: bytes = b""
 
     def pack(self) -> bytes:
-        """The padded slot."""
+        """Return the padded slot."""
         length = _HEAD.size + len(self.hint)
         head = _HEAD.pack(length, READ_TIME, self.reason, self.time_ns)
         return head + self.hint + bytes(-length % 8)
 
     @classmethod
     def unpack(cls, slot: memoryview) -> Self:
-        """The inverse of `pack`."""
+        """Decode what `pack` has encoded."""
         length, _, reason, time_ns = _HEAD.unpack_from(slot)
         return cls(time_ns, reason, bytes(slot[_HEAD.size : length]))
 
 
 def pack_refused(request: bytes, reason: int, hint: bytes = b"") -> bytes:
-    """The padded REFUSED slot for a QUERY or a SUBSCRIBE, which its client will send again."""
+    """Return the padded REFUSED slot for a QUERY or a SUBSCRIBE, which its client will send
+    again."""
     _, kind, _ = HEADER.unpack_from(request)
     fields = request[_SESSION_AND_REQUEST] + hint
     length = HEADER.size + len(fields)

@@ -64,7 +64,7 @@ class Recovered:
 
 
 def pack_recovered(recovered: Recovered) -> bytes:
-    """The RECOVERED slot, padded."""
+    """Return the RECOVERED slot, padded."""
     build = recovered.snapshot_build.encode()
     rest = b"".join(
         (

@@ -28,7 +28,7 @@ class Release:
 
     @classmethod
     def running(cls) -> Release:
-        """The versions of leftfold and Python that this process runs."""
+        """Return the versions of leftfold and Python that this process runs."""
         return cls(VERSION, "{}.{}.{}".format(*sys.version_info))
 
     @classmethod

@@ -52,7 +52,7 @@ class ReplayVerdict:
         return self.finding in (Finding.DIFFERS, Finding.HALTED)
 
     def pack(self, bytes_max: int) -> bytes:
-        """The slot, with as much of the message as fits."""
+        """Return the slot, with as much of the message as fits."""
         message = self.message.replace("\0", " ") + (self.advice and f"\0{self.advice}")
         text = message.encode(errors="replace")[: bytes_max - slots.HEADER_BYTES - _INDEX.size]
         return slots.pack_text(slots.REPLAY_VERDICT, self.finding, _INDEX.pack(self.index) + text)

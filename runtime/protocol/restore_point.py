@@ -35,7 +35,7 @@ class RestorePoint(NamedTuple):
 
 
 def restored_cluster_id(origin: bytes, index: int) -> bytes:
-    """A new id for a cluster that continues another's log after this entry."""
+    """Return a new id for a cluster that continues another's log after this entry."""
     fields = os.urandom(_RANDOM_BYTES) + origin[:SHORT_ID_BYTES] + index.to_bytes(_INDEX_BYTES)
     return fields + _crc(fields)
 

@@ -101,7 +101,7 @@ class SnapshotHeader:
     origin: int = 0
 
     def encode(self) -> bytes:
-        """The first block of the file."""
+        """Return the first block of the file."""
         names = self.build.encode() if "\n" in self.build else b""
         return self._block(_LENGTH.pack(len(names)) + names)
 
@@ -228,7 +228,7 @@ class Encoder:
         self._digest = blake2b(digest_size=_DIGEST_BYTES)
 
     def header(self) -> bytes:
-        """The first block."""
+        """Return the first block."""
         return self.head.encode()
 
     def chunk(self, content: bytes | bytearray | memoryview) -> bytes:
@@ -242,7 +242,7 @@ class Encoder:
         return encoded
 
     def end(self) -> bytes:
-        """The trailer, which completes the file."""
+        """Return the trailer, which completes the file."""
         trailer = Trailer(self._content_bytes, self._chunks, self._digest.digest())
         return _trailer(self._seed, trailer)
 

@@ -93,7 +93,7 @@ class TakeSnapshot:
 
 
 def pack_take_snapshot(request: TakeSnapshot) -> bytes:
-    """The TAKE_SNAPSHOT slot, padded."""
+    """Return the TAKE_SNAPSHOT slot, padded."""
     length = _TAKE_SNAPSHOT.size + len(request.membership)
     head = _TAKE_SNAPSHOT.pack(length, TAKE_SNAPSHOT, request.reason, request.index, request.term)
     return with_padding(head + request.membership)
@@ -121,7 +121,7 @@ class SnapshotState:
 
 
 def pack_snapshot_state(state: SnapshotState) -> bytes:
-    """The SNAPSHOT_STATE slot, padded."""
+    """Return the SNAPSHOT_STATE slot, padded."""
     text = state.reason.encode()
     head = _SNAPSHOT_STATE.pack(
         _SNAPSHOT_STATE.size + len(text),

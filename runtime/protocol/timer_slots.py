@@ -32,7 +32,7 @@ def pack_timer_pace(paces: Paces) -> bytes:
 
 
 def unpack_timer_pace(slot: memoryview) -> Paces:
-    """The inverse of `pack_timer_pace`."""
+    """Decode what `pack_timer_pace` has encoded."""
     length, _, _ = HEADER.unpack_from(slot)
     rows = list(_COUNTS.iter_unpack(slot[HEADER.size : length]))
     return Paces({id: usual for id, usual, _ in rows}, {id: widest for id, _, widest in rows})

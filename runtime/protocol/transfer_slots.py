@@ -55,7 +55,7 @@ class ReadChunk:
 
 
 def pack_read_chunk(request: ReadChunk) -> bytes:
-    """The READ_CHUNK slot."""
+    """Return the READ_CHUNK slot."""
     fields = (request.peer, request.index, request.offset, request.bytes_max)
     return _READ_CHUNK.pack(_READ_CHUNK.size, slots.READ_CHUNK, 0, *fields)
 
@@ -66,7 +66,7 @@ def unpack_read_chunk(slot: memoryview) -> ReadChunk:
 
 
 def pack_chunk(request: ReadChunk, data: bytes) -> bytes:
-    """The CHUNK slot that answers `request`; the data begins at its offset."""
+    """Return the CHUNK slot that answers `request`; the data begins at its offset."""
     length = _CHUNK.size + len(data)
     head = _CHUNK.pack(length, slots.CHUNK, 0, request.peer, request.index, request.offset)
     return head + data + bytes(-length % 8)
@@ -91,7 +91,7 @@ class StoreChunk:
 
 
 def pack_store_chunk(chunk: StoreChunk) -> bytes:
-    """The STORE_CHUNK slot, padded."""
+    """Return the STORE_CHUNK slot, padded."""
     length = _STORE_CHUNK.size + len(chunk.data)
     fields = (chunk.index, chunk.term, chunk.size, chunk.offset)
     head = _STORE_CHUNK.pack(length, slots.STORE_CHUNK, LAST if chunk.last else 0, *fields)
@@ -131,7 +131,7 @@ class ReceivedSnapshot:
 
 
 def pack_received(received: ReceivedSnapshot) -> bytes:
-    """The RECEIVED slot, padded."""
+    """Return the RECEIVED slot, padded."""
     reason = received.reason.encode()
     length = _RECEIVED.size + len(received.membership) + len(reason)
     head = _RECEIVED.pack(

@@ -42,23 +42,23 @@ class Acknowledged:
 
     @staticmethod
     def pack(index: int, digest: int) -> int:
-        """The word for this entry."""
+        """Return the word for this entry."""
         return (index & _LOW) << 32 | digest
 
     @classmethod
     def read(cls, directory: Path) -> Acknowledged:
-        """The stored word; empty if the file is missing or damaged."""
+        """Return the stored word; empty if the file is missing or damaged."""
         try:
             return cls(Counters.read(directory / NAME)[LOGIC].counters[WORD])
         except OSError, ShmError, KeyError:
             return cls()
 
     def digest_of(self, index: int) -> int:
-        """The digest, if the word is for this entry; otherwise 0."""
+        """Return the digest, if the word is for this entry; otherwise 0."""
         return self.word & _LOW if self.word >> 32 == index & _LOW else 0
 
     def contradicts(self, index: int, digest: int) -> bool:
-        """Whether the word is for this entry, but has a different digest."""
+        """Return whether the word is for this entry, but has a different digest."""
         return self.digest_of(index) not in (0, digest)
 
     def index_up_to(self, last: int) -> int:
@@ -69,7 +69,7 @@ class Acknowledged:
         return last - ((last - (self.word >> 32)) & _LOW)
 
     def reaches(self, index: int) -> bool:
-        """Whether the word is for this entry or a later one."""
+        """Return whether the word is for this entry or a later one."""
         # The word has only 32 bits of the index, so compare modulo 2**32.
         return self.word != 0 and ((self.word >> 32) - index) & _LOW <= _LOW // 2
 

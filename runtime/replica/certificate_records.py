@@ -14,7 +14,7 @@ RECORD_S, STALE_S = 10.0, 120.0
 
 
 def replica_directory() -> Path | None:
-    """The directory of the replica that this server reports to, if any."""
+    """Return the directory of the replica that this server reports to, if any."""
     name = os.environ.get(DIRECTORY_VARIABLE)
     return Path(name) if name else None
 

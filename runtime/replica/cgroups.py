@@ -17,14 +17,15 @@ CGROUPS = Path("/sys/fs/cgroup")
 
 
 def own_membership() -> str:
-    """The content of /proc/self/cgroup, or an empty string if the kernel has no cgroups."""
+    """Return the content of /proc/self/cgroup, or an empty string if the kernel has no cgroups."""
     with contextlib.suppress(OSError):
         return Path("/proc/self/cgroup").read_text()
     return ""
 
 
 def _levels(controller: str, membership: str, cgroups: Path) -> Iterator[Path]:
-    """The directories of a process's groups and of their parents, of which some may not exist."""
+    """Yield the directories of a process's groups and of their parents, of which some may not
+    exist."""
     for line in membership.splitlines():
         _, controllers, path = line.split(":", 2)
         if controllers and controller not in controllers.split(","):
@@ -54,7 +55,7 @@ def held_bytes(group: Path) -> int:
 
 
 def available_bytes() -> int:
-    """How much more memory this process and its children can use."""
+    """Return how much more memory this process and its children can use."""
     available = re.search(r"MemAvailable: +(\d+) kB", Path("/proc/meminfo").read_text())
     free = int(available[1]) * 1024 if available else sys.maxsize
     for limit, group in memory_limits(own_membership(), CGROUPS):
@@ -72,7 +73,7 @@ def processes_in(group: Path) -> list[str]:
 
 
 def oom_kills(membership: str, cgroups: Path) -> int:
-    """How many processes of this group the kernel has killed for lack of memory."""
+    """Return how many processes of this group the kernel has killed for lack of memory."""
     for level in _levels("memory", membership, cgroups):
         for name in ("memory.events", "memory.oom_control"):
             if (kills := figures_in(level / name).get("oom_kill")) is not None:
@@ -90,7 +91,7 @@ def figures_in(path: Path) -> dict[str, int]:
 
 
 def quota_cores(membership: str, cgroups: Path) -> int:
-    """The lowest CPU quota in cores, rounded up; sys.maxsize without a quota."""
+    """Return the lowest CPU quota in cores, rounded up; sys.maxsize without a quota."""
     return min(map(_quota_at, _levels("cpu", membership, cgroups)), default=sys.maxsize)
 
 

@@ -43,7 +43,7 @@ class WallTime:
     latest_ns: int
 
     def ahead_ns(self, log_ns: int) -> int:
-        """How far a log time is ahead of this interval; negative if it is behind."""
+        """Return how far a log time is ahead of this interval; negative if it is behind."""
         return log_ns - min(max(log_ns, self.earliest_ns), self.latest_ns)
 
 

@@ -115,7 +115,7 @@ class TransportLimits:
 
     @classmethod
     def smallest(cls) -> TransportLimits:
-        """The smallest rings that are valid. The tests for deadlocks (I12) use them."""
+        """Return the smallest rings that are valid. The tests for deadlocks (I12) use them."""
         return cls(
             frame_bytes_max=1 * KIB,
             entry_bytes_max=2 * KIB,
@@ -347,7 +347,7 @@ class ReplicaConfig:
         return not self.all_tokens and not self.insecure
 
     def token_for(self, role: str) -> str:
-        """The secret with which this replica acts as a client in this role."""
+        """Return the secret with which this replica acts as a client in this role."""
         return secret_for(role, self.all_tokens)
 
     def to_json(self) -> str:

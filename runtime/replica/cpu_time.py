@@ -11,19 +11,20 @@ STEP_NS_MAX = 2_000_000_000
 
 
 def cpu_time_ns(pid: int) -> int:
-    """The CPU time of a process. The kernel derives the number of its clock from the process id, as
-    clock_getcpuclockid(3) does."""
+    """Return the CPU time of a process. The kernel derives the number of its clock from the process
+    id, as clock_getcpuclockid(3) does."""
     return time.clock_gettime_ns(~pid << 3 | 2)
 
 
 def thread_cpu_time_ns(native_id: int) -> int:
-    """The CPU time of a thread of this process. Raises OSError if the thread has ended, where
-    pthread_getcpuclockid(3) might crash."""
+    """Return the CPU time of a thread of this process. Raises OSError if the thread has ended,
+    where pthread_getcpuclockid(3) might crash."""
     return time.clock_gettime_ns(~native_id << 3 | 6)
 
 
 def core_wait_ns(pid: int) -> int:
-    """How long a process has been ready to run, but had no core; 0 if the kernel does not say."""
+    """Return how long a process has been ready to run, but had no core, or 0 if the kernel does not
+    say."""
     try:
         return int(Path(f"/proc/{pid}/schedstat").read_bytes().split()[1])
     except OSError, IndexError:

@@ -37,12 +37,12 @@ def create_directory(directory: Path, *, private: bool = False) -> None:
 
 
 def contents_of(directory: Path) -> list[Path]:
-    """What a directory holds, apart from the `lost+found` that every new ext4 volume has."""
+    """Return what a directory holds, apart from the `lost+found` that every new ext4 volume has."""
     return [path for path in directory.iterdir() if path.name != "lost+found"]
 
 
 def open_private(path: str, flags: int) -> int:
-    """An `opener` for `open`: if the file is new, only its owner may read it."""
+    """Open a file, as an `opener` for `open`. If the file is new, only its owner may read it."""
     return os.open(path, flags, PRIVATE_FILE)
 
 
@@ -94,7 +94,8 @@ def _write_synced(path: Path, content: bytes, mode: int = 0o644) -> None:
 
 
 def file_stamp(path: Path) -> tuple[int, int, int]:
-    """A value that changes whenever the file is written or replaced, or gets other permissions.
+    """Return a value that changes whenever the file is written or replaced, or gets other
+    permissions.
 
     The modification time would not do: tools preserve it, and `chown` leaves it alone.
     """
@@ -106,7 +107,7 @@ def file_stamp(path: Path) -> tuple[int, int, int]:
 
 
 def has_lost_name(file: int, path: Path) -> bool:
-    """Whether `path` no longer leads to the file that was opened under it."""
+    """Return whether `path` no longer leads to the file that was opened under it."""
     try:
         return not os.path.samestat(os.stat(path), os.fstat(file))
     except OSError as error:  # The journal judges other errors of the disk.

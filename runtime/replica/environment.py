@@ -41,7 +41,7 @@ glibc would map, zero and unmap memory for each entry."""
 
 
 def clean_environment(hash_seed: int) -> dict[str, str]:
-    """The environment for a replica with this hash seed."""
+    """Return the environment for a replica with this hash seed."""
     inherited = {name: value for name, value in os.environ.items() if _is_inherited(name)}
     if is_instrumented():
         folders = inherited.get("PYTHONPATH", "").split(os.pathsep)
@@ -62,13 +62,13 @@ def _is_inherited(name: str) -> bool:
 
 
 def is_for_trackers(name: str) -> bool:
-    """Whether error trackers or collectors read this variable."""
+    """Return whether error trackers or collectors read this variable."""
     return name.startswith(TRACKER_PREFIXES) or name.upper() in TRACKER_NETWORK
 
 
 def is_instrumented() -> bool:
-    """Whether this process runs under `opentelemetry-instrument`. Some of its versions take their
-    folder off PYTHONPATH again."""
+    """Return whether this process runs under `opentelemetry-instrument`. Some of its versions take
+    their folder off PYTHONPATH again."""
     file = getattr(sys.modules.get("sitecustomize"), "__file__", None) or ""
     return INSTRUMENTATION in file or INSTRUMENTATION in os.environ.get("PYTHONPATH", "")
 

@@ -335,5 +335,6 @@ def lock_directory(directory: Path, wait_s: float = LOCK_WAIT_S) -> int:
 
 
 def is_displaced(directory: Path, lock: int) -> bool:
-    """Whether the directory was removed, moved or replaced since `lock_directory` returned `lock`."""
+    """Return whether the directory was removed, moved or replaced since `lock_directory` returned
+    `lock`."""
     return has_lost_name(lock, directory / LOCK_NAME)

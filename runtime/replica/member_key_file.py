@@ -16,7 +16,7 @@ KEYS_NAME = "member-keys"
 
 
 def load_member_keys(directory: Path) -> bytes:
-    """The encoded keys; empty if they cannot be read."""
+    """Return the encoded keys; empty if they cannot be read."""
     try:
         return (directory / KEYS_NAME).read_bytes()
     except OSError:

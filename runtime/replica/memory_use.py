@@ -70,12 +70,12 @@ def sizes_of(pid: int | str) -> Sizes:
 
 
 def own_resident_bytes() -> int:
-    """The resident size of this process."""
+    """Return the resident size of this process."""
     return sizes_of("self").resident
 
 
 def shared_bytes_of(pid: int | str) -> int:
-    """How much of a process's resident memory it shares with others. Raises OSError."""
+    """Return how much of a process's resident memory it shares with others. Raises OSError."""
     private = PRIVATE.search(Path(f"/proc/{pid}/smaps_rollup").read_bytes())
     return max(0, sizes_of(pid).resident - int(private[1]) * KIB) if private else 0
 

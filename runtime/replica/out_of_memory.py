@@ -24,20 +24,20 @@ def make_expendable(pid: int | str = "self") -> None:
 
 
 def is_expendable(pid: int | str) -> bool:
-    """Whether a process is marked as the first to go when memory runs out. Raises OSError if the
-    process is gone."""
+    """Return whether a process is marked as the first to go when memory runs out. Raises OSError if
+    the process is gone."""
     with open(f"/proc/{pid}/oom_score_adj", "rb", buffering=0) as file:
         return int(file.read()) == int(FIRST_TO_GO)
 
 
 def has_lacked_memory(code: int) -> bool:
-    """Whether a child with this exit code was probably killed for lack of memory. The kernel only
-    counts such kills, and does not say whom they hit."""
+    """Return whether a child with this exit code was probably killed for lack of memory. The kernel
+    only counts such kills, and does not say whom they hit."""
     return code == KILLED and oom_kills(own_membership(), CGROUPS) > _KILLS_AT_START
 
 
 def ending_of(code: int) -> str:
-    """How a child has ended, such as "exited with code 1"."""
+    """Return how a child has ended, such as "exited with code 1"."""
     if code >= 0:
         return f"exited with code {code}"
     cause = ", probably for lack of memory" if has_lacked_memory(code) else ""

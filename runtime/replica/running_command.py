@@ -105,7 +105,8 @@ class RunningCommand:
         self.words[GATEWAY_TURNS] = turns
 
     def memory_percent(self) -> int:
-        """How much memory is in use, where 100 is the amount at which commands are refused."""
+        """Return how much memory is in use, where 100 is the amount at which commands are
+        refused."""
         return self.words[MEMORY_PERCENT]
 
     def running(self) -> tuple[int, int] | None:
@@ -119,11 +120,11 @@ class RunningCommand:
         return self.words[RUNNING] == APPLYING
 
     def is_changing_build(self) -> bool:
-        """Whether logic is applying an upgrade or a rollback."""
+        """Return whether logic is applying an upgrade or a rollback."""
         return self.applying() and 0 < self.words[INDEX] == self.words[BUILD_ENTRY]
 
     def query_number(self) -> int:
-        """A number that identifies the running query; 0 if none is running."""
+        """Return a number that identifies the running query, or 0 if none is running."""
         if self.words[RUNNING] != QUERYING:
             return 0
         return 1 + crc32(self.query[: COMMAND.size])
@@ -136,11 +137,12 @@ class RunningCommand:
         return self.running()
 
     def is_preparing(self) -> bool:
-        """Whether logic is running a slice of a preparation."""
+        """Return whether logic is running a slice of a preparation."""
         return self.words[RUNNING] == PREPARING
 
     def interruptible_number(self) -> int:
-        """A number that identifies the running query or slice; 0 if neither is running."""
+        """Return a number that identifies the running query or slice, or 0 if neither is
+        running."""
         return self.words[ORDINAL] if self.is_preparing() else self.query_number()
 
     def details(self) -> dict[str, Any]:
@@ -154,15 +156,15 @@ class RunningCommand:
 
 
 def fingerprint(query: memoryview) -> str:
-    """A digest that is equal for all queries with one message, key and body, whichever session
-    sends them."""
+    """Return a digest that is equal for all queries with one message, key and body, whichever
+    session sends them."""
     length, _, message, _, _, _, key_bytes, _ = COMMAND.unpack_from(query)
     digest = blake2b(query[COMMAND.size : length], digest_size=16).hexdigest()
     return f"{message} {key_bytes} {digest}"
 
 
 def failed_answer(query: memoryview, index: int, reason: str) -> bytes:
-    """The ANSWER slot that says why a query has no result."""
+    """Return the ANSWER slot that says why a query has no result."""
     _, _, _, session, request, _, _, _ = COMMAND.unpack_from(query)
     return reply_slot(
         SlotType.ANSWER, 0, session, request, (index, 0), Status.FAILED, reason.encode()

@@ -68,11 +68,11 @@ class SettingsFile:
         return file
 
     def table(self, name: str) -> dict[str, Any]:
-        """The values of a table by name."""
+        """Return the values of a table by name."""
         return self.tables.get(name, {})
 
     def app_values(self) -> dict[str, str]:
-        """The values of [app], each as JSON."""
+        """Return the values of [app], each as JSON."""
         values: dict[str, str] = {}
         for name, value in self.table("app").items():
             try:
@@ -97,7 +97,7 @@ class SettingsFile:
 
 
 def nearest(name: str, known: Iterable[str]) -> str:
-    """A message that suggests the closest known name, or lists them all."""
+    """Return a message that suggests the closest known name, or lists them all."""
     names = list(known)
     close = difflib.get_close_matches(name, names, 1)
     return f"Did you mean {close[0]}?" if close else f"There are: {', '.join(names) or 'none'}."

@@ -63,7 +63,8 @@ class SharedMemory:
         return memory
 
     def shortage(self) -> str:
-        """A message for the operator if /dev/shm has no room for all rings; otherwise empty."""
+        """Return a message for the operator if /dev/shm has no room for all rings; otherwise
+        empty."""
         segments = self.segments.values()
         missing = sum(segment.size for segment in segments if segment.is_memory_file)
         if not missing:
@@ -76,7 +77,7 @@ class SharedMemory:
         )
 
     def descriptors(self, process: str) -> dict[str, int]:
-        """The descriptors that a process needs, by the names of the segments."""
+        """Return the descriptors that a process needs, by the names of the segments."""
         consumed, produced = rings_of(process)
         names = (BELLS, *(row.name for row in (*consumed, *produced)))
         return {name: self.segments[name].descriptor for name in names}

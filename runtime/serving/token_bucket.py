@@ -23,12 +23,12 @@ class Bucket:
         return False
 
     def is_empty(self, now_s: float) -> bool:
-        """Whether `take` would fail."""
+        """Return whether `take` would fail."""
         self.borrow(0, now_s)
         return self._used + 1 > self.size
 
     def available(self, now_s: float) -> int:
-        """How many tokens could be taken."""
+        """Return how many tokens could be taken."""
         self.borrow(0, now_s)
         return max(0, int(self.size - self._used))
 

@@ -181,7 +181,7 @@ def _wiring(
 
 
 def _printable(path: Path) -> str:
-    """A path as UTF-8, even if the file name is not valid UTF-8."""
+    """Return a path as UTF-8, even if the file name is not valid UTF-8."""
     return os.fsencode(path).decode(errors="replace")
 
 

@@ -53,7 +53,7 @@ class ForkedProcess:
     returncode: int | None = field(default=None, init=False)
 
     def poll(self) -> int | None:
-        """The exit code, or None while the process runs."""
+        """Return the exit code, or None while the process runs."""
         if self.returncode is None:
             pid, status = os.waitpid(self.pid, os.WNOHANG)
             if pid:

@@ -136,7 +136,8 @@ def _checked_app(config: ReplicaConfig, started: StartedBuild | None, report: Re
 
 
 def _module_files(loader: BuildLoader) -> dict[str, Path]:
-    """The app's modules by name, including the compiled and empty ones that its hash leaves out."""
+    """Return the app's modules by name, including the compiled and empty ones that its hash leaves
+    out."""
     files = dict(loader.local_files.modules)
     packages = {name.partition(".")[0] for name in (*files, loader.name.partition(":")[0])}
     for name, module in list(sys.modules.items()):
@@ -168,7 +169,7 @@ def _name_in_copy(module: str, file: Path) -> str:
 
 
 def _description(loader: BuildLoader, modules: dict[str, Path]) -> dict[str, Any]:
-    """The arguments of `StartedCode.keep`."""
+    """Return the arguments of `StartedCode.keep`."""
     files = {_name_in_copy(name, file): file for name, file in modules.items()}
     files |= loader.local_files.wanted
     others = loader.local_files.others

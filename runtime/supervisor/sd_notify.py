@@ -32,7 +32,7 @@ class Notifier:
 
     @classmethod
     def from_environment(cls, is_starting: Callable[[], bool]) -> Notifier:
-        """The notifier that the service manager's variables ask for."""
+        """Return the notifier that the service manager's variables ask for."""
         address = os.environ.get("NOTIFY_SOCKET", "")
         timeout_us, pid = os.environ.get("WATCHDOG_USEC", ""), str(os.getpid())
         watched = timeout_us.isdecimal() and os.environ.get("WATCHDOG_PID", pid) == pid

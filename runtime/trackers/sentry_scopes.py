@@ -53,7 +53,7 @@ class HandlerScopes:
         wrap("sentry_sdk.integrations.logging:_BaseHandler._extra_from_record", _extra_of)
 
     def context_of(self, call: Hashable) -> Context:
-        """The context in which to report the failure of a call that has ended."""
+        """Return the context in which to report the failure of a call that has ended."""
         self._switch_to(None)
         return self._recent.pop(call, None) or copy_context()
 

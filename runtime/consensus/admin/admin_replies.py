@@ -65,7 +65,7 @@ class AdminReplies:
 
 
 def status(raft: Raft, snapshots: SnapshotSchedule, refusing: str) -> dict[str, Any]:
-    """The state of consensus, small enough for any ring."""
+    """Return the state of consensus, small enough for any ring."""
     log, running = raft.log, snapshots.running
     return {
         "role": raft.role.value,

@@ -264,7 +264,7 @@ class AdminRequests:
         self.added = None
 
     def list(self) -> dict[str, Any]:
-        """The members of the cluster, as far as this replica knows them."""
+        """Return the members of the cluster, as far as this replica knows them."""
         assert self.election_timeout is not None
         raft, membership = self.raft, self.raft.membership
         addresses = self.peers.addresses()
@@ -336,7 +336,7 @@ class AdminRequests:
         return name if name in (active.withdrawn, active.refused) else str(offered)
 
     def _measurements(self, id: int) -> dict[str, Any]:
-        """A member's link, disk and priority. Each value is None while it is unknown."""
+        """Return a member's link, disk and priority. Each value is None while it is unknown."""
         assert self.network is not None and self.placement is not None
         progress = self.raft.progress.get(id)
         outgoing = progress and progress.outgoing
@@ -349,7 +349,7 @@ class AdminRequests:
 
     @staticmethod
     def _state(progress: Progress | None) -> str:
-        """The state of replication to this peer; "under repair" if it has lost its log."""
+        """Return the state of replication to this peer; "under repair" if it has lost its log."""
         if progress is None:
             return ""
         return "under repair" if progress.repairing else progress.state.value

@@ -131,11 +131,11 @@ class Admission:
         return self._queue.bytes >= self._queue.bytes_max
 
     def longest_wait_ns(self, now_ns: int) -> int:
-        """How long the oldest request in the queue has waited; 0 if there is none."""
+        """Return how long the oldest request in the queue has waited, or 0 if there is none."""
         return lib.fair_queue_longest_wait_ns(self._queue, now_ns) if self.is_queueing else 0
 
     def is_closed(self, now_ns: int) -> bool:
-        """Whether the replica is stopping, and must refuse what still waits."""
+        """Return whether the replica is stopping, and must refuse what still waits."""
         return now_ns >= self._drain_by_ns
 
     def is_clients_turn(self, now_ns: int) -> bool:

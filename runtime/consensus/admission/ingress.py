@@ -234,8 +234,8 @@ class Ingress:
         split.body, split.count = taken.body, taken.count
 
     def _entry_room(self) -> int:
-        """The longest body that the next entry may have. Only half of the free space counts, since
-        padding at the end of a ring may take the other half."""
+        """Return the longest body that the next entry may have. Only half of the free space counts,
+        since padding at the end of a ring may take the other half."""
         half_bytes = self.send.capacity // 2
         if (
             self.raft.progress

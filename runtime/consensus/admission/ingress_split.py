@@ -130,7 +130,7 @@ class Refusal:
 
     @classmethod
     def of(cls, reason: int, message: str, slot_bytes_max: int) -> Refusal:
-        """A refusal with as much of the message as fits one slot."""
+        """Return a refusal with as much of the message as fits one slot."""
         room = min(slot_bytes_max - REFUSED_BYTES - 8, TEXT_BYTES_MAX)
         return cls(reason, message.encode()[:room].decode(errors="ignore").encode())
 

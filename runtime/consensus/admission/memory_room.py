@@ -111,7 +111,7 @@ class Thresholds(NamedTuple):
 
     @classmethod
     def of(cls, limit: int) -> Thresholds:
-        """The thresholds for a memory limit."""
+        """Return the thresholds for a memory limit."""
         reserve = min(limit // RESERVE_SHARE, RESERVE_BYTES_MAX)
         return cls(
             full=limit - reserve,

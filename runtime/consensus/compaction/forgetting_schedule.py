@@ -164,7 +164,7 @@ class ForgettingSchedule:
         ]
 
     def _causes(self, copies: list[Copy]) -> list[Copy]:
-        """The overdue copies that only an operator can remove, oldest first."""
+        """Return the overdue copies that only an operator can remove, oldest first."""
         overdue_ns = self.clock.wall_ns() - self.period_ns
         # The keepers that come after LOG in the enum are those that need an operator.
         return sorted(

@@ -86,7 +86,7 @@ class LogCompaction:
         return 1
 
     def due(self) -> int | None:
-        """The reason for a regular snapshot now, or None."""
+        """Return the reason for a regular snapshot now, or None."""
         return self.snapshots.due(share=self.share())
 
     def _is_interim_due(self, now_ns: int) -> bool:
@@ -105,8 +105,8 @@ class LogCompaction:
         return share_of(self.raft.role is Role.LEADER, self.raft.id, followers)
 
     def _membership(self, index: int) -> bytes:
-        """The encoded membership at this index, with all known addresses; empty if the replica is
-        alone and never had peers."""
+        """Return the encoded membership at this index, with all known addresses; empty if the
+        replica is alone and never had peers."""
         membership = self.raft.membership_at(index)
         known = self.peers.addresses()
         if not known and membership.members == frozenset({self.raft.id}):
@@ -211,8 +211,8 @@ class LogCompaction:
 
 
 def share_of(is_leader: bool, id: int, followers: list[int]) -> float:
-    """The factor by which a replica lets its log exceed the limit before a snapshot. It differs
-    between replicas."""
+    """Return the factor by which a replica lets its log exceed the limit before a snapshot. It
+    differs between replicas."""
     if is_leader or id not in followers:
         return 1.5
     return 1.0 + 0.4 * followers.index(id) / len(followers)

@@ -110,7 +110,7 @@ class SnapshotSchedule:
         self._held_until_ns = now_ns + HOLD_NS
 
     def is_interim_due(self, now_ns: int, *, share: float = 1.0) -> bool:
-        """Whether a replay would take so long that a snapshot is worth its cost."""
+        """Return whether a replay would take so long that a snapshot is worth its cost."""
         if not self.replay_ns or self.busy or now_ns < self._held_until_ns or not self.has_room():
             return False
         costs = self.costs

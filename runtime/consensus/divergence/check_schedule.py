@@ -59,8 +59,8 @@ class CheckSchedule:
             self._different, self._different_since_ns = different, now_ns
 
     def is_due(self, now_ns: int, applied: int, serving: Collection[int], digest_ns: int) -> bool:
-        """Whether the leader should propose a CHECK. `serving` are the peers that would take part,
-        and `digest_ns` is how long the last digest took."""
+        """Return whether the leader should propose a CHECK. `serving` are the peers that would take
+        part, and `digest_ns` is how long the last digest took."""
         if self._checked_ns is None or not serving:
             return False
         if not self._unchecked.isdisjoint(serving):

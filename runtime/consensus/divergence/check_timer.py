@@ -44,5 +44,5 @@ class CheckTimer:
         self._began_ns, self._due_ns = None, now_ns + (patience_ns << self.repetitions)
 
     def has_expired(self, now_ns: int) -> bool:
-        """Whether all replicas have had time for the last CHECK."""
+        """Return whether all replicas have had time for the last CHECK."""
         return self._began_ns is None and now_ns >= self._due_ns

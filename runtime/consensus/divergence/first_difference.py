@@ -55,7 +55,7 @@ class _Ordinals:
         return self.knows and (is_table or not verdict.of_state)
 
     def at(self, ordinal: int) -> int:
-        """The digest after this ordinal; beyond the last ordinal with an output, the last
+        """Return the digest after this ordinal; beyond the last ordinal with an output, the last
         digest."""
         last = len(self.digests) // _VALUE.size - 1
         position = min(ordinal, last)

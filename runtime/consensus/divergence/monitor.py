@@ -168,8 +168,8 @@ class DivergenceMonitor:
         self.hand_over_until_ns = 0
 
     def checked(self, propose_check: Callable[[], int] | None, fed: int, now_ns: int) -> bool:
-        """Whether a snapshot may be taken now. A leader first has the states compared, if it can
-        propose a CHECK entry.
+        """Return whether a snapshot may be taken now. A leader first has the states compared, if it
+        can propose a CHECK entry.
 
         Each snapshot needs a comparison of its own: the comparison before a failed snapshot proves
         nothing for the next one.

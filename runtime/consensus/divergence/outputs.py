@@ -99,8 +99,8 @@ class OutputChecks:
             self.base += surplus
 
     def next_unsent(self) -> Digests | None:
-        """The next digests for the leader, or None. When there are no new ones, the newest is
-        repeated at intervals."""
+        """Return the next digests for the leader, or None. When there are no new ones, the newest
+        is repeated at intervals."""
         raft = self.raft
         if not self.own or raft.role is not Role.FOLLOWER or not raft.leader_id:
             return None
@@ -216,8 +216,8 @@ class OutputChecks:
 def judge(
     raft: Raft, index: int, digests: dict[int, int], *, of_state: bool = False
 ) -> Verdict | None:
-    """The verdict on an entry at which two replicas differ, or None while a voter that could decide
-    it may still answer."""
+    """Return the verdict on an entry at which two replicas differ, or None while a voter that could
+    decide it may still answer."""
     voters = raft.membership.voters
     counted = [value for id, value in digests.items() if id in voters]
     for value in set(counted):
@@ -230,13 +230,13 @@ def judge(
 
 
 def concerns(raft: Raft, verdict: Verdict) -> bool:
-    """Whether a divergent replica is still running, and must be notified."""
+    """Return whether a divergent replica is still running, and must be notified."""
     return any(id == raft.id or may_answer(raft, id) for id in verdict.divergent)
 
 
 def may_answer(raft: Raft, peer: int) -> bool:
-    """Whether this peer may still answer. A new leader has not heard from any peer yet, and does
-    not count them as silent."""
+    """Return whether this peer may still answer. A new leader has not heard from any peer yet, and
+    does not count them as silent."""
     progress = raft.progress.get(peer)
     return progress is not None and not progress.is_silent(
         SILENT_TIMEOUTS * raft.config.election_ticks
@@ -244,7 +244,7 @@ def may_answer(raft: Raft, peer: int) -> bool:
 
 
 def notice_for(raft: Raft, verdict: Verdict, id: int) -> Diverged:
-    """The message by which the leader tells a replica, or itself, that it differs."""
+    """Return the message by which the leader tells a replica, or itself, that it differs."""
     mismatch = verdict.mismatches.get(id)
     if mismatch is None:
         assert verdict.expected is not None, "without a majority, monitor.py has chosen one"
@@ -279,7 +279,7 @@ def command_at(entry: Entry, ordinal: int) -> str:
 
 
 def divergence_message(notice: Diverged, command: str = "") -> str:
-    """The message that tells the operator why this replica stops."""
+    """Return the message that tells the operator why this replica stops."""
     where = f"by the end of entry {notice.index}"
     if notice.state:
         where = f"at entry {notice.index}"

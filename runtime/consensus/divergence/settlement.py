@@ -192,7 +192,7 @@ class Settlement:
             self._propose(EntryKind.CHECK, body)
 
     def _lacks_digests(self) -> bool:
-        """Whether a replica has applied the awaited entry, but was not compared since."""
+        """Return whether a replica has applied the awaited entry, but was not compared since."""
         first, applied = self._awaited, self.output_checks.peers_applied
         peers = {peer for peer, index in applied.items() if index >= first}
         return bool(first and peers) and not self.state_checks.has_digests_since(first, peers)
@@ -222,7 +222,7 @@ class Settlement:
         return None
 
     def _culprit_request(self, verdict: Verdict, first: Mismatch | None) -> AskCulprit | None:
-        """What to ask logic; None if no actor caused this divergence."""
+        """Return what to ask logic, or None if no actor caused this divergence."""
         index = verdict.index
         if first is None:
             return AskCulprit(Difference.UNKNOWN, index, 0)
@@ -241,8 +241,8 @@ class Settlement:
         return AskCulprit(kind, index, first.ordinal, command)
 
     def _command_at(self, index: int, ordinal: int) -> bytes:
-        """A command's header and key, or empty if it is no longer in memory. A system request is
-        returned whole, since its body may hold a command."""
+        """Return a command's header and key, or empty if it is no longer in memory. A system
+        request is returned whole, since its body may hold a command."""
         log = self.raft.log
         entries = log.entries(index, index) if log.first <= index <= log.last else None
         for at, (kind, _, slot) in enumerate(

@@ -48,7 +48,7 @@ class StateChecks:
         _trim(self.own)
 
     def next_unsent(self) -> StateDigest | None:
-        """The next digest for the leader, or None."""
+        """Return the next digest for the leader, or None."""
         raft = self.raft
         if not self.unsent or raft.role is not Role.FOLLOWER or not raft.leader_id:
             return None
@@ -63,8 +63,8 @@ class StateChecks:
         _trim(self.peers)
 
     def poll(self, *, newest: bool = False) -> Verdict | None:
-        """The verdict on the first entry where two replicas' states differ, or on the newest, if
-        there are enough digests for one."""
+        """Return the verdict on the first entry where two replicas' states differ, or on the
+        newest, if there are enough digests for one."""
         for index in sorted(self.own.keys() & self.peers.keys(), reverse=newest):
             digests = {self.raft.id: self.own[index]} | self.peers[index]
             if len(set(digests.values())) > 1:

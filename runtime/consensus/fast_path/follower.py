@@ -150,7 +150,8 @@ class FollowerLoop:
         return True
 
     def _refill_bytes(self) -> int:
-        """The free space in `apply` at which the run in C ends; it is enough for the next entry."""
+        """Return the free space in `apply` at which the run in C ends; it is enough for the next
+        entry."""
         feed = self.consensus.feed
         entries = self.consensus.raft.log.entries(feed.fed + 1, feed.fed + 1)
         assert entries is not None, "the next entry is in memory"
@@ -265,6 +266,6 @@ class FollowerLoop:
         return replies
 
     def _offset_of(self, index: int) -> int:
-        """The offset of this entry's slot."""
+        """Return the offset of this entry's slot."""
         offset: int = self._follow.begins[index - self._follow.first]
         return offset

@@ -40,7 +40,7 @@ NUMBERS = (
 
 
 def numbers_of(source: FastPathState | CData) -> dict[str, int]:
-    """The numbers that Raft's state and both structs share."""
+    """Return the numbers that Raft's state and both structs share."""
     return {name: getattr(source, name) for name in NUMBERS}
 
 
@@ -73,8 +73,8 @@ def entry_buffer() -> mmap:
 def new_entries(
     run: memoryview, offset_of: Callable[[int], int], first: int, last: int, applied: int
 ) -> tuple[Packed | None, list[Entry]]:
-    """The entries `first` … `last`, packed up to `applied` and unpacked after it. `offset_of` maps an
-    index, including `last + 1`, to its offset in the run."""
+    """Return the entries `first` … `last`, packed up to `applied` and unpacked after it.
+    `offset_of` maps an index, including `last + 1`, to its offset in the run."""
     through = min(applied, last)
     if through < first + UNPACKED_MAX:
         return None, entries_in(run[offset_of(first) : offset_of(last + 1)])
@@ -85,5 +85,5 @@ def new_entries(
 
 
 def entries_in(run: bytes | memoryview) -> list[Entry]:
-    """The entries of a run of ENTRY slots."""
+    """Return the entries of a run of ENTRY slots."""
     return [entry_in(slot) for _, _, slot in slots.slots_of(memoryview(run))]

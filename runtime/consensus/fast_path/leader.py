@@ -435,13 +435,13 @@ class LeaderLoop:
         return reads
 
     def _offset_of(self, index: int) -> int:
-        """The offset of this entry's slot; also valid for the index after the last."""
+        """Return the offset of this entry's slot; also valid for the index after the last."""
         lead = self._lead
         offset: int = lead.slots_bytes if index > lead.last else lead.entries[index - lead.first].at
         return offset
 
     def _peers(self) -> dict[int, PeerState]:
-        """The state of the peers that had been sent everything when the run began."""
+        """Return the state of the peers that had been sent everything when the run began."""
         peers: dict[int, PeerState] = {}
         for at in range(self._lead.peers_count):
             peer = self._lead.peers[at]
@@ -455,7 +455,7 @@ class LeaderLoop:
         return peers
 
     def _peer_activity(self) -> dict[int, PeerActivity]:
-        """When the leader last heard from each peer."""
+        """Return when the leader last heard from each peer."""
         peers = [self._lead.peers[at] for at in range(self._lead.peers_count)]
         return {
             peer.id: PeerActivity(bool(peer.active), bool(peer.spoken), peer.silent_ticks)

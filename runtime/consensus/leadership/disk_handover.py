@@ -71,7 +71,7 @@ class DiskHandover:
             self._hand_over(faster, reason, now_ns)
 
     def suits_a_leader(self, replica: int) -> bool:
-        """Whether another replica's disk would let it keep the lead."""
+        """Return whether another replica's disk would let it keep the lead."""
         known = self.members.known
         condition = known.get(replica)
         if condition is None or condition.full:
@@ -89,7 +89,7 @@ class DiskHandover:
         return since.count > 0
 
     def _faster(self) -> frozenset[int]:
-        """The replicas whose disks are so much faster that clients would notice."""
+        """Return the replicas whose disks are so much faster that clients would notice."""
         own_ns = self.members.sync_ns
         return frozenset(
             id

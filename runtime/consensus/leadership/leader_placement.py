@@ -118,7 +118,8 @@ class LeaderPlacement:
             self._hand_over(best)
 
     def successor(self) -> int:
-        """The voter that should lead next if this one must give up the lead; 0 if there is none."""
+        """Return the voter that should lead next if this one must give up the lead, or 0 if there
+        is none."""
         soonest = self.lag_handover.successor()
         best = self._best()
         rival = self._candidacies.get(soonest)
@@ -135,7 +136,7 @@ class LeaderPlacement:
         self._send(evolve(self._own(target), hands_over=True, by_operator=True))
 
     def priority_of(self, replica: int) -> int | None:
-        """A member's priority, if it is known."""
+        """Return a member's priority, if it is known."""
         if replica == self.raft.id:
             return self.priority
         candidacy = self._candidacies.get(replica)
@@ -194,7 +195,8 @@ class LeaderPlacement:
         return min(able, key=lambda each: (-each.priority, each.quorum_round_trip_ns), default=None)
 
     def _could_serve(self, candidacy: Candidacy) -> bool:
-        """Whether this member could take over at once, and would have no reason to hand back."""
+        """Return whether this member could take over at once, and would have no reason to hand
+        back."""
         raft = self.raft
         id = candidacy.source
         progress = raft.progress.get(id)
@@ -225,7 +227,7 @@ class LeaderPlacement:
 
 
 def _outranks(one: Candidacy, other: Candidacy) -> bool:
-    """Whether `one` is so much better placed that a transfer from `other` pays."""
+    """Return whether `one` is so much better placed that a transfer from `other` pays."""
     if one.priority != other.priority:
         return one.priority > other.priority
     near_ns = one.quorum_round_trip_ns

@@ -168,7 +168,8 @@ class LagHandover:
         return frozenset(id for id, applied in self.applied.items() if applied < commit)
 
     def successor(self) -> int:
-        """The voter that should lead next: a lagging one only if no other responds. 0 if none."""
+        """Return the voter that should lead next: a lagging one only if no other responds. 0 if
+        none."""
         raft = self.raft
         target = raft.best_transfer_target(self.lagging)
         is_heard = target and raft.progress[target].is_heard(raft.config.election_ticks)

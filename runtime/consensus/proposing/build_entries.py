@@ -101,5 +101,5 @@ class BuildEntries:
         return self.time_entries.propose_entropy(self.random_bytes(KEY_BYTES), now_ns)
 
     def names(self) -> bytes:
-        """The body of the entry that starts a term, if that activates no new build."""
+        """Return the body of the entry that starts a term, if that activates no new build."""
         return self.build.text.encode()

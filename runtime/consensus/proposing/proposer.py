@@ -51,7 +51,7 @@ class Proposer:
         return lifecycle.leader and lifecycle.serving and not paused
 
     def has_room_for(self, body_bytes: int) -> bool:
-        """Whether the journal and Raft would take such an entry now."""
+        """Return whether the journal and Raft would take such an entry now."""
         has_room = self.journal.room() >= body_bytes + 4 * slots.ENTRY_OVERHEAD_BYTES
         return has_room and self.raft.refusal(body_bytes) is None
 
@@ -75,7 +75,7 @@ class Proposer:
         return self.lifecycle.serving
 
     def time_ns(self, now_ns: int) -> int:
-        """The log time of an entry that a leader proposes now."""
+        """Return the log time of an entry that a leader proposes now."""
         log_time = self.log_clock.time
         assert log_time is not None
         # `now_ns` may be older than a term that this iteration has started.

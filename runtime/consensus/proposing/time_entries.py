@@ -140,7 +140,7 @@ class TimeEntries:
         return self.proposer.memory.timers_wait
 
     def is_armed(self, now_ns: int, reason: Reason = Reason.DEADLINE) -> bool:
-        """Whether an entry would be proposed when it is due, given room for it."""
+        """Return whether an entry would be proposed when it is due, given room for it."""
         is_too_soon = reason is Reason.DEADLINE and now_ns < self._next_memory_wait_ns
         if is_too_soon and self.waits_for_memory:
             return False

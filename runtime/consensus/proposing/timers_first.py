@@ -117,7 +117,7 @@ class TimersFirst:
         self.time_entries.follow_wait(is_lasting=is_lasting)
 
     def _held_from_ns(self, now_ns: int) -> int:
-        """When the first timer that holds requests fell due, by the monotonic clock."""
+        """Return when the first timer that holds requests fell due, by the monotonic clock."""
         if self.phase is not Phase.WAITING:
             return HOLD_ALL if self.phase is Phase.LEARNING else HOLD_NONE
         log_time = self.time_entries.log_clock.time
@@ -163,7 +163,7 @@ class TimersFirst:
         return self.proposer.lifecycle.serving and self.proposer.feed.applied_index >= serve_from
 
     def _has_backlog(self, now_ns: int) -> bool:
-        """Whether a timer that holds requests is due, and one entry might not reach it."""
+        """Return whether a timer that holds requests is due, and one entry might not reach it."""
         time_ns, deadlines = self.proposer.time_ns(now_ns), self.outlook.deadlines
         late_ns = time_ns - deadlines.ordered_ns
         if late_ns < 0:

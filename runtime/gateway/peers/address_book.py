@@ -47,7 +47,7 @@ class AddressBook:
         return moved
 
     def choose(self, replica: int, attempts: int) -> tuple[str, int]:
-        """The address to try after `attempts` attempts, and how often it has been tried."""
+        """Return the address to try after `attempts` attempts, and how often it has been tried."""
         candidates = dict.fromkeys((self.others[replica], self.hints.get(replica, "")))
         candidates.pop("", None)
         return [*candidates][attempts % len(candidates)], attempts // len(candidates)

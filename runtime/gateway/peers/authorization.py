@@ -51,7 +51,7 @@ class Authorization:
         last_id: int,
         any_build: bool,
     ) -> str | None:
-        """The reason to reject the replica, or None.
+        """Return the reason to reject the replica, or None.
 
         `linked` is the message link with a replica of this id, which is alive if something has
         arrived on it since `alive_since_ns`.
@@ -100,13 +100,14 @@ class Authorization:
         return None
 
     def is_quiet(self, hello: Hello) -> bool:
-        """Whether this HELLO may have been left in a socket by a gateway that has exited."""
+        """Return whether this HELLO may have been left in a socket by a gateway that has exited."""
         returns = self._displaced.get(hello.source, {}).get(hello.instance, RETURNS_REPORTED)
         return returns < RETURNS_REPORTED
 
 
 def has_right_of_way(dialled: Link, own: Hello, caller: Hello) -> bool:
-    """Whether this replica keeps the link that it dials to the caller, and drops the caller's.
+    """Return whether this replica keeps the link that it dials to the caller, and drops the
+    caller's.
 
     When two dials cross, the one from the higher id wins, provided that it has connected.
     """
@@ -117,7 +118,7 @@ def has_right_of_way(dialled: Link, own: Hello, caller: Hello) -> bool:
 
 
 def is_named(host: str, names: Collection[str]) -> bool:
-    """Whether a certificate with these names matches this host, exactly or by wildcard."""
+    """Return whether a certificate with these names matches this host, exactly or by wildcard."""
     if is_numeric(host):
         return str(ipaddress.ip_address(host)) in names
     host = host.lower().removesuffix(".")

@@ -98,7 +98,7 @@ class Link:
         return max(self.sent_ns, self.forwarder.sent_ns) if self.forwarder else self.sent_ns
 
     def fileno(self) -> int:
-        """The socket's descriptor."""
+        """Return the socket's descriptor."""
         return self.sock.fileno()
 
     @property
@@ -121,7 +121,7 @@ class Link:
         self._wire, self._sent = rest, 0
 
     def read_bytes(self, bytes_max: int) -> int:
-        """How many bytes to read at a time. TLS needs room for whole records."""
+        """Return how many bytes to read at a time. TLS needs room for whole records."""
         return bytes_max if self.tls is None else max(bytes_max, lib.TLS_ROOM_BYTES_MIN)
 
     def receive(self, bytes_max: int) -> int:
@@ -178,12 +178,12 @@ class Link:
         self.sock.close()
 
     def wanted_events(self, *, flushed: bool) -> int:
-        """The events to wait for on the socket."""
+        """Return the events to wait for on the socket."""
         if self.state is State.DIALING:
             return OUT
         reading = not self.paused and self.forwarder is None
         return (IN if reading else 0) | (0 if flushed else OUT)
 
     def waiting_bytes(self) -> int:
-        """The bytes that this link holds in memory."""
+        """Return the bytes that this link holds in memory."""
         return self.queued_bytes + len(self._wire) - self._sent + len(self.input)

@@ -83,7 +83,7 @@ class Forwarding:
         link.forwarder = None
 
     def needing_python(self) -> list[Link]:
-        """The links on which C has left something to Python."""
+        """Return the links on which C has left something to Python."""
         links = self._links.values()
         return [
             link for link in links if link.forwarder is not None and link.forwarder.needs_python
@@ -114,7 +114,7 @@ class Forwarding:
             link.input.clear()
 
     def counts(self) -> tuple[int, int]:
-        """The total numbers of messages that C has received and sent."""
+        """Return the total numbers of messages that C has received and sent."""
         links = self._links.values()
         forwarding = [link.forwarder for link in links if link.forwarder is not None]
         return (

@@ -220,7 +220,8 @@ def _pop_line(lines: list[str], prefix: str) -> str:
 
 
 def _read_frame(data: bytes | bytearray, at: int) -> tuple[bytes, int] | None:
-    """The body of the NAMES, RELEASE or KEYS at `at`, and its end; None if it is not complete."""
+    """Return the body of the NAMES, RELEASE or KEYS at `at`, and its end, or None if it is not
+    complete."""
     if len(data) < at + slots.HEADER_BYTES:
         return None
     length, kind, tag = slots.HEADER.unpack_from(data, at)
@@ -231,7 +232,7 @@ def _read_frame(data: bytes | bytearray, at: int) -> tuple[bytes, int] | None:
 
 
 def _read(frame: bytes) -> tuple[Hello, bool]:
-    """What HELLO itself says, and whether NAMES follows it."""
+    """Return what HELLO itself says, and whether NAMES follows it."""
     fields = _HELLO.unpack_from(frame)
     # The fields are the three of the slot's header, and then those in the table at the top of this
     # file.
@@ -284,7 +285,7 @@ def _frame(tag: int, body: bytes) -> bytes:
 
 
 def difference(own: Hello, hello: Hello) -> str:
-    """A message naming each difference between two lists of initial members, or empty."""
+    """Return a message naming each difference between two lists of initial members, or empty."""
     ours, theirs = own.founders.split(), hello.founders.split()
     if not ours or not theirs or ours == theirs:
         return ""
@@ -306,7 +307,7 @@ def object_to(
     *,
     any_build: bool,
 ) -> str | None:
-    """The reason to reject `hello`, or None.
+    """Return the reason to reject `hello`, or None.
 
     `expected` is the id of the replica that was dialed, or None if the other side dialed.
     `members` maps the members known to this replica to their addresses. An id up to `last_id` that

@@ -279,7 +279,7 @@ class Peers:
         return link is not None and link.state is State.OPEN
 
     def counts(self) -> dict[str, int]:
-        """The counters that the gateway publishes."""
+        """Return the counters that the gateway publishes."""
         forwarded_in, forwarded_out = (
             self.forwarding.counts() if self.forwarding is not None else (0, 0)
         )
@@ -294,7 +294,7 @@ class Peers:
         }
 
     def waiting_bytes(self) -> int:
-        """The bytes that all links hold in memory."""
+        """Return the bytes that all links hold in memory."""
         return sum(link.waiting_bytes() for link in self._links)
 
     def close(self) -> None:

@@ -50,7 +50,7 @@ class PeerReceiver:
         return min(128 * 1024, self.receive.capacity // 4)
 
     def has_room(self, link: Link) -> bool:
-        """Whether `bulk_receive` may have room for a paused link's next message.
+        """Return whether `bulk_receive` may have room for a paused link's next message.
 
         If the message does not fit after all, the doorbell rings when there is more room.
         """

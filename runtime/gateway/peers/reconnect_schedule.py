@@ -52,7 +52,7 @@ class ReconnectSchedule:
     def missing(
         self, linked: Iterable[tuple[int, int]], now_ns: int
     ) -> Iterator[tuple[tuple[int, int], int]]:
-        """The links to be dialed that are not in `linked`, and when each is due."""
+        """Yield the links to be dialed that are not in `linked`, and when each is due."""
         for key, retry in self._reconnects.items():
             if key not in linked:
                 if retry.at_ns == UNSET_NS:

@@ -97,7 +97,7 @@ class CommandTable:
 
     @classmethod
     def of(cls, app: App) -> CommandTable:
-        """The commands of this app. Raises OperatorError if it has none."""
+        """Return the commands of this app. Raises OperatorError if it has none."""
         offers_cache = cache.Execute in {route.message for route in app.commands.values()}
         if not offers_cache and not app.resp_commands:
             raise OperatorError(
