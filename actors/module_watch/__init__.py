@@ -1,8 +1,12 @@
 """Makes every handler find the app's modules as their import left them.
 
-Whatever a handler changes in a module is undone when the handler ends, so a replica that has served a
-query or restarted agrees with all others. That alone would turn a counter into a silent error. So a
-handler that leaves a change also fails, unless `App(scratch=[...])` lists the object.
+For example, a handler might add to a module-level `SEEN = set()`. No snapshot holds that set, so a
+replica that has restarted would have other contents than its peers.
+
+So whatever a handler changes in a module is undone when the handler ends, and a replica that has
+served a query or restarted agrees with all others. But undoing alone would hide mistakes: a
+module-level counter would silently never count. So a handler that leaves a change also fails,
+unless `App(scratch=[...])` lists the object. Such an object, and a write to it, is called *listed*.
 
 A *section* is a stretch of time in which the machine runs the app's code: a transaction, an
 upcaster, or the hooks of a message. A *barrier* is a hook that sees a write to an object before it

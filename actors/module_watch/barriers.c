@@ -1,6 +1,7 @@
 /* Sees each write to an app's modules before it happens, and decides whether it counts; see module_watch.h.
  *
- * A *barrier* is whatever tells this file about a write:
+ * A *section* is one run of the app's code, such as a transaction, and its writes are undone when it ends. A write that
+ * *counts* is saved for that undo. A *barrier* is whatever tells this file about a write:
  *
  * - A dict gets a watcher, through CPython's PyDict_Watch. That also covers the attributes of most objects.
  * - A list, a set or a deque is given a subclass, whose methods announce each write (barriers.py).
@@ -38,6 +39,10 @@ static PyObject *readers; /* a set of the names of methods */
  * of each kind. */
 struct author {
     PyObject *code; /* borrowed from its frame */
+    /* The frame runs one of the packages that call the app's code on a replica; importlib's loading of a module; any
+     * code of leftfold; an *observer*, which is a `__del__` or a package such as a logger that each replica may
+     * configure in its own way; a package such as `enum` that keeps its own records in classes; or the standard
+     * library. */
     int is_machine, is_import, is_leftfold, is_observer, is_bookkeeper, is_standard;
 };
 
@@ -73,7 +78,9 @@ static struct author author_of(PyFrameObject *frame)
     return author;
 }
 
-/* Whether Python or leftfold is keeping its own records in a namespace, as when it finishes a lazy import. */
+/* Return whether a write to a namespace is only Python's or leftfold's own bookkeeping. That is a name such as
+ * `__doc__`, the end of a lazy import, a new submodule, or a write that leftfold or a bookkeeping package makes for
+ * itself. */
 static int is_bookkeeping(PyObject *namespace, PyObject *key, PyObject *value)
 {
     if (!key || !PyUnicode_CheckExact(key))
@@ -116,7 +123,8 @@ static int is_of_app(const struct module_watch *watch, PyFrameObject *frame)
     return is_watched;
 }
 
-/* Whether a frame runs a method that assigns an attribute of its own object. `subject` is that object, or its __dict__. */
+/* Return whether a frame runs a method that assigns an attribute of its own object. `subject` is that object, or its
+ * __dict__. */
 static int assigns_own_attribute(const struct module_watch *watch, PyFrameObject *frame, PyObject *subject)
 {
     PyCodeObject *new_code = PyFrame_GetCode(frame);
@@ -131,12 +139,13 @@ static int assigns_own_attribute(const struct module_watch *watch, PyFrameObject
     return result;
 }
 
-/* Whether a write is a *fill*, with which a library keeps what it has computed on first use. A fill is undone, and fails
- * nothing. The app's own code makes none. A library's code makes one in two ways:
+/* Return whether a write is a *fill*, with which a library keeps what it has computed on first use. A fill is undone,
+ * but does not fail the section. The app's own code never makes a fill. A library's code makes one in two ways:
  *
  * - It writes while it serves a read, as in `URL.host`, `hash(VERSION)` or `SORTED[5]`.
  * - A method assigns an attribute of its own object that `was_empty`: missing, or None. That does not count if the app is
- *   assigning one too. */
+ *   assigning one too.
+ */
 static int is_fill(const struct module_watch *watch, PyObject *subject, int was_empty)
 {
     PyFrameObject *new_frame = (PyFrameObject *)Py_XNewRef(PyEval_GetFrame());
@@ -160,8 +169,9 @@ static int is_fill(const struct module_watch *watch, PyObject *subject, int was_
     return is_read || fills_attribute;
 }
 
-/* Whether the machine is running the code that writes, and not a test, an import of a build, or a logger that only some
- * replicas have. It also finds the nearest line outside of leftfold and the standard library. */
+/* Return whether the machine is running the code that writes, and not a test, the import of a build, or a logger that
+ * only some replicas have. This also stores in `write` the nearest line outside of leftfold and the standard
+ * library. */
 static int is_run_by_machine(const struct module_watch *watch, struct module_write *write)
 {
     int result = watch->is_open;
@@ -189,8 +199,8 @@ static int is_run_by_machine(const struct module_watch *watch, struct module_wri
 
 /* Writes */
 
-/* Return whether a write has to be saved. If it is a fill, this also marks it as listed, so that it fails nothing. A
- * write to a listed object is saved without a look at the stack. */
+/* Return whether a write has to be saved. If it is a fill, this also marks it as listed, so that it does not fail the
+ * section. Within a section, a write to a listed object is saved without a look at the stack. */
 static int counts(struct module_watch *watch, struct module_write *write, int was_empty)
 {
     if (!(write->is_listed && watch->is_open) && (watch->pauses || !is_run_by_machine(watch, write)))
@@ -202,7 +212,8 @@ static int counts(struct module_watch *watch, struct module_write *write, int wa
     return 1;
 }
 
-/* Whether the section has saved the whole content of this object, so that a further write needs no saving. */
+/* Return whether the section has saved the whole content of this object, so that a further write needs no saving. If
+ * so, the write is still counted as a change. */
 static int has_saved_content(struct module_watch *watch, const struct mapped *entry)
 {
     int is_saved = (entry->number & HAS_SAVED_CONTENT) != 0;
@@ -276,13 +287,15 @@ static int note_dict_event(struct module_watch *watch, PyDict_WatchEvent event, 
     size_t number = entry->number;
     if (number & IS_CACHE)
         return event != PyDict_EVENT_ADDED || note_result(watch, dict, key, value, number);
-    if (PyODict_Check(dict) && event != PyDict_EVENT_MODIFIED) /* a comparison finds the changes of its keys */
+    /* an OrderedDict is also compared, which finds the changes of its keys */
+    if (PyODict_Check(dict) && event != PyDict_EVENT_MODIFIED)
         return 1;
     int has_name = key && PyUnicode_CheckExact(key);
     int is_listed = number & IS_LISTED || (has_name && entry->value && PySet_Contains(entry->value, key) == 1);
     if (number & IS_NAMESPACE && is_bookkeeping(dict, key, value))
         return 1;
     struct module_write write = {.subject = dict, .is_listed = is_listed};
+    /* Whether a name is getting its first value, which may be a fill. */
     int was_empty = !is_listed && has_name && (event == PyDict_EVENT_ADDED || PyDict_GetItem(dict, key) == Py_None);
     if (!counts(watch, &write, was_empty))
         return 1;
@@ -307,7 +320,8 @@ static int on_dict_event(PyDict_WatchEvent event, PyObject *dict, PyObject *key,
 
 void add_dict_barrier(PyObject *dict) { PyDict_Watch(watcher, dict); }
 
-/* The subclasses of containers. Like those in the state (declared/shape.c), they differ only under `type()`. */
+/* The subclasses of containers. Like those in the state (declared/shape.c), they differ from their bases only under
+ * `type()`. */
 
 static PyObject *base_class(PyObject *self, void *Py_UNUSED(unused)) { return Py_NewRef(Py_TYPE(self)->tp_base); }
 
@@ -316,7 +330,7 @@ static PyObject *new_plain(PyTypeObject *class, PyObject *arguments, PyObject *n
     return PyObject_Call((PyObject *)class->tp_base, arguments, names);
 }
 
-/* The slot of sets may be replaced later (determinism/sorted_sets.c). */
+/* Look up the base's slot at each call, since that of sets may be replaced later (determinism/sorted_sets.c). */
 static PyObject *iterate_as_base(PyObject *self) { return Py_TYPE(self)->tp_base->tp_iter(self); }
 
 PyGetSetDef watched_attributes[] = {{"__class__", base_class, NULL, NULL, NULL}, {NULL, NULL, NULL, NULL, NULL}};

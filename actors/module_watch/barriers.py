@@ -1,6 +1,8 @@
-"""Prepares a process for barriers.c: the subclasses of containers, and whose writes do not count.
+"""Prepares a process for barriers.c, which sees the writes to an app's modules. This file makes the
+subclasses of containers that announce their writes, and lists the code whose writes do not count.
 
-These lists decide whether a command fails, so changing one requires a new rule (protocol/rules.py).
+These lists decide whether a command fails, so changing one requires a new cluster version
+(protocol/rules.py).
 """
 
 import sys
@@ -18,7 +20,8 @@ from ..determinism.stack_frames import EXEMPT
 
 OWN = __name__.partition(".")[0]
 OBSERVERS = EXEMPT - {"weakref"}
-"""The packages that each replica may configure in its own way. What they cause stays, and fails nothing."""
+"""The packages, such as loggers, that each replica may configure in its own way. The writes that
+they cause are not undone, and do not fail a handler."""
 BOOKKEEPERS = frozenset({"enum", "importlib", "_frozen_importlib", "copyreg", "annotationlib"})
 """The packages whose own writes to a module or a class change nothing that a program sees."""
 MACHINE = tuple(
@@ -37,7 +40,8 @@ READERS = frozenset({
     "__bool__", "__hash__", "__eq__", "__ne__", "__lt__", "__le__", "__gt__", "__ge__", "__str__",
     "__repr__", "__format__",
 })  # fmt: skip
-"""The methods with which Python reads an object. A library's write in one of them fails nothing."""
+"""The methods with which Python reads an object. A library's write in one of them does not fail a
+handler."""
 
 _OF_SEQUENCES = "__iadd__ __imul__ __setitem__ __delitem__ append clear extend insert pop remove"
 MUTATORS: dict[type, Sequence[str]] = {
@@ -52,7 +56,7 @@ MUTATORS: dict[type, Sequence[str]] = {
 
 @cache
 def prepare_barriers() -> None:
-    """Do what the first watch of a process needs."""
+    """Install the barriers. This runs once, for the first watch of a process."""
     prepare_process()
     standard = frozenset(sys.stdlib_module_names)
     _native.prepare_barriers(
@@ -77,9 +81,8 @@ def _complete(watched: Any, base: Any) -> None:
     for name in MUTATORS[base]:
         setattr(watched, name, _announced(getattr(base, name)))
     watched.__name__ = watched.__qualname__ = base.__name__
-    watched.__shape__ = (
-        None  # Whatever takes the state's containers apart then takes it for its base.
-    )
+    # With this attribute, code that handles the state's containers treats the class as its base.
+    watched.__shape__ = None
     watched.__repr__ = show
     watched.__reduce_ex__ = reduce
 

@@ -1,5 +1,8 @@
 /* Lets the results of `functools.cache`, `lru_cache` and `cached_property` outlast a section; see module_watch.h.
  *
+ * A *section* is one run of the app's code, whose writes to the modules are undone when it ends. Undoing the writes of
+ * caches too would make them useless, so their results stay. But one replica may then have a result that another lacks.
+ *
  * A handler must not be able to tell whether its process has a result already. So:
  *
  * - A result is watched like the rest of the modules.
@@ -17,6 +20,8 @@ static PyObject *original_property_get;
 
 /* Results */
 
+/* Watch a cached value and its parts. `number` is that of the cache's entry, without the flags that apply only to the
+ * cache itself. */
 static int watch_cached(struct module_watch *watch, PyObject *value, size_t number)
 {
     if (kind_of(value))
@@ -34,8 +39,9 @@ static int watch_cached(struct module_watch *watch, PyObject *value, size_t numb
     return new_none != NULL;
 }
 
-/* Whether a key holds no object of a handler. A result may refer to its key, and only a replica with a cold cache would
- * then watch that object. Negative: an exception is set. */
+/* Return whether a key holds no object that a handler has made, or -1 with an exception. The results for other keys are
+ * not watched. A result may refer to its key, and only a replica with a cold cache would then watch the handler's
+ * object. */
 static int is_lasting_key(struct module_watch *watch, PyObject *key, int depth)
 {
     if (kind_of(key) || PyType_Check(key) || find_object(&watch->lasting, key, 0, NULL))
@@ -87,7 +93,9 @@ static int watch_cache_entry(struct module_watch *watch, PyObject *key, PyObject
 
 int note_result(struct module_watch *watch, PyObject *dict, PyObject *key, PyObject *entry, size_t number)
 {
-    /* After one fleeting result, any other function may have used it, and would have made the same write without it. */
+    /* A result is fleeting if anything has changed since its function was called. So are all later results of the
+     * section: their functions may have used the fleeting result, and would have made its write if it had not been
+     * cached. */
     watch->has_fleeting |= watch->changes_count > watch->changes_at_call || has_changed_compared(watch, 1);
     return save_result(watch, dict, key, watch->has_fleeting) && watch_cache_entry(watch, key, entry, number);
 }
@@ -104,7 +112,8 @@ int watch_results(struct module_watch *watch, PyObject *dict)
 
 /* Cached functions */
 
-/* The dict of a cache reports only the end of a call, so this replaces the `tp_call` of all caches to see its beginning. */
+/* Replace the `tp_call` of all cached functions, to note the count of changes when a call begins. The watcher of a
+ * cache's dict sees only the end of a call. */
 static PyObject *call_cache(PyObject *cache, PyObject *arguments, PyObject *names)
 {
     struct module_watch *watch = attentive_watch();
@@ -136,7 +145,8 @@ static int keep_results(struct module_watch *watch, PyObject *object, PyObject *
     return 1;
 }
 
-/* Borrowed from the watch. */
+/* Return the dict of an object's cached properties, and create it if need be. The reference is borrowed from the
+ * watch. */
 static PyObject *results_of(struct module_watch *watch, PyObject *object)
 {
     const struct mapped *entry = find_object(&watch->properties, object, 0, NULL);
@@ -148,7 +158,8 @@ static PyObject *results_of(struct module_watch *watch, PyObject *object)
     return done ? new_results : NULL;
 }
 
-/* An object comes after the one whose property has returned it, so one pass finds all that are still in use. */
+/* An object comes after the object whose property has returned it, so one pass in order finds all that are still in
+ * use. */
 int renew_properties(struct module_watch *watch)
 {
     struct object_map former = watch->properties;
@@ -165,7 +176,8 @@ int renew_properties(struct module_watch *watch)
     return done;
 }
 
-/* Whether no handler may change an object's attributes. The properties of any other object are undone with its changes. */
+/* Return whether no handler may change an object's attributes. Only such an object keeps its cached properties across
+ * sections. Those of any other object are undone with its changes. */
 static int is_constant(const struct module_watch *watch, PyObject *object)
 {
     if (!watched_entry(watch, object) || !Py_TYPE(object)->tp_dictoffset || PyType_Check(object))
@@ -191,7 +203,8 @@ static PyObject *compute_property(struct module_watch *watch, PyObject *property
     return new_result;
 }
 
-/* Replaces `cached_property.__get__`. It is in C, so that the checks of a handler's calls find the same stack. */
+/* Replace `cached_property.__get__`. This is in C so that it adds no frame to the stack, which the checks of a
+ * handler's calls inspect. */
 static PyObject *get_property(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_ssize_t count, PyObject *names)
 {
     struct module_watch *watch = attentive_watch();

@@ -1,5 +1,9 @@
 """Finds what a section has left changed, and restores the objects that have no barrier.
 
+A *section* is one run of the app's code, such as a handler. A *barrier* reports the writes to an
+object of the app's modules. An object without a barrier is compared before and after the section
+instead.
+
 Only the net change counts. A handler may push onto a module's stack and pop it again, or sort a table
 that is sorted already.
 """
@@ -26,7 +30,8 @@ SMALL_COUNT = re.compile(r"count\(-?\d{1,18}\)")
 
 
 class Saved(IntEnum):
-    """What a write has saved, as in `struct module_write`."""
+    """What a write has saved, as in `struct module_write`: a dict's entry, the order of a dict's
+    keys, a slot, a container's whole content, or a cached result."""
 
     ENTRY = 0
     ORDER = 1
@@ -39,7 +44,9 @@ class Write(NamedTuple):
     """A write that `App(scratch=...)` does not cover."""
 
     saved: int
+    """A `Saved`."""
     subject: Any
+    """The object that was written."""
     key: object
     """The key of an entry, or the offset of a slot."""
     old: tuple[Any, ...]
@@ -66,6 +73,7 @@ def lasting_writes(writes: Iterable[Write]) -> Iterator[Write]:
 
 
 def _lasts(write: Write) -> bool:
+    """Return whether the location of a write now differs from what the write has saved."""
     subject = write.subject
     if write.saved == Saved.SLOT:
         return not _are_same(write.old, write.slot_value)
@@ -104,7 +112,7 @@ def _are_same(old: Any, new: Any) -> bool:
 
 def _is_same(old: Any, new: Any) -> bool:
     """Return whether two objects are identical, or are equal values. An equal value is no change,
-    since a hook may compute it again for a constant that is stored."""
+    since a `__post_init__` may compute it again for a constant that is stored."""
     if old is new:
         return True
     cls = type(old)
@@ -121,8 +129,8 @@ def _is_same(old: Any, new: Any) -> bool:
 
 
 def content_of(subject: Any) -> Any:
-    """Copy what `put_back` needs. Returns True if C can restore the object's memory, and None if
-    nothing can restore it."""
+    """Copy the content that `put_back` needs. Instead of a copy, this returns True if C can restore
+    the object's memory directly, and None if nothing can restore the object."""
     if isinstance(subject, OrderedDict):
         return [part for item in OrderedDict.items(subject) for part in item]
     if isinstance(subject, set):
@@ -148,7 +156,8 @@ def has_changed(subject: Any, content: Any) -> bool:
 
 
 def put_back(subject: Any, content: Any) -> None:
-    """Restore what `content_of` has copied. No iterator but a count can go back."""
+    """Restore what `content_of` has copied. An iterator cannot be restored, except for an
+    `itertools.count`, which C handles."""
     if content is None:
         return
     if isinstance(subject, OrderedDict):

@@ -14,7 +14,8 @@
 #pragma once
 #include "undo_log.h"
 
-/* The low bits of `number` in an object's entry. The other bits number the module member that has led to the object. */
+/* The low bits of `number` in an object's entry. The other bits are its *origin*: the index of the module member that
+ * has led to the object, by which an error names it. */
 enum watch_flags {
     IS_LISTED = 1,    /* App(scratch=...) covers it */
     IS_CACHED = 2,    /* a function has cached it, and may drop it */
@@ -27,18 +28,18 @@ enum watch_flags {
     ORIGIN_SHIFT = 8,
 };
 
-/* Tuples up to this depth are entered at once, and need no entry. */
+/* The walk looks into tuples up to this depth at once, and gives them no entry. */
 enum { TUPLE_DEPTH_MAX = 4 };
 
 /* What the walk does with the instances of a class, as `Plan` in walk.py. */
 enum plan { SKIP, ASK_PYTHON, ENTER, ENTER_AND_MARK };
 
-/* What a write has replaced. */
+/* One write in the log of a section, with what it has replaced. */
 struct module_write {
     enum { SAVED_ENTRY, SAVED_ORDER, SAVED_SLOT, SAVED_CONTENT, SAVED_RESULT } kind; /* as `Saved` in changes.py */
     int is_listed, line;
     int is_fleeting; /* this cached result is forgotten even if the section passes; see caches.c */
-    int is_of_import;
+    int is_of_import; /* the write happened while the section imported a module */
     PyObject *subject, *key, *old, *code; /* references, or NULL. `code` and `line` locate a write that is not listed */
     size_t offset;                        /* of a slot */
 };
@@ -48,9 +49,9 @@ struct compared {
     PyObject *object;
     PyObject *bytes;   /* a copy of that memory */
     PyObject *content; /* what Python needs to restore the object */
-    size_t size;       /* of the memory behind its header; 0 if its items are compared instead */
-    int is_cached;
-    int was_changed;   /* before the running `unchecked` block began */
+    size_t size; /* of the memory behind its header; 0 if its items or its buffer are compared instead */
+    int is_cached; /* only a cache holds it */
+    int was_changed; /* it already differed when the running `unchecked` block began */
 };
 
 /* The watch over the modules of one build. */
@@ -59,10 +60,11 @@ struct module_watch {
     /* The entries of the watched objects: those that the modules hold, and those that only a cache holds. The value
      * of a dict's entry is the set of its listed keys, or NULL. */
     struct object_map lasting, cached;
-    struct object_map plans;   /* by class */
-    struct object_map classes; /* by the dict of each class */
+    struct object_map plans; /* the `enum plan` of each class */
+    struct object_map classes; /* the class that each watched class dict belongs to */
     struct object_map properties; /* by object, a dict of the results of its `cached_property`s */
-    size_t cached_max;         /* beyond this count, the results that caches have dropped are let go */
+    /* once `cached` has more entries, it is rebuilt, to let go of the results that caches have dropped */
+    size_t cached_max;
     /* The log of the running section, oldest first. */
     struct module_write *writes;
     size_t count, capacity;
@@ -71,22 +73,23 @@ struct module_watch {
     PyObject *arrays;   /* a list of NumPy's arrays, which are read-only during a section */
     const void *thread; /* the address of `active_log` in the thread that runs the machine */
     int is_open;        /* a section is running */
-    int is_busy;        /* the watch itself is writing */
-    int pauses;         /* how many `unchecked` blocks are running */
+    int is_busy; /* the watch itself is writing, so the barriers ignore writes */
+    int pauses; /* how many `unchecked` blocks are running, whose writes stay */
     int has_chores;     /* even a section without writes needs the slow steps */
     int has_unlisted;   /* one of the writes is not listed */
-    int has_passed;     /* the last check has found no change, and no such write has followed it */
-    size_t changes_count;   /* of all writes so far, apart from the fills of barriers.c */
+    int has_passed; /* the last check has found no change, and no unlisted write has followed it */
+    size_t changes_count; /* the number of all writes so far, apart from the fills of barriers.c */
     size_t changes_at_call; /* that count when the innermost cached function was called */
     int has_fleeting;       /* the section has cached a fleeting result */
-    int marks_constants;
+    int marks_constants; /* the state may hold undeclared objects, so the walk marks those that it may store only by name */
 };
 
 /* The watch of the build that was loaded last, or that ran last. Borrowed, or NULL. */
 extern struct module_watch *current_watch;
 extern PyTypeObject *module_watch_type;
 
-/* sections.c. A transaction takes these steps, and `watch` is NULL for a build that is not watched. */
+/* sections.c. A transaction opens, checks and closes a section, and `watch` is NULL for a build that is not watched.
+ * The inline functions handle the common case, in which there is nothing to do, and call the slow ones otherwise. */
 
 int open_slowly(struct module_watch *watch);
 int check_slowly(struct module_watch *watch);
@@ -119,26 +122,27 @@ static inline void close_section(struct module_watch *watch)
 /* Call a method that watch.py defines, outside of the handler's checks and unseen by the barriers. Steals `new_arguments`,
  * which is NULL after an error. */
 PyObject *ask_watch(struct module_watch *watch, const char *method, PyObject *new_arguments);
-/* Whether an object without a barrier has changed. `of_listed` chooses between the listed ones and the others. */
+/* Return whether an object without a barrier has changed. `of_listed` chooses between the listed objects and the
+ * others. */
 int has_changed_compared(const struct module_watch *watch, int of_listed);
 int add_module_watch(PyObject *module);
 
-/* Whether the running handler belongs to a build whose modules are watched. */
+/* Return whether the running handler belongs to a build whose modules are watched. */
 static inline int is_section_open(void) { return current_watch && current_watch->is_open && current_watch->thread == &active_log; }
 
 /* walk.c */
 
-/* The entry of a watched object, valid until the next object is added; or NULL. */
+/* Return the entry of a watched object, or NULL. The pointer is valid until the next object is added. */
 struct mapped *watched_entry(const struct module_watch *watch, PyObject *object);
-/* Whether the modules of the current build hold this object. A release asks that outside of any section. */
+/* Return whether the modules of the current build hold this object. A release asks that outside of any section. */
 static inline int is_of_current_build(PyObject *object) { return current_watch && watched_entry(current_watch, object); }
-/* Whether the running handler's modules hold this object. */
+/* Return whether the running handler's modules hold this object. */
 static inline int is_of_modules(PyObject *object) { return is_section_open() && watched_entry(current_watch, object); }
 /* Watch these values and their parts under `number`. Returns a list of the objects that Python has to take apart. */
 PyObject *watch_values(struct module_watch *watch, PyObject *values, size_t number);
-/* What the walk does with the instances of a class. Negative: an exception is set. */
+/* Return the `enum plan` for the instances of a class, or -1 with an exception. */
 int plan_for(struct module_watch *watch, PyTypeObject *class);
-/* Keep an object out of the state, if a copy of it would not equal it. */
+/* If an object equals only itself, mark it as a constant, so that no actor can store a copy of it. */
 int mark_if_unique(struct module_watch *watch, PyObject *value);
 
 /* caches.c */
@@ -156,14 +160,15 @@ int add_cache_hooks(PyObject *module);
 /* barriers.c */
 
 extern PyGetSetDef watched_attributes[];
-/* A filter by the address of an object: 0 if no watch has ever held an instance of a Python class there. */
+/* A quick filter by the address of an object. A byte is 0 if no watch has ever held an instance of a Python class at an
+ * address that maps to it. */
 extern uint8_t may_be_watched[1 << 13];
 
 static inline int is_watched_container(PyObject *value) { return Py_TYPE(value)->tp_getset == watched_attributes; }
 static inline PyTypeObject *unwatched_class_of(PyObject *value) { return is_watched_container(value) ? Py_TYPE(value)->tp_base : Py_TYPE(value); }
 static inline uint8_t *filter_of(PyObject *object) { return &may_be_watched[((uintptr_t)object >> 4) % sizeof may_be_watched]; }
 
-/* The watch that may care about a write of this thread, or NULL. */
+/* Return the watch that may care about a write of this thread, or NULL. */
 static inline struct module_watch *attentive_watch(void)
 {
     struct module_watch *watch = current_watch;
@@ -175,14 +180,15 @@ static inline struct module_watch *attentive_watch(void)
 void add_dict_barrier(PyObject *dict);
 void add_container_barrier(PyObject *container);
 int before_container_write(PyObject *container);
-/* For the code or the defaults of a function, which are not in its __dict__. */
+/* Report a write to the code or the defaults of a function, which are not in its __dict__. */
 int before_function_write(PyObject *function, PyObject *name);
 int note_slot_write(PyObject *object, size_t offset);
 int add_module_barriers(PyObject *module);
 
 /* writes.c */
 
-/* Each saves what a write is about to replace. `write` has the subject, and says who writes. */
+/* Each of these saves what a write is about to replace. The caller has filled in `write.subject`, whether the write is
+ * listed, and the line that makes it. */
 int save_entry(struct module_watch *watch, struct module_write write, PyObject *key, int is_new);
 int save_attribute(struct module_watch *watch, struct module_write write, PyObject *name);
 int save_order(struct module_watch *watch, struct module_write write);

@@ -1,5 +1,7 @@
 /* Finds the containers and plain objects that some values lead to, and gives each its barrier; see module_watch.h.
  *
+ * A *barrier* reports the writes to an object, so that a handler's changes to the app's modules can be undone.
+ *
  * The walk is breadth-first. `visit` gives a new object its entry in the watch and queues it, and `enter` later adds
  * its barrier and visits its parts. The parts are those that the garbage collector sees, so none of the app's code
  * runs. The walk stops at objects of the state, which have their own undo log.

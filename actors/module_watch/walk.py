@@ -1,9 +1,14 @@
-"""Finds the objects that an app's modules hold, and puts each under a watch.
+"""Finds the objects that an app's modules hold, and puts each under the watch that undoes a
+handler's writes to them (see __init__.py).
 
-The walk enters the app's modules, classes and functions, and the objects of libraries that these hold.
-It skips a library's own globals, which depend on what the process has run before. No code of the app
-runs. Each object gets the name of the first module member that leads to it, its *origin*, and listed
-members come first. walk.c enters the containers and the plain objects.
+The walk enters the app's modules, classes and functions, and the objects of libraries that these
+hold. It skips a library's own globals, which depend on what the process has run before. No code of
+the app runs. walk.c enters the containers and the plain objects.
+
+Each object gets the name of the first module member that leads to it, its *origin*. A member is
+*listed* if `App(scratch=...)` allows changes to it. Listed members are walked first, so that an
+object which they share with others counts as listed. An object's `number` has the index of its
+origin, and the flags below. A *barrier* is the hook that reports the writes to an object.
 """
 
 # pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
@@ -72,7 +77,8 @@ class Plan(IntEnum):
 
 
 class Walk:
-    """The walk of one App's modules. It goes on when a handler imports a module or caches a result."""
+    """The walk of one App's modules. It continues whenever a handler imports a module or caches a
+    result."""
 
     def __init__(
         self,
@@ -93,7 +99,8 @@ class Walk:
         self._libraries = set[str]()
         self._caches: list[object] = []
         self._listed_keys: list[tuple[dict[str, object], str]] = []
-        # An error should name `rates.KNOWN`, and not a function that leads to it.
+        # The members that wait to be walked, in four queues by priority. Data comes before code,
+        # since an error should name `rates.KNOWN`, and not a function that leads to it.
         self._scopes = deque[Member]()
         self._listed_members = deque[Member]()
         self._data = deque[Member]()
@@ -128,6 +135,7 @@ class Walk:
     # Modules and classes
 
     def _new_number(self, origin: str) -> int:
+        """Register an origin, and return the number for the objects that it leads to."""
         self._origins.append(origin)
         flags = LISTED if self._is_listed(origin) else 0
         return (len(self._origins) - 1) << ORIGIN_SHIFT | flags
@@ -136,6 +144,7 @@ class Walk:
         return f"{name}.".startswith(self._prefixes)
 
     def _take_members(self) -> None:
+        """Walk all queued members, and whatever they lead to."""
         while queue := self._scopes or self._listed_members or self._data or self._code:
             name, value = queue.popleft()
             number = self._new_number(name)
@@ -153,6 +162,7 @@ class Walk:
             self._enter_namespace(name, namespace)
 
     def _enter_class(self, cls: type) -> None:
+        # Get the class's real dict, which `vars` hides behind a proxy.
         (namespace,) = gc.get_referents(type.__dict__["__dict__"].__get__(cls))
         module = namespace.get("__module__")
         if type(module) is str and self._is_watched(module):
@@ -265,6 +275,8 @@ class Walk:
         return ()
 
     def _enter_function(self, function: FunctionType, number: int) -> Iterable[object]:
+        """Watch what a function holds, and return its parts. Of most libraries' functions, only the
+        functions that they wrap are followed."""
         module = str(function.__globals__.get("__name__"))  # `wraps` copies `__module__`.
         code, cells = function.__code__, function.__closure__ or ()
         is_own = self._is_watched(module)
@@ -283,6 +295,8 @@ class Walk:
         return vars(function), function.__defaults__, function.__kwdefaults__, cells
 
     def _compare(self, values: Iterable[object], number: int) -> None:
+        """Watch these values, and also compare them around each section, since no barrier sees all
+        their writes."""
         values = [*values]
         self._enter_all(self._watch.add_values(values, number), number)
         for value in values:
@@ -300,6 +314,8 @@ class Walk:
         return [function.__wrapped__]
 
     def _enter_array(self, value: Any, number: int) -> None:
+        """Protect a NumPy array. A listed one is compared and restored if possible, and any other
+        is read-only during a section."""
         if not value.flags.writeable:
             return
         is_plain_memory = value.flags.c_contiguous and value.dtype.kind in "biufc" and value.size

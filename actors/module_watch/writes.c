@@ -1,7 +1,8 @@
 /* Saves what the writes to an app's modules replace, and puts it back; see module_watch.h.
  *
- * This is the undo log of a section. A write to a dict or to a slot saves the one value that it replaces. A list, a
- * set or a deque is copied whole before its first write in a section, and later writes to it save nothing.
+ * This is the undo log of a *section*, which is one run of the app's code, such as a transaction. A write to a dict or
+ * to a slot saves the one value that it replaces. A list, a set or a deque is copied whole before its first write in a
+ * section, and later writes to it save nothing.
  *
  * An undo restores everything that a program can see, including the order of a dict or a set. Otherwise a replica
  * that has served a query would differ from the others. A key that is deleted and put back would move to the end of
@@ -149,8 +150,9 @@ int save_content(struct module_watch *watch, struct module_write write)
     return append_once(watch, write, HAS_SAVED_CONTENT);
 }
 
-/* A cached function may have made the change that fails this section. If its result stayed, the next handler would pass
- * here and fail on every other replica. So a result lasts only if the section passes its check or changes nothing. */
+/* A cached function may have made the change that fails this section. If its result stayed, the next handler would skip
+ * the function and pass on this replica, but fail on every other. So a result lasts only if the section passes its
+ * check or changes nothing. */
 int save_result(struct module_watch *watch, PyObject *dict, PyObject *key, int is_fleeting)
 {
     int may_follow_change = is_fleeting || watch->has_unlisted || (watch->is_open && watch->compared_count);
@@ -226,6 +228,8 @@ static int undo_write(const struct module_watch *watch, struct module_write *wri
             return PyObject_SetAttr(subject, write->key, write->old) == 0;
         return write->old ? PyDict_SetItem(subject, write->key, write->old) == 0 : remove_added_key(subject, write->key);
     case SAVED_RESULT:
+        /* Keep a cached result, unless it is fleeting (caches.c), or the section has made an unlisted write and has not
+         * passed its check. */
         return (!write->is_fleeting && (watch->has_passed || !watch->has_unlisted)) || forget_result(subject, write->key);
     case SAVED_ORDER:
         return restore_order(subject, write->old);
