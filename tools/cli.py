@@ -277,7 +277,8 @@ def _temporary_credentials() -> Generator[None]:
 
 def _dispatch(arguments: Sequence[str]) -> int:
     names_command = bool(arguments) and arguments[0] in dict(COMMANDS)
-    cli.help_epilogue = None if names_command else EPILOGUE  # Else its help would inherit it.
+    # A command's own help would inherit the epilogue, so it is set only without a command.
+    cli.help_epilogue = None if names_command else EPILOGUE
     if not names_command:
         _add_own_options()
     elif not _runs_here(arguments[0]):

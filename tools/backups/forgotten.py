@@ -139,7 +139,8 @@ class _Listing:
         self.write(encode_line({"kind": "summary", **self.summary.fields()}))
 
     def _note_gap_until(self, index: int) -> None:
-        """Record the entries after the last listed one, up to `index`, as a gap, if there are any."""
+        """Record the entries after the last listed one, up to `index`, as a gap, if there
+        are any."""
         if index > self.summary.last:
             self.summary.gaps.append((self.summary.last + 1, index))
             self.summary.last = index

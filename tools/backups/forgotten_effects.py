@@ -67,7 +67,8 @@ class EffectTrail:
     def started(
         self, timer: Timer, at: Moment, command: Cause | None, caller: str | None
     ) -> Iterator[EffectEvent]:
-        """Report an effect that a handler has started. It replaces any earlier effect with its key."""
+        """Report an effect that a handler has started. It replaces any earlier effect with
+        its key."""
         key = decode_effect(timer.body).key
         yield from self.removed(key, at)
         followed = self._followed[key] = Followed(timer, self.machine.app, is_inherited=False)
@@ -89,7 +90,8 @@ class EffectTrail:
         return EffectEvent(stage="end", effect=effect, period=followed and _period(followed))
 
     def removed(self, key: str, at: Moment) -> Iterator[EffectEvent]:
-        """Report that the effect with this key is gone without a result, if it was being followed."""
+        """Report that the effect with this key is gone without a result, if it was being
+        followed."""
         self._ignored.discard(key)
         if followed := self._followed.pop(key, None):
             yield _event("end", followed, at, "removed")

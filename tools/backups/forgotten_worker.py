@@ -133,7 +133,8 @@ class OutsideWork(Steps):
             self._abandoned[position[1]] = result.key
 
     def lines(self, entry: EntryHeader, body: memoryview, egress: bytes) -> Iterator[WorkerLine]:
-        """Yield the lines of the entry that the machine has just applied. `egress` has its outputs."""
+        """Yield the lines of the entry that the machine has just applied. `egress` has its
+        outputs."""
         yield from self._release(entry)
         steps = {step.ordinal: step for step in self.of(entry, body, egress)}
         posts: dict[int, list[Post]] = {}

@@ -89,13 +89,15 @@ class LaterLogs:
             yield self.stack.enter_context(open_log(self._stored[stored], self.key_files, stored))
 
     def restore_from(self, log: History, index: int) -> None:
-        """Move the restored point to entry `index` of a later log, which takes the backup's place."""
+        """Move the restored point to entry `index` of a later log, which takes the backup's
+        place."""
         self._opened = [each for each in (self.backup, *self._opened) if each is not log]
         self._stored = {each: at for each, at in self._stored.items() if each.last > log.last}
         self.backup, self.index = log, index
 
     def lines(self) -> Iterator[WorkerLine]:
-        """Replay the logs, and yield the lines of forgotten_worker.py in the order of the entries."""
+        """Replay the logs, and yield the lines of forgotten_worker.py in the order of the
+        entries."""
         parts: list[BinaryIO] = []
         # The logs are replayed from the newest back. The entries after `listed_after` are covered.
         listed_after: int | None = None

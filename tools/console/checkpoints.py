@@ -1,8 +1,12 @@
-"""Checkpoints: forks of the indexer, each of which keeps the machine of one position.
+"""Keeps the state of earlier positions in the log, so that the console can replay any step quickly.
+
+The *indexer* (indexer.py) replays the whole log once. From time to time it forks, and the fork, a
+*checkpoint*, keeps the state machine as it was then. To show a *step* (one command, timer or
+result), the console asks the nearest checkpoint before it to replay from there.
 
 A fork costs the same for any size of state, while loading a snapshot does not. A checkpoint listens
 on a socket in the private directory and forks again for each request, so answering never changes
-it. All of them die with the indexer.
+it. All checkpoints die with the indexer.
 """
 
 import gc
@@ -44,10 +48,12 @@ class Checkpoints:
     pids: dict[int, int] = field(factory=dict[int, int], init=False)
     """The process id of each checkpoint, by the last step before it."""
     _faults: dict[int, int] = field(factory=dict[int, int], init=False)
-    """The indexer's page faults when it forked each."""
+    """The indexer's count of page faults when it forked each checkpoint, by the same keys."""
 
     def add(self, step: int, answer: RequestHandler) -> None:
-        """Fork a checkpoint that answers requests with this function."""
+        """Fork a checkpoint that answers requests with this function. If there is no room for it,
+        drop every other checkpoint first.
+        """
         while len(self.pids) >= 2 and not self._has_room():
             self.interval *= 2
             for dropped in list(self.pids)[1::2]:
@@ -72,7 +78,7 @@ class Checkpoints:
 
 
 def ask(work: Path, step: int, request: dict[str, Any]) -> dict[str, Any]:
-    """The answer of the checkpoint after this step."""
+    """Send a request to the checkpoint after this step, and return its answer."""
     with socket.socket(socket.AF_UNIX) as connection:
         try:
             _with_address(work, step, connection.connect)
@@ -118,9 +124,13 @@ def _page_faults() -> int:
 
 
 def _pages_at_most(faults: list[int], resident_pages: int) -> int:
-    """The memory of the checkpoints that were forked at these counts of page faults, by the time of
-    the next. Each keeps the pages that the indexer writes to before it forks again, which takes a
-    fault for each; the last may have to keep them all."""
+    """Return an upper bound on the pages that checkpoints take, given the indexer's count of page
+    faults at each fork.
+
+    A fork shares its pages with the indexer until the indexer writes to them, which takes one fault
+    for each page. So a checkpoint keeps at most as many pages as there were faults until the next
+    fork. The last checkpoint may have to keep all pages. Each also has its own page tables.
+    """
     copied = sum(min(resident_pages, after - before) for before, after in pairwise(faults))
     return copied + resident_pages + len(faults) * resident_pages // PAGES_PER_TABLE
 

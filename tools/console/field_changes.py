@@ -1,8 +1,10 @@
 """Finds the fields that each step has changed, by comparing their fingerprints with the last ones.
 
-The comparison itself is in C (actors/machine/recording/field_changes.c). Encoding a field after every command
-must not cost more than the command, so a field that grows beyond FIELD_BYTES_MAX is no longer
-recorded; checkpoints answer for it.
+The console's indexer uses this as it replays the log. A *step* is one command, timer or result, and
+a field's *fingerprint* is its value as msgpack (values.py). The comparison itself is in C
+(actors/machine/recording/field_changes.c). Encoding a field after every command must not cost more
+than the command, so a field that grows beyond FIELD_BYTES_MAX is no longer recorded; the console
+gets its values by replaying from a checkpoint instead (checkpoints.py).
 """
 
 from collections.abc import Callable, Container, Iterable
@@ -32,12 +34,15 @@ Known = tuple[int, dict[str, bytes | None]]
 """An actor's id in the index, and its fields as they were last recorded."""
 Described = tuple[Callable[[bytes], object], tuple[str, ...], Callable[[Any], bytes]] | None
 """What is needed to record an actor type: a function that finds an instance, the names of its
-fields, and a function that gives the `fingerprint` of a value or else raises. None for the stand-in
-of functions."""
+fields, and a function that gives the `fingerprint` of a value or else raises. It is None for the
+keyless actor type that stands in for the app's plain functions, and has no state.
+"""
 
 
 class Recording(NamedTuple):
-    """What C works with. It calls the two `add` functions for keys that the dicts lack."""
+    """The state of the comparison in C. That code calls `add_type` and `add_actor` for keys that
+    `types` and `known` lack, and appends to `touches` and `changes`.
+    """
 
     types: dict[int, Described]
     add_type: Callable[[int], Described]
@@ -53,14 +58,17 @@ class Recording(NamedTuple):
 
 @define(eq=False)
 class FieldChanges:
-    """Follows a machine, and adds to all of `rows` except the rows of steps."""
+    """Follows a machine, and adds the actors, fields, touches and changes that it sees to
+    `rows`."""
 
     machine: Machine
     position: memoryview
     """The machine's current position."""
     rows: Rows
     first_step: int | None = field(default=None, init=False)
-    """A change belongs to this step plus its ordinal. While it is None, nothing is recorded."""
+    """The number of the current entry's first step. A change belongs to that step plus its ordinal
+    in the entry. While it is None, nothing is recorded.
+    """
     _changed: set[Actor] = field(factory=set[Actor], init=False)
     _type_names: dict[int, str] = field(factory=dict[int, str], init=False)
     """The names under which the known actors are in the index."""
@@ -77,8 +85,9 @@ class FieldChanges:
         self.machine.follow_changes(self._changed, self.record_changed)
 
     def record_changed(self) -> None:
-        """Compare the actors that the execution which has just ended may have changed. If it
-        failed, those are the ones that it reached."""
+        """Compare the actors that the step which has just ended may have changed. If the step
+        failed, those are the actors that it reached.
+        """
         changed = self._changed
         if changed and self.first_step is not None:
             step = self.first_step + self.position[1]
@@ -89,7 +98,9 @@ class FieldChanges:
         changed.clear()
 
     def record_all(self, step: int, besides: Container[Actor] = ()) -> None:
-        """Compare every actor. A renamed type's actors end under one name and begin under the other."""
+        """Compare every actor except those in `besides`. The actors of a renamed type are recorded
+        as deleted under the old name, and created under the new.
+        """
         self._recording.types.clear()
         types, actors = self.machine.app.actor_types, self.machine.state.actors
         known, names = self._recording.known, {id: actor.name for id, actor in types.items()}
@@ -107,6 +118,9 @@ class FieldChanges:
         self._note_graphs(compared, step)
 
     def _note_graphs(self, actors: Iterable[Actor], step: int) -> None:
+        """Record the pseudo-field GRAPH for each of these actors that now has shared or undeclared
+        objects for the first time. Its value is msgpack's true.
+        """
         instances, known = self.machine.state.actors, self._recording.known
         for actor in actors if _native.count_owned() else ():
             if actor not in known or (id := known[actor][0]) in self._graphs:
@@ -116,6 +130,7 @@ class FieldChanges:
                 self.rows.changes += id, GRAPH, step, b"\xc3"
 
     def _remove(self, id: int, last: dict[str, bytes | None], names: list[str], step: int) -> None:
+        """Record that these fields of an actor are gone."""
         for name in names:
             if last.pop(name) != b"":
                 self.rows.changes += id, name, step, b""
@@ -147,7 +162,9 @@ class FieldChanges:
 
 
 def _encode_field(texts: ObjectTexts, value: object) -> bytes:
-    """Encode a field of an actor that may hold undeclared objects."""
+    """Encode a field of an actor that may hold undeclared objects, as a short preview. For a large
+    container, return enough bytes that the field counts as too large for the index.
+    """
     if not texts.values.has_parts(value):
         return fingerprint(value)
     texts.has_met_large = False

@@ -1,8 +1,10 @@
 """The index of a log: an SQLite database, and a flat copy of the entries, in a private directory.
 
-Only the indexer writes them. A step is one of history/steps.py, an upgrade or a quarantine. Steps
-are numbered from 1 in log order, and step 0 is the state in which the retained log begins. Only the
-steps up to `steps` in the metadata are indexed completely.
+The console's page is served from these files, and only the indexer (indexer.py) writes them. A
+*step* is a command, a timer or a result (history/steps.py), an upgrade, or a quarantine. A step
+*touches* each actor that it may have changed. Steps are numbered from 1 in log order, and step 0 is
+the state in which the retained log begins. Only the steps up to `steps` in the metadata are indexed
+completely.
 """
 
 import sqlite3
@@ -18,10 +20,13 @@ ENTRY_HEADER = Struct("<QqHI")
 EXISTS = ""
 """The name of a pseudo-field whose value is empty while there is no such actor."""
 TOUCHED = " "
-"""Another, which is recorded when a step has touched an actor and changed no field in the index."""
+"""A pseudo-field that is recorded when a step has touched an actor and changed no field in the
+index.
+"""
 GRAPH = "#"
-"""Another, which is recorded once an actor has had shared or undeclared objects. The index then has
-only previews of its fields, and checkpoints answer the rest (object_views.py)."""
+"""A pseudo-field that is recorded once an actor has had shared or undeclared objects. The index
+then has only previews of its fields, and checkpoints answer the rest (object_views.py).
+"""
 
 SCHEMA = """
 pragma page_size = 16384;

@@ -1,7 +1,8 @@
 """Writes rows into the index (index_files.py), in the ways that cost SQLite the least.
 
-Each statement inserts many rows, since running one costs more than storing a row. A change goes into
-its table only with many others, in sorted order, which is several times faster than one at a time.
+Each statement inserts many rows, since running one costs more than storing a row. The changes of
+fields are first appended to `unsorted_changes`. They move into the table `changes` only in bulk and
+in sorted order, which is several times faster than inserting each where it belongs.
 """
 
 import math
@@ -16,8 +17,10 @@ from .index_files import DATABASE, EXISTS
 
 ROWS_PER_INSERT = 200
 NULL = math.nan
-"""SQLite stores this as NULL. `sqlite3` looks for an adapter for each None and each `bytes`, which
-takes longer than the insert, so rows have this and bytearrays wherever there are many."""
+"""A stand-in for None, which SQLite stores as NULL. For each None and each `bytes`, `sqlite3` looks
+for an adapter, which takes longer than the insert. So the large batches of rows use this and
+bytearrays instead.
+"""
 
 
 @define
@@ -29,7 +32,9 @@ class Constant:
 
 @define
 class Rows:
-    """What has yet to be written. All but `steps` have the values of one row after another."""
+    """The rows that have yet to be written, by table. Each list but `steps` is flat: it has the
+    values of one row after another.
+    """
 
     steps: list[list[Sequence[Any] | Constant]] = field(factory=list[Any])
     """Batches of columns. The first column of each is a sequence."""
@@ -66,7 +71,9 @@ def connect(work: Path) -> sqlite3.Connection:
 
 
 def sort_changes(database: sqlite3.Connection) -> None:
-    """Move the changes to where queries find them. Of two for one step, the later one holds."""
+    """Move the new changes to the table `changes`, where queries find them, and update the counts
+    of actors. Of two changes of a field in one step, the later one holds.
+    """
     database.execute(
         "insert or replace into changes select * from unsorted_changes order by actor, field, rowid"
     )
@@ -91,6 +98,9 @@ def write_metadata(database: sqlite3.Connection, metadata: Iterable[tuple[str, o
 def _insert_columns(
     database: sqlite3.Connection, table: str, columns: list[Sequence[Any] | Constant]
 ) -> None:
+    """Insert rows that are given as columns. A column whose values are all equal is bound only once
+    for each statement.
+    """
     selected, constants, varying = list[str](), list[object](), list[Sequence[Any]]()
     for column in columns:
         if varying and isinstance(column, list) and column.count(column[0]) == len(column):

@@ -1,8 +1,14 @@
 """The indexer: replays a log once, records each step and what it changed, then follows the log.
 
-Its arguments are DIRECTORY WORK APP PARENT SINCE [--json], where SINCE is an index. It runs with the replica's hash seed
-(history/worker.py) and only reads the replica's directory. While the replica runs, it indexes every
-entry that the replica has acknowledged, and none that is not committed.
+The console's server starts this process, and answers the page's queries from the index that it
+writes (index_files.py). A *step* is one command, timer, result, upgrade or quarantine. Steps are
+*published* in batches, and queries see only published steps. Along the way the indexer forks
+*checkpoints*, from which any step can be replayed later (checkpoints.py).
+
+Its arguments are DIRECTORY WORK APP PARENT SINCE [--json], where WORK is the index's directory, and
+SINCE is the index of an entry. It runs with the replica's hash seed (history/worker.py) and only
+reads the replica's directory. While the replica runs, it indexes every entry that the replica has
+acknowledged, and none that is not committed.
 """
 
 import gc
@@ -52,7 +58,9 @@ whenever they have doubled."""
 POLL_S = 0.25
 REPORT_S = 0.5
 START_WAIT_S_MAX = 3.0
-"""A start that takes longer may be stuck, and then the newest entries matter most."""
+"""How long the indexer leaves the cores to a starting replica. A start that takes longer may be
+stuck, and then the newest entries matter most.
+"""
 EXIT_LOG_REWRITTEN = 4
 REJECTED = Status.REJECTED.name
 KINDS = {
@@ -155,6 +163,7 @@ class Indexer:
         self._since_checkpoint += 2 + self.step - before
 
     def _index_runs(self, entry: EntryHeader, body: memoryview) -> None:
+        """Replay an entry that runs handlers, and record its steps and their changes."""
         batch, rows = self._batch, self._rows
         commands, others = len(batch.commands.ordinal), len(batch.others)
         touches, changes = len(rows.touches), len(rows.changes)
@@ -173,7 +182,10 @@ class Indexer:
             record_batch(rows, self.machine, visits, self.step)
         # A command that reaches thousands of actors takes as long to replay as thousands of others.
         self._since_checkpoint += max(0, (len(rows.touches) - touches) // 2 - len(ordinals))
-        if ordinals and ordinals[-1] >= len(ordinals):  # Some slots, as for sessions, are no steps.
+        # The changes were recorded under `first` plus their ordinal. But some slots of an entry,
+        # such as those that open sessions, are no steps. If the ordinals have such gaps, renumber
+        # the steps in the flat rows: (step, actor) and (actor, field, step, value).
+        if ordinals and ordinals[-1] >= len(ordinals):
             steps = {first + ordinal: step for step, ordinal in enumerate(ordinals, first)}
             rows.touches[touches::2] = map(steps.__getitem__, rows.touches[touches::2])
             rows.changes[changes + 2 :: 4] = map(steps.__getitem__, rows.changes[changes + 2 :: 4])
@@ -236,10 +248,12 @@ class Indexer:
             ]
             for at, other in enumerate(batch.others):
                 touches[other.after + at] = 0
-        # A command that has succeeded and touched any actor has also touched its own.
+        # The last column is `touches_own_actor`. A client's command that has succeeded and touched
+        # any actor has also touched its own. For the other steps, it is left 0.
         self._rows.steps.append([steps, *columns, touches])
 
     def _checkpoint(self) -> None:
+        """Write the rows so far, and fork a checkpoint at the current step."""
         self._since_checkpoint = 0
         if self.step in self.checkpoints.pids:
             return
@@ -265,6 +279,7 @@ class Indexer:
         return self._database
 
     def _publish(self) -> None:
+        """Write the rows so far, and make their steps visible to queries."""
         database, self._published = self._write(), self.step
         sort_changes(database)
         write_metadata(database, self._metadata().items())
@@ -342,8 +357,10 @@ def _log_files(directory: Path) -> set[Path]:
 
 
 def _read_again(history: History, first: int, *, has_same_files: bool) -> History:
-    """Read only the new records if possible: opening a log reads all of it. Other files mean that the
-    replica may have removed some, which must not stay open."""
+    """Return a newer reading of the log. If possible, read only the new records, since opening a
+    log reads all of it. But if the set of files has changed, open the log anew: the replica may
+    have removed files, which must not stay open.
+    """
     if has_same_files:
         with suppress(LogReplaced):
             read_on(history)
@@ -352,12 +369,12 @@ def _read_again(history: History, first: int, *, has_same_files: bool) -> Histor
 
 
 def _signature(directory: Path) -> object:
-    """Something that changes whenever there may be more to index."""
+    """Return a value that changes whenever there may be more to index."""
     return _journal_signature(directory), Acknowledged.read(directory), is_running(directory)
 
 
 def _journal_signature(directory: Path) -> object:
-    """Something that changes when the journal is written to."""
+    """Return a value that changes when the journal is written to."""
     try:
         return [(file.name, file.stat().st_mtime_ns) for file in (directory / "journal").iterdir()]
     except FileNotFoundError:

@@ -1,4 +1,8 @@
-"""A job as one row of the list of commands: what the indexer records, and how a query reads it.
+"""Shows a job as one row in the console's list of commands.
+
+A *job* sends a command to many actors, in batches, and each of those commands is a step. The
+indexer records the job's progress after each batch (`record_batch`), and the page's queries read
+it.
 
 The row stands where the job took its first step, so it stays in place while the job runs.
 """

@@ -1,5 +1,9 @@
 """Finds the last step that changed one value of an actor with shared or undeclared objects.
 
+The console uses this to answer "who changed this?". A *step* is one command, timer or result. The
+value is given by a path, which may be *anchored* at an object with a lasting number, its *serial*
+(object_texts.py). An *address* is an object's `id`.
+
 A step changes the value if it puts another value in its place, or writes inside it. *Inside* means
 the value itself and the objects that belong to it alone, as for `leftfold state` with a path.
 
@@ -36,7 +40,9 @@ class LastWrite:
     _actor: Any = field(default=None, init=False)
     _texts: ObjectTexts = field(init=False)
     _anchor: Any = field(default=None, init=False)
-    """The object at which the path begins. It is None until the actor has given out its serial."""
+    """The object at which the path begins: its last anchor, or else the actor. It is None while
+    that does not exist yet.
+    """
     _value: Any = field(default=ABSENT, init=False)
     _text: str | None = field(default=None, init=False)
     _content: list[Any] = field(init=False)
@@ -73,7 +79,9 @@ class LastWrite:
         writes.clear()
 
     def result(self) -> Row:
-        """Return the last change with its position, or nothing. A write inside has no texts."""
+        """Return the last change with its position, or {} if there was none. A write inside the
+        value is reported without the old and the new text.
+        """
         self._note_writes_inside()
         return self._change
 
@@ -82,6 +90,7 @@ class LastWrite:
         return was == self._text and (type(old) is not tuple or old == self._value)
 
     def _follow_path(self) -> None:
+        """Find the value that the path leads to now, and the objects on the way that hold it."""
         serial, labels = split_at_anchor(self.path)
         if self._anchor is None and self._actor is not None:
             self._anchor = self._find_object(serial) if serial else self._actor
@@ -90,12 +99,19 @@ class LastWrite:
         self._value, self._text = trail[-1], self._texts.text_or_none(trail[-1])
 
     def _find_object(self, serial: int) -> Any:
-        if serial >= _native.serial_of(self._actor):  # The actor's own is the next to give out.
+        """Return the actor's object with this serial: None if there has been none yet, and ABSENT
+        if it is gone.
+        """
+        # For an actor, `serial_of` returns the next serial to be given out.
+        if serial >= _native.serial_of(self._actor):
             return None
         entries = self._app.actor_type(type(self._actor)).graph_codec.entries_of(self._actor)[1:]
         return next((entry for entry in entries if _native.serial_of(entry) == serial), ABSENT)
 
     def _addresses(self, value: object) -> list[int]:
+        """Return the addresses under which the undo log may name a value: its own, and that of its
+        `__dict__`.
+        """
         if not self._texts.values.has_identity(value):
             return []
         has_dict = type(value).__dictoffset__ != 0
@@ -109,6 +125,9 @@ class LastWrite:
         self._written_at.clear()
 
     def _own_parts(self) -> list[Any]:
+        """Return the objects and containers of the value, and those that the actor reaches only
+        through it.
+        """
         values = self._texts.values
         own = [] if self._value is ABSENT else [*values.held_by(self._value)]
         if not own or not self._written_at:

@@ -1,4 +1,8 @@
-"""The live tab: what `leftfold top` shows, as plain values, at no cost to the replica."""
+"""Gathers the data of the console's live tab: what `leftfold top` shows, as plain values.
+
+The figures come from the replica's memory-mapped counters, so they cost it nothing. A `Reading` has
+all of them at one moment, and a `Window` is the difference between two (metrics/sample.py).
+"""
 
 import threading
 import time
@@ -153,6 +157,9 @@ class Live:
         return sampled.counter(CONSENSUS, name) if sampled is not None and sampled.alive else 0
 
     def _window(self) -> Window:
+        """Return the window from the last call until now. If that is too short, return the previous
+        window, and if it is too long, an empty one.
+        """
         now, last = take_reading(self.directory), self._last_window
         before: Reading = now
         if last is not None and now.alive:
@@ -173,7 +180,7 @@ def _has_traffic(window: Window) -> bool:
 
 
 def _times(window: Window) -> Row:
-    """Where the time went."""
+    """Describe where the time of a window went."""
     rows = [attrs.asdict(row) | {"label": row.label} for row in measure_logic(window)]
     return {
         "timed_s": window.seconds,

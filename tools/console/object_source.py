@@ -3,9 +3,10 @@
     order_2 = object.__new__(Order)
     vars(order_2).update(name="a", price=100, size=5)
 
-No constructor could make objects that refer to each other. So the test creates all objects empty, and
-then fills them, as a restart does. It asserts on what the step has changed, since `==` cannot compare
-such objects.
+This is part of the console's "Copy as pytest", which turns one step of the log into a test
+(reproduction.py). No constructor could make objects that refer to each other. So the test creates
+all objects empty, and then fills them, as a restart does. It asserts on what the step has changed,
+since `==` cannot compare such objects.
 
 An actor with many objects, or with one that no statement can create, is saved as a block of text
 instead (actors/simulation/saved_actors.py).
@@ -118,7 +119,9 @@ class ObjectSource:
         return lines, f"{self._class(cls)}({arguments})"
 
     def _is_in_tuple(self, node: Node) -> bool:
-        """The graph counts one reference for a tuple, even if it holds the node twice."""
+        """Return whether a tuple or the like holds this node. The graph counts one reference for a
+        tuple, even if that holds the node twice, so the node may be shared and needs a variable.
+        """
         return any(holder.get(*place) is not node.value for holder, *place in node.referrers)
 
     def _new_variable(self, node: Node) -> str:
@@ -136,6 +139,10 @@ class ObjectSource:
         return f"{base}.__new__({self._class(self._stored_class(node.value))})"
 
     def _filling(self, node: Node, is_late: bool) -> Iterator[str]:
+        """Yield the statements that fill an empty object or container. With `is_late`, those are
+        for its items, and for the attributes that use objects as keys. Without, they are for the
+        other attributes.
+        """
         name, value = self._names[node], node.value
         if self._graph.values.is_object(value):
             slots = kinds.slot_owners(self._stored_class(value))
@@ -160,6 +167,9 @@ class ObjectSource:
                 yield f"{name}.update({items})"
 
     def _has_object_keys(self, value: object) -> bool:
+        """Return whether the expression for a value would hash an object, as a key of a dict or a
+        member of a set.
+        """
         values = self._graph.values
         if not values.has_parts(value) or self._graph.nodes.get(id(value)) in self._names:
             return False
@@ -250,7 +260,9 @@ class ObjectSource:
         return self._asserting(f"{holder}[{self.source.of(key)}]", new)
 
     def _path(self, node: Node, expression: str) -> str | None:
-        """Return an expression for a node, unless it lies in a set, a tuple or under an object."""
+        """Return an expression that leads from the actor to a node, or None if the way passes
+        through a set, a tuple, or a key that no literal can spell.
+        """
         for holder, is_attribute, key in self._graph.path_to(node):
             is_direct = id(holder.get(is_attribute, key)) in self._graph.nodes
             if not is_direct or is_set(holder.value) or not self._is_plain(key):
@@ -259,6 +271,10 @@ class ObjectSource:
         return expression
 
     def _asserting(self, expression: str, value: Any, *, is_inner: bool = False) -> list[str]:
+        """Return assertions that an expression has this value. A plain value is compared whole.
+        Otherwise they check a container's length, or an object's class and, one level deep, its
+        attributes.
+        """
         values = self._graph.values
         if self._is_plain(value):
             return [self.source.assertion(expression, value)]

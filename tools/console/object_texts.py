@@ -1,9 +1,13 @@
-"""The labels and the short texts of an actor's objects, as the page shows them.
+"""Makes the labels and the short texts of an actor's objects, as the console's page shows them.
 
     Order #3 {name: "a", price: 100, book: OrderBook #1}
 
-The number is the object's serial, which lasts. An object without one, and a container in several
-places, has a number in parentheses. That number only tells apart what one step shows.
+The number is the object's *serial*, which it keeps for its whole life. An object without a serial,
+and a container that is shared, has a number in parentheses instead, which is valid only within the
+view of one step.
+
+A value's *parts* are its attributes and items. A *label* is the text of a part's name, key or
+position, and the page addresses a value by a *path* of labels.
 """
 
 import json
@@ -25,7 +29,9 @@ from ..objects.values import ABSENT, Values, is_container, is_set
 from . import values as plain
 
 ANCHOR = "\0"
-"""In a path, it follows a label, and precedes the serial of the object that the label led to."""
+"""The separator between a label in a path and the serial of the object that the label led to. With
+that serial, the path finds the same object at other positions of the log.
+"""
 Part = tuple[bool, Any, Any]
 """Whether a part is an attribute, its name, key or position, and its value."""
 
@@ -74,7 +80,7 @@ class ObjectTexts:
         return sum(1 for _ in self.parts(value))
 
     def label(self, holder: object, is_attribute: bool, key: object) -> str:
-        """Return the label of a part. No two parts of one value have the same."""
+        """Return the label of a part. No two parts of one value have the same label."""
         if type(key) is str:
             is_plain = is_attribute or not (ANCHOR in key or key.startswith('"'))
             return key if is_plain else json.dumps(key, ensure_ascii=False)

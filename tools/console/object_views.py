@@ -1,7 +1,10 @@
-"""What the page shows of an actor that has shared or undeclared objects.
+"""Builds what the console's page shows of an actor that has shared or undeclared objects.
 
-A path follows references, as a debugger does. Once it has passed an object with a serial, it stays
-with that object at every position of the log, even if the object has moved (`ANCHOR`).
+The page shows a value after one *step* of the log, such as a command, and marks what that step has
+changed. It names the value by a *path* of attribute names and keys, which follows references as a
+debugger does. An object's *serial* is its lasting number. Once a path has passed an object with a
+serial, it stays with that object at every position of the log, even if the object has moved
+(`ANCHOR`).
 
 A step's changes are found by object and by key (objects/graph.py). A list is aligned with its former
 items, so that removing its first item is one change.
@@ -23,7 +26,9 @@ from .values import ROWS_MAX, Row
 
 REFERRERS_MAX = 20
 ALIGNED_MAX = 2_000
-"""Aligning takes quadratic time in repeated items. A list with more is compared by position."""
+"""The most repeated items in a list that is aligned, since aligning takes quadratic time in their
+number. A list with more is compared by position.
+"""
 
 
 def follow(texts: ObjectTexts, start: object, labels: list[str]) -> list[Any]:
@@ -63,7 +68,8 @@ class ObjectView:
     def finish(self, app: App, actor: object, writes: Writes) -> None:
         """Move on to the state after the step, which has made these writes."""
         graph = self.texts.graph
-        # A commit that makes a tree a graph copies the objects that this view refers to.
+        # When an actor first gets shared or undeclared objects, the commit copies the objects that
+        # this view refers to. The old graph then cannot be updated, so compare it with a new one.
         is_copied = ANY_OBJECT in writes or _native.has_owner(actor) != self._has_owner
         if graph is None or actor is not self.actor or is_copied:
             nodes = graph.nodes.items() if graph else ()
@@ -162,8 +168,13 @@ class ObjectView:
         return holders + follow(self.texts, start.value, labels)
 
     def _affected(self, graph: Graph, trail: list[Any]) -> set[int]:
-        """Return the `id` of each value with a change inside. Nearly everything leads to everything
-        else, so a change counts for the holders of its own object, and then only for their parents."""
+        """Return the `id` of each value that the page should mark as having a change inside.
+
+        Nearly every object leads to every other, so following all references would mark everything.
+        A change is passed to all holders of the changed value, and on through containers. From any
+        other object, it is passed only to that object's parent. The values on the `trail` are left
+        out.
+        """
         passed = set(map(id, trail))
         changed = {change.place[0] for change in self.changes}
         waiting = [node for node in changed if id(node.value) not in passed]
@@ -200,11 +211,16 @@ def _aligned(update: Update, graph: Graph) -> Iterator[Change]:
 
 
 def _token(item: object) -> object:
+    """Return what identifies an item when lists are aligned: a scalar's value, or else its
+    identity.
+    """
     return (type(item), repr(item)) if type(item) in TYPED_CLASSES else id(item)
 
 
 def _list_changes(node: Node, old: list[Any], new: list[Any]) -> Iterator[Change]:
-    """A removed item has its former position, and any other its new one."""
+    """Yield the differences between two lists, as a diff would. A removed item has its former
+    position, and any other item its new one.
+    """
     before, after = [*map(_token, old)], [*map(_token, new)]
     start, old_end, new_end = 0, len(old), len(new)
     while start < min(old_end, new_end) and before[start] == after[start]:

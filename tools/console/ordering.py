@@ -1,8 +1,8 @@
-"""The order of a column in the grid of actors.
+"""Sorts the console's grid of actors by one of its columns.
 
-The index holds no types, and keys and Decimals are text there. So text that is a number or a
-duration sorts as one: 9 comes before 10. Missing values come first, and containers sort by their
-size.
+The values come from the console's index (index_files.py), which holds no types, and keys and
+Decimals are text there. So text that is a number or a duration sorts as one: 9 comes before 10.
+Missing values come first, and containers sort by their size.
 """
 
 from collections.abc import Iterable
@@ -26,7 +26,9 @@ EPOCH = datetime.fromtimestamp(0, UTC)
 
 
 class Sorted(NamedTuple):
-    """The first actors in the order of a column, after a step."""
+    """The ids of the first actors in the order of a column, after a step. `is_whole` says that
+    there are no further actors.
+    """
 
     step: int
     ids: list[int]
@@ -39,7 +41,8 @@ def sort_key(value: object) -> SortKey:
         return MISSING, 0
     if isinstance(value, int):
         return NUMBER, value
-    if isinstance(value, datetime):  # One without a zone is text, which sorts as the times do.
+    # A datetime without a zone arrives as ISO text instead, which sorts in the order of time.
+    if isinstance(value, datetime):
         return NUMBER, (value - EPOCH) // timedelta.resolution
     if isinstance(value, str) and value.startswith(("P", "-P")):
         with suppress(msgspec.ValidationError):
@@ -58,8 +61,10 @@ def sort_key(value: object) -> SortKey:
 def by_value(
     column: Iterable[tuple[int, bytes | int | None]], count: int, *, descending: bool
 ) -> list[int]:
-    """The first ids in the order of their encoded values; ties keep their order. An integer stands
-    for a value that is too large, and None for an actor that does not exist."""
+    """Return the first `count` ids in the order of their encoded values; ties keep their order. In
+    `column`, an integer stands for a value that is too large for the index, and None for an actor
+    that does not exist.
+    """
     known: dict[bytes | int | None, SortKey] = {}
 
     def key_of(row: tuple[int, bytes | int | None]) -> SortKey:
@@ -74,7 +79,9 @@ def by_value(
 
 
 def rank_of_key(key: object, label: str, may_be_tuple: bool) -> int | float | str | bytearray:
-    """A value that SQLite sorts as `sort_key` would sort the key's label, and a tuple part by part."""
+    """Return the value by which SQLite sorts an actor's key. The order is that of `sort_key` on the
+    key's label, except that a tuple sorts part by part.
+    """
     if type(key) is int:
         return key
     if may_be_tuple and (parts := rank_of_parts(label.encode())):

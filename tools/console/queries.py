@@ -1,5 +1,12 @@
-"""The page's queries, answered from the index, or by a checkpoint where a value is too large
-for it. One `Queries` serves one request, and sees the index as it was at one moment.
+"""Answers the queries of the console's page.
+
+Most answers come from the *index*, an SQLite database of every step and every change of a field
+(index_files.py). A *step* is one command, timer, result, upgrade or quarantine, and a parameter
+`at` is the number of a step. The index lacks large values, traces, and the objects of a *graph*,
+which is an actor with shared or undeclared objects. For those, a *checkpoint* replays the step
+(checkpoints.py). A *path* is a list of field names and keys within an actor.
+
+One `Queries` serves one request, and sees the index as it was at one moment.
 """
 
 import json
@@ -30,14 +37,21 @@ STEP_COLUMNS = """
     step, entry, ordinal, time_ns, kind, message, actor, key, caller, status, body, outcome, via, result
 """
 OF_THE_APP = "kind != 'internal'"
+# SQL that is true if the actor `listed` exists after step :at.
 IS_ALIVE = """length((select value from changes where actor = listed.id and field = :exists
     and step <= :at order by step desc limit 1))"""
+# SQL for the actor's field :order after step :at, as `by_value` takes it: the encoded value, 0 if
+# it is too large, empty if the field is missing, and NULL if the actor does not exist.
 VALUE = f"""coalesce(nullif((select coalesce(value, 0) from changes where actor = listed.id
     and field = :order and step <= :at order by step desc limit 1), x''), iif({IS_ALIVE}, x'', null))"""
 FIRST_SORTED, SORTED_GROWTH = 4_096, 16
-"""A column is sorted this far at first, and this many times as far as the page that lies beyond."""
+"""Only the start of a column's order is computed: at least FIRST_SORTED actors, and SORTED_GROWTH
+times as many as the requested page needs.
+"""
 TOUCHES_MAX = 20_000
-"""An order that was kept is corrected for this many changed actors."""
+"""A cached order is corrected for another step only if the steps in between have fewer touches of
+actors than this.
+"""
 GRIDS_MAX = 16
 
 
@@ -138,6 +152,7 @@ class Queries:
         request = {"actor": [actor, key], "path": path, "find": search}
         if self._is_graph(id):
             return view | self._ask(touch, {"ask": "view_objects"} | request)
+        # None is a field that is too large for the index.
         if any(None in (old.get(name, b""), new.get(name, b"")) for name in path[:1] or old | new):
             return view | self._ask(touch, {"ask": "view"} | request)
         before, after = (
@@ -154,8 +169,12 @@ class Queries:
         return view | {"rows": rows, "size": values.size_of(after), "exists": after is not ABSENT}
 
     def change(self, at: int, actor: str, key: str, path: list[str]) -> Row:
-        """The last step up to `at` that changed a value: {"step", "was", "text"}. The step is None
-        if the value is older than the log. {"resume": STEP} means: ask again with that step."""
+        """Find the last step up to `at` that changed a value.
+
+        The result is {"step", "was", "text"}, with the old and the new text. The step is None if
+        the value is older than the log. If the search has not finished, the result is {"resume":
+        STEP}, and the page asks again with that step.
+        """
         if not path:
             raise OperatorError("Name a field.")
         id, deadline_s = self._id(actor, key), time.monotonic() + SEARCH_S
@@ -338,8 +357,11 @@ class Queries:
         return kept.ids
 
     def _corrected(self, grid: Grid, kept: Sorted, at: int, count: int) -> Sorted | None:
-        """The order after another step, from the actors that the steps in between have touched."""
-        if kept.step > self._last_step():  # A request that sees more of the index has kept it.
+        """Derive the order after step `at` from a cached order, by sorting in the actors that the
+        steps in between have touched. Return None if that is not possible or not worthwhile.
+        """
+        # The order was cached by a request that sees more of the index.
+        if kept.step > self._last_step():
             return None
         statement = f"select actor from touches where step > ? and step <= ? limit {TOUCHES_MAX}"
         if len(touches := self._column(statement, *sorted((kept.step, at)))) == TOUCHES_MAX:
@@ -349,7 +371,8 @@ class Queries:
         ids = by_value(column, count, descending=grid.descending)
         if kept.is_whole:
             return Sorted(at, ids, len(ids) < count)
-        while ids and ids[-1] in touched:  # Actors that were not kept may come before it.
+        # A touched actor at the end may really belong behind actors that the cache lacks.
+        while ids and ids[-1] in touched:
             ids.pop()
         return Sorted(at, ids, False)
 
@@ -369,8 +392,13 @@ class Queries:
     def _large_change(
         self, since: int, at: int, actor: list[str], path: list[str], deadline_s: float
     ) -> Row:
-        """Replay the interval up to `at`, then the latest earlier one whose ends differ. The field
-        has been too large for the index since step `since`."""
+        """Find the last change of a value in a field that has been too large for the index since
+        step `since`.
+
+        Replay from the last checkpoint up to `at`. If the value did not change there, compare its
+        hashes at earlier checkpoints, and tell the page to resume at the end of the latest interval
+        whose ends differ.
+        """
         request = {"actor": actor, "path": path}
         starts = self._column("select step from checkpoints where step < ? order by step desc", at)
         if not starts:
@@ -418,7 +446,9 @@ class Queries:
         return max(self._column("select value from metadata where name = 'steps'"), default=0)
 
     def _step_at(self, columns: str, wanted: tuple[int, ...]) -> int:
-        """Positions and times rise with the step, so they need no index."""
+        """Return the last step whose `columns` are at most `wanted`. Positions and times rise with
+        the step, so a binary search needs no SQL index.
+        """
         statement = f"select {columns} from steps where step = ?"
         read: Callable[[int], tuple[int, ...]] = lambda step: self.database.execute(
             statement, (step,)
@@ -460,7 +490,9 @@ class Queries:
         return self._column("select field from fields where actor = ? order by rowid", actor)
 
     def _recorded_names(self, actor: str) -> list[str]:
-        """A step that has touched an actor of this type has a change under one of these."""
+        """Return the fields and pseudo-fields of an actor type. Each step that has touched such an
+        actor has a change under one of these names.
+        """
         return [EXISTS, TOUCHED, *self._field_names(actor)]
 
     def _fields(self, id: int, actor: str, at: int) -> dict[str, bytes | None]:
@@ -483,7 +515,7 @@ def _step_row(row: tuple[Any, ...]) -> Row:
     body, outcome, via, result = row[10:]
     if isinstance(outcome, bytes):
         reply = values.decoded(outcome)
-        # A plain method's reply is boxed like this.
+        # The reply of an ordinary method is wrapped in a message with the one field "value".
         is_boxed = values.size_of(reply) == 1 and "value" in reply
         outcome = values.text_of(reply["value"] if is_boxed else reply) or ""
     return {

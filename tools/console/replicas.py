@@ -1,7 +1,8 @@
 """The replicas that the console can see: its own, and others of its cluster in sibling directories.
 
-This file finds out which replica leads, and whether the log that the console shows is up to date.
-Both come from the replicas' files, so it needs no token and costs them nothing.
+The *source* is the replica whose log the console shows. This file finds out which replica leads,
+and whether the source is up to date. Both come from the replicas' files, so it needs no token and
+costs them nothing.
 """
 
 import time

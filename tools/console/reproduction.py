@@ -1,5 +1,7 @@
-"""One step of a log as a pytest function that needs no log: it puts the actors that the step used
-into a `Scenario`, takes the step, and asserts what happened.
+"""Writes one step of a log as a pytest function, for the console's "Copy as pytest".
+
+A *step* is one command, timer or effect's result. The test needs no log: it puts the actors that
+the step used into a `Scenario`, takes the step, and asserts what happened.
 
 The test is run before it is offered (trial_run.py). It gets a comment if it does not reproduce the
 step with the build that ran it, and another if it does not suit the code in the current directory.
@@ -71,8 +73,9 @@ class AssertingText(FunctionText):
             self._is_expected = False
 
     def of(self, value: Any) -> str:
-        """Write a value. A secret becomes a placeholder. NaN equals nothing, so an assertion has a
-        stand-in for it, at any depth."""
+        """Return the expression for a value. NaN equals nothing, so within an assertion it is
+        replaced with a matcher, at any depth.
+        """
         if is_secret(value):
             return self._placeholder(value)
         text = super().of(value)
@@ -85,7 +88,8 @@ class AssertingText(FunctionText):
         return text
 
     def _placeholder(self, secret: Any) -> str:
-        """Write a made-up secret. Equal secrets get the same one, since a handler may compare them."""
+        """Write a made-up secret. Equal secrets get the same one, since a handler may
+        compare them."""
         content = secret.content if isinstance(secret, Secret) else secret.get_secret_value()
         number = self._secret_numbers.setdefault(content, len(self._secret_numbers) + 1)
         return f'{self.name("pydantic", "SecretStr")}("secret {number}")'
@@ -93,7 +97,9 @@ class AssertingText(FunctionText):
 
 @define(eq=False)
 class Reproduction:
-    """Call `before` just before the step and `after` just after it, then `source`."""
+    """The test for one step. Call `before` just before the step and `after` just after it, then
+    `source`.
+    """
 
     machine: Machine
     app_name: str
@@ -111,13 +117,13 @@ class Reproduction:
     _reported: Outcome | None = field(default=None, init=False)
     """The result that a worker reports in the step."""
     _ended: Job | None = field(default=None, init=False)
-    """The counts, if the step is the final method of a job."""
+    """The job with its counts, if the step is the method that runs when a job ends."""
     _caller: str = field(default="", init=False)
     _before: dict[Actor, bytes] = field(factory=dict[Actor, bytes], init=False)
     _objects: dict[Actor, ObjectSource] = field(factory=dict[Actor, ObjectSource], init=False)
     """The actors that have shared or undeclared objects before the step."""
     _constants: list[str] = field(factory=list[str], init=False)
-    """The assignments of those blocks of text, which follow the test's function."""
+    """The assignments of the saved actors' blocks of text, which follow the test's function."""
     _variables: set[str] = field(factory=set[str], init=False)
     _asserts: list[str] = field(factory=list[str], init=False)
     _first_timer_id: int = field(default=0, init=False)
@@ -210,7 +216,9 @@ class Reproduction:
         return ObjectSource(self.machine.app, instance, self._source, self._variables)
 
     def source(self, step: Step | None, outputs: Sequence[memoryview]) -> str:
-        """The test. It sets the position and the seed only if the step depends on them."""
+        """Return the text of the test. A simple version is tried first, and the log position and
+        the seed are added only if that does not reproduce the step.
+        """
         action = "" if step is None or self._refusal else self._action(step)
         if step is None or not action:
             raise OperatorError(
@@ -298,6 +306,7 @@ class Reproduction:
         self._refusal = f"{reason} Debug the step in place instead: {self._replay()}"
 
     def _outcome(self, step: Step, action: str) -> list[str]:
+        """Return the lines that take the step with `action`, and assert its reply or its error."""
         source = self._source
         if step.status == Status.FAILED.name:
             return [HANDLER_RAISED, action]
@@ -355,6 +364,8 @@ class Reproduction:
         return "scenario.run_jobs(1)"
 
     def _note_report(self) -> None:
+        """If the step is a worker's report of an effect's result, note that effect and the
+        result."""
         _, tag, slot = list(slots_of(memoryview(self.entry.body)))[self.ordinal]
         *_, key_bytes, version = COMMAND.unpack_from(slot)
         if tag != SYSTEM or REQUESTS.get(version) is not FinishEffect:
@@ -366,6 +377,7 @@ class Reproduction:
                 self._timer, self._reported = timers.by_id[id], request.outcome
 
     def _fire(self, timer: Timer) -> str:
+        """Set up a timer, and return the call that fires it."""
         message = self._source.of(self.machine.app.decode(timer.message_id, timer.body))
         key = self._key((timer.actor_type, timer.key))
         self._given.append(f"scenario.given_timer({key}, {message})")
@@ -375,7 +387,9 @@ class Reproduction:
         return "scenario.advance()"
 
     def _result(self, timer: Timer) -> str:
-        """A result that was parked or dropped is kept in its effect until it runs again."""
+        """Set up an effect, and return the call that delivers its result, or "" if the step
+        delivered none. A result that was parked or dropped earlier is stored in the effect itself.
+        """
         source, actor = self._source, (timer.actor_type, timer.key)
         effect = decode_effect(timer.body)
         effect = evolve(effect, outcome=self._reported or effect.outcome)

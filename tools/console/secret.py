@@ -1,6 +1,7 @@
-"""The secret in the console's link. Each start draws one, unless its parent has.
+"""The secret in the console's link, which keeps other users of the machine out.
 
-`leftfold dev` passes its own, so that an open tab keeps working when it restarts the console.
+Each start draws a new secret, unless its parent process passes one. `leftfold dev` does, so that an
+open tab keeps working when it restarts the console.
 """
 
 import os
@@ -16,5 +17,7 @@ def new_secret() -> str:
 
 
 def take_secret() -> str:
-    """The parent's secret, or a new one. No child inherits it."""
+    """Return the parent's secret, or a new one. It is removed from the environment, so that no
+    child inherits it.
+    """
     return os.environ.pop(SECRET_VARIABLE, "") or new_secret()

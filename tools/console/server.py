@@ -94,7 +94,8 @@ class ConsoleServer(ThreadingHTTPServer):
         """The path of `link_for_browser`, until it is used."""
         self.identity = load_identity(directory)
         self.kept = read_kept(directory)
-        # The metrics come from the replica that keeps the state.
+        # The directory may be a state that a replica has kept from before a release. The metrics
+        # then come from that replica.
         replica = self.directory.parent.parent if self.kept else self.directory
         self.replicas = Replicas(replica, follows_cluster)
         self.generation = 0
@@ -118,8 +119,10 @@ class ConsoleServer(ThreadingHTTPServer):
         return f"http://{HOST}:{self.server_address[1]}/{self.secret}/"
 
     def link_for_browser(self) -> str:
-        """A link for a browser's command line, which every user can read. It leads to the page
-        once, and only for this process's user or root."""
+        """Return a link to pass to a browser on its command line. Every user can read a command
+        line, so the link has a ticket instead of the secret. It leads to the page once, and only
+        for this process's user or root.
+        """
         self.ticket = f"/{secrets.token_hex()}"
         return f"http://{HOST}:{self.server_address[1]}{self.ticket}"
 
@@ -293,7 +296,9 @@ class _Handler(BaseHTTPRequestHandler):
         self._send(status, json.dumps({"error": reason}).encode(), "application/json")
 
     def _refuse_link(self) -> None:
-        """A person reads the answer to a GET, and an open page that to a POST."""
+        """Refuse a wrong link: with a page for a GET, which a person reads, and with JSON for a
+        POST, which comes from a page that is already open.
+        """
         if self.command == "GET":
             self._send(HTTPStatus.FORBIDDEN, (PAGE / "refused.html").read_bytes(), "text/html")
         else:

@@ -1,5 +1,12 @@
-"""The requests that a checkpoint serves. Each runs in its own fork, replays up to the position
-that it names, and exits; so nothing here has to leave the machine usable.
+"""Replays single steps of the log, to answer what the console's index cannot.
+
+A *checkpoint* is a process that keeps the state machine at one position (checkpoints.py), and these
+are the requests that it serves. A *step* is one command, timer or result, at the position (entry,
+ordinal). A request names an actor as [type, key], and a value in it by a path of field names and
+keys.
+
+Each request runs in its own fork, replays up to the position that it names, and exits. So nothing
+here has to leave the machine usable.
 """
 
 from collections.abc import Callable, Iterator
@@ -126,7 +133,9 @@ class TimeTravel:
         return results[-1] if results else search.result()
 
     def peek(self, actor: list[str], path: list[str]) -> Row:
-        """A hash of a value at this checkpoint; all checkpoints have the same hash seed."""
+        """Return a hash of a value at this checkpoint. All checkpoints have the same hash seed, so
+        their hashes can be compared.
+        """
         return {"hash": hash(values.fingerprint(self._reader(actor, path)()))}
 
     def last_change(self, position: Position, actor: list[str], path: list[str]) -> Row:
@@ -155,9 +164,13 @@ class TimeTravel:
         owners: list[list[str]] | None,
         finds_owners: bool = False,
     ) -> Row:
-        """The trace and the outputs of a step, and how it changed these [actor, key, field], and
-        the actors with objects in `graphs`. `owners` are the [actor, key] whose timers it may have changed, or None for all. `finds_owners` adds
-        the actors that it has used."""
+        """Return the trace, the outputs and the changes of a step.
+
+        The index has most changes. This adds those of the `large` fields, each [actor, key, field],
+        and those of the actors with objects in `graphs`. `owners` are the [actor, key] whose timers
+        the step may have changed, or None for all actors. With `finds_owners`, the actors that the
+        step has used count as owners too.
+        """
         entry, tracers = self._advance(position[0]), list[Tracer]()
         used = self._used_actors(entry, position[1]) if finds_owners else []
 
@@ -210,6 +223,7 @@ class TimeTravel:
                 {
                     "actor": output["actor"],
                     "key": str(output["key"]),
+                    # The text begins with the word "event" and a space.
                     "text": output_text(output)[6:],
                     "audience": output.get("to"),
                 }
@@ -301,6 +315,9 @@ class TimeTravel:
     def _run(
         self, entry: Entry, ordinal: int, before: Callable[[], Any], after: Callable[[], Any]
     ) -> Run:
+        """Apply an entry, and call `before` just before the step with this ordinal and `after` just
+        after it.
+        """
         captured: list[Any] = []
 
         def watch(starting: int) -> None:
@@ -327,6 +344,9 @@ class TimeTravel:
         )
 
     def _watch(self, watch: Watch | None) -> None:
+        """Have the machine call `watch` with the ordinal of each step that it starts, or stop that
+        for None.
+        """
         self.machine = with_watch(self.machine, watch, self.skips, self.load, self._strict)
 
     def _reader(self, actor: list[str], path: list[str]) -> Callable[[], Any]:
@@ -352,6 +372,9 @@ class TimeTravel:
         return None
 
     def _sources(self) -> dict[str, str]:
+        """Return the source of each module of the active build, by name, or {} if the replay does
+        not use the log's sources.
+        """
         build = self.machine.build
         if self.load is None or build is None or not build.sources:
             return {}

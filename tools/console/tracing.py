@@ -1,7 +1,9 @@
 """Records the calls that one step makes in the application's code: each line that ran, and the
 local values that it left.
 
-Frames of leftfold's machinery and of libraries are skipped, but what they call is recorded.
+The console shows this trace for a *step*: one command, timer or result, which it replays for the
+purpose. Frames of leftfold's machinery and of libraries are skipped, but what they call is
+recorded.
 """
 
 import linecache

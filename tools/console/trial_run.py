@@ -1,7 +1,8 @@
 """Runs a test that reproduction.py has written, and says how it fails.
 
-In this process it meets the build that ran the step. In a new one it meets what it will under pytest:
-the files that the current directory holds now, and the defaults of their settings.
+The test reproduces one step of a log, and is tried in two ways. In this process, it runs against
+the build that ran the step. In a new process, it runs as it will under pytest: against the files
+that the current directory holds now, with the defaults of their settings.
 """
 
 import subprocess
@@ -23,7 +24,9 @@ TIMEOUT_S = 60
 
 
 def failure_here(text: str, name: str) -> str:
-    """How the function `name` in `text` departs from the step; empty if it does not."""
+    """Run the test function `name` in `text`. Return how it departs from the step, or "" if it does
+    not.
+    """
     names: dict[str, Any] = {}
     should_raise = f"    {HANDLER_RAISED}" in text.split("\n")
     try:
@@ -49,7 +52,8 @@ def failure_in_directory(text: str, name: str) -> str:
         )
     except subprocess.TimeoutExpired:
         return f"it did not finish within {TIMEOUT_S} s"
-    # A checkpoint ignores SIGCHLD, so there is no exit status.
+    # This process ignores SIGCHLD (checkpoints.py), so it gets no exit status. The child marks its
+    # result with a NUL instead.
     _, has_ended, ending = process.stdout.rpartition(b"\0")
     failure = ending.decode(errors="replace") if has_ended else "its process crashed"
     return "" if failure == PASSED else failure

@@ -1,7 +1,11 @@
-"""State as rows of text, for live objects and for decoded msgpack alike.
+"""Turns actors' state into rows of text for the console, from live objects or from decoded msgpack.
 
-A path is a list of labels: field names, dict keys, members of sets and list positions. Values are
-formatted here and not in the browser, whose numbers have only 53 bits.
+A path is a list of labels: field names, dict keys, members of sets and list positions. A value's
+*children* are its fields or items. Its *fingerprint* is its encoding as msgpack, which the
+console's index stores and compares. To *unfold* a value is to turn objects that are shared or form
+cycles into a tree.
+
+Values are formatted here and not in the browser, whose numbers have only 53 bits.
 """
 
 import json
@@ -35,9 +39,13 @@ COMPARED_BYTES_MAX = 2 << 20
 """A larger field is reported as changed, without its items."""
 _decode_parts = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
 OTHER_LABEL = re.compile(r"None|True|False|nan|-?inf|-?\d+[.e][-+.e\d]+|-?0x\w+|[\[{].*|.* \(\w+\)")
-"""The label of a key that a union may hold beside strings, integers or bytes."""
+"""Matches the labels of keys that are not strings, integers or bytes. A dict whose key type is a
+union may have such keys beside those.
+"""
 _NOT_ASCII = re.compile(r"(?!(?<=[^ -~])[\u200c\u200d][^ -~])[^ -~]")
-"""Except for a joiner within a word or an emoji, which changes how its neighbors look."""
+"""Matches any character outside printable ASCII, except a zero-width joiner or non-joiner within a
+word or an emoji, which changes how its neighbors look.
+"""
 _SPACE_BEFORE_SPACE = re.compile(" (?= )")
 SET_EXTENSION = 127
 """The msgpack extension that holds the array of a set's members in a fingerprint."""
@@ -99,7 +107,9 @@ def _members(value: Any) -> list[Any]:
 
 
 def _label_among(keys: Container[Any], key: object) -> str:
-    """A key that looks like a string beside it, as 1 does beside "1", gets its type as a suffix."""
+    """Return a key's label. A key that looks like a string among the `keys`, as 1 does beside "1",
+    gets its type as a suffix.
+    """
     label = label_of(key)
     is_ambiguous = type(key) is not str and label in keys
     return f"{label} ({type(key).__name__})" if is_ambiguous and label != key else label
@@ -152,7 +162,9 @@ def fingerprint(value: object) -> bytes:
 
 
 def marking_sets(value: Any) -> bytes:
-    """The fingerprint of a value that may hold sets, which msgpack alone does not tell from lists."""
+    """Return the fingerprint of a value that may hold sets. msgpack alone does not tell sets from
+    lists, so each is wrapped in an extension.
+    """
     try:
         return _marked(value) if _holds_set(value) else _encoded(value)
     except RecursionError:  # A quarantined actor may hold a cycle.
@@ -228,8 +240,11 @@ class _Key(dict[Any, Any]):
 
 
 def _with_objects_as_keys(body: bytes, is_key: bool = False) -> Any:
-    """msgspec cannot put a map into a key, so each map is read as the array of its parts."""
+    """Decode msgpack in which a dict's key is itself a map, which msgspec refuses. Each map is read
+    as an array of its keys and values, and those are decoded one by one.
+    """
     first = body[0]
+    # In msgpack, 0x9N, 0xDC and 0xDD begin an array, and 0x8N, 0xDE and 0xDF a map.
     if first >> 4 == 0x9 or first in (0xDC, 0xDD):
         items = [_with_objects_as_keys(bytes(part), is_key) for part in _decode_parts(body)]
         return tuple(items) if is_key else items
@@ -288,7 +303,9 @@ def size_of(value: Any) -> int:
 def listing(
     value: Any, search: str = "", encoded: Callable[[Any], bytes] = fingerprint
 ) -> dict[str, tuple[str | None, int, bytes]]:
-    """Text, size and fingerprint of the first children whose label contains `search`."""
+    """Return (text, size, fingerprint) of the first children whose label contains `search`, by
+    label.
+    """
     items: Iterable[tuple[str, Any]] = children(value)
     if search:
         exact = child(value, search)
@@ -305,7 +322,7 @@ def rows_of(
     before: Mapping[str, tuple[str | None, int, bytes]],
     after: Mapping[str, tuple[str | None, int, bytes]],
 ) -> list[Row]:
-    """Two listings as the page shows them: the later one, with the differences marked."""
+    """Combine two listings into the page's rows: the later listing, with the differences marked."""
     missing = None, 0, b""
     removed = [label for label in before if label not in after and len(after) < ROWS_MAX]
     rows: list[Row] = []

@@ -187,7 +187,8 @@ def _describe_unknown(names: list[str], fields: list[str]) -> str:
 
 
 def _count_wanted(names: list[str]) -> int:
-    """Score a line as a candidate for the header, which has the key and at least one more column."""
+    """Score a line as a candidate for the header, which has the key and at least one more
+    column."""
     return min(2, len(names)) if KEY in map(plain_name, names) else 0
 
 

@@ -139,7 +139,8 @@ class Deployment:
         return ["work", self.app, *self.worker.modules, *options]
 
     def container_files(self, backups: str, certificate: str = "", **paths: str) -> dict[str, str]:
-        """Return the files that build the image, and the leftfold.toml that all containers share."""
+        """Return the files that build the image, and the leftfold.toml that all containers
+        share."""
         if self.backup.startswith("/"):
             raise OperatorError(
                 f"No volume is mounted at {self.backup}: give --backup s3://BUCKET/PREFIX, or "

@@ -31,7 +31,8 @@ class _OpenQuote(ValueError):
 
 
 def plain_name(name: str) -> str:
-    """Return a column's name without case, spaces and punctuation, so that names can be compared."""
+    """Return a column's name without case, spaces and punctuation, so that names can be
+    compared."""
     return re.sub(r"[\W_]+", "", unicodedata.normalize("NFKC", name).casefold())
 
 

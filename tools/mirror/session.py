@@ -105,7 +105,8 @@ class Session:
             self._configure()
 
     def _configure(self) -> None:
-        """Apply SETTINGS: to the whole session, or behind a pooler only to the current transaction."""
+        """Apply SETTINGS: to the whole session, or behind a pooler only to the current
+        transaction."""
         version = self.connection.info.server_version // 10_000
         names = [name for name in SETTINGS if SINCE_VERSION.get(name, 0) <= version]
         self.run(SET_ALL, [self.is_pooled, names, [SETTINGS[name] for name in names]])

@@ -145,7 +145,8 @@ def quarantine_lines(report: dict[str, Any] | None, *, new: bool = False) -> Ite
 
 
 def slow_lines(status: dict[str, Any], directory: object) -> Iterator[str]:
-    """Yield the latest entries of the slow log, and how to look into the longest call among them."""
+    """Yield the latest entries of the slow log, and how to look into the longest call among
+    them."""
     events = latest_events(status, SLOW_SHOWN)
     for event in events:
         yield f"slow: {event.line()}"

@@ -43,7 +43,8 @@ def fix_sidecar(app: str, connect: str, directory: Path, report: OnEvent, *optio
 def replica_fix_sidecar(
     config: ReplicaConfig, address: tuple[str, int], report: OnEvent, config_file: Path | None
 ) -> Sidecar:
-    """Return an acceptor for the replica that serves at `address`, with that replica's credentials."""
+    """Return an acceptor for the replica that serves at `address`, with that replica's
+    credentials."""
     options = () if config_file is None else ("--config", str(config_file))
     connect = certified_address(config, address)
     sidecar = fix_sidecar(config.app, connect, config.directory, report, *options)

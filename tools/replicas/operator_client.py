@@ -72,7 +72,8 @@ class OperatorClient(SystemClient):
             return self.query(NO_KEY, request)
 
     def query_encoded(self, query: EncodedCommand, caller: str) -> Json:
-        """Run an encoded query, on behalf of `caller` unless that is empty, and return its answer."""
+        """Run an encoded query, on behalf of `caller` unless that is empty, and return its
+        answer."""
         request = ShowAnswerAs(caller, query) if caller else ShowAnswer(query)
         return msgspec.msgpack.decode(self.send_wrapped(request, is_query=True).body, type=Json)
 

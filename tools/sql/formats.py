@@ -98,7 +98,8 @@ def write_json(table: Any, columns: list[Column], output: IO[bytes]) -> None:
 
 
 def _json_value(text: str) -> object:
-    """Parse DuckDB's text of a value. Numbers that JSON lacks, such as nan and inf, stay strings."""
+    """Parse DuckDB's text of a value. Numbers that JSON lacks, such as nan and inf, stay
+    strings."""
     try:
         return json.loads(text, parse_float=Decimal, parse_int=_integer, parse_constant=str)
     except ValueError, RecursionError:
@@ -143,7 +144,8 @@ def _cell_writer(column: Column, escape: Callable[[str], str]) -> Callable[[str]
 
 
 def _strict_json(text: str) -> str:
-    """Put quotes around NaN and the infinities. DuckDB writes them bare, which JSON parsers refuse."""
+    """Put quotes around NaN and the infinities. DuckDB writes them bare, which JSON parsers
+    refuse."""
     if "NaN" not in text and "Infinity" not in text:
         return text
     return STRING_OR_NON_FINITE.sub(lambda match: f'"{match[1]}"' if match[1] else match[0], text)

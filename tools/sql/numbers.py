@@ -62,7 +62,8 @@ def exact_decimals(values: Sequence[Decimal | None]) -> Array | None:
 
 
 def rounded_decimals(values: Sequence[Decimal | None]) -> tuple[Array, str]:
-    """Return a column of the nearest numbers that one SQL type can hold, and the name of that type."""
+    """Return a column of the nearest numbers that one SQL type can hold, and the name of
+    that type."""
     present = [value for value in values if value is not None]
     if all(value.is_finite() and value.copy_abs() < ROUNDED_MAX for value in present):
         step, context = Decimal(1).scaleb(-ROUNDED_PLACES), Context(prec=DIGITS_MAX)

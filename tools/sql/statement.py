@@ -119,7 +119,8 @@ def analyze(database: duckdb.DuckDBPyConnection, statement: str) -> Needs:
 
 
 def _mark_order_by_all(nodes: list[Node]) -> None:
-    """Give the star that stands for ORDER BY ALL the class ALL, so that it is not taken for a `*`."""
+    """Give the star that stands for ORDER BY ALL the class ALL, so that it is not taken for
+    a `*`."""
     for node in nodes:
         if node.get("type") == "ORDER_MODIFIER" and len(node["orders"]) == 1:
             key = node["orders"][0]["expression"]

@@ -1,4 +1,5 @@
-"""Prepares the process of a command that serves many sockets: the web server or the FIX acceptor."""
+"""Prepares the process of a command that serves many sockets: the web server or the FIX
+acceptor."""
 
 import resource
 from collections.abc import Callable
