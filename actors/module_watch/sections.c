@@ -1,9 +1,27 @@
-/* The steps of a section that has something to do, and the base class of `ModuleWatch` in watch.py; see module_watch.h. */
+/* Opens, checks and closes the sections that have something to do; see module_watch.h.
+ *
+ * A *section* is one run of the app's code, such as a transaction. Most write nothing to the app's modules, and the
+ * inline functions of module_watch.h handle those. This file has the rest:
+ *
+ * - Opening undoes any writes that the machine made outside of a section, and makes NumPy's arrays read-only.
+ * - Checking passes the writes that App(scratch=...) does not list to Python, which fails the section if they
+ *   have left a change.
+ * - Closing undoes all writes (writes.c).
+ *
+ * Some objects can have no barrier that reports their writes, such as a bytearray or the cell of a closure. These are
+ * *compared*: the watch keeps a copy of their memory, and restores an object whose memory differs after a section.
+ *
+ * Invariant: each section begins with the modules as their import left them, apart from cached results, and from what a
+ * test or an `unchecked` block has changed.
+ *
+ * The file also defines `WatchedObjects`, the base class of `ModuleWatch` in watch.py.
+ */
 #include "module_watch.h"
 
 #include "transaction.h"
 
-/* How many more cached objects than twice the last count make the watch let go of the dropped ones. */
+/* The watch lets go of the results that caches have dropped once it has twice as many cached objects as after the last
+ * time, plus this many. */
 enum { CACHED_SLACK = 256 };
 
 struct module_watch *current_watch;
@@ -35,7 +53,8 @@ static int tell_watch(struct module_watch *watch, const char *method, PyObject *
 
 /* Compared objects */
 
-/* The memory stays valid until Python code runs. */
+/* Return the memory that shows a compared object's changes, and store its size in `bytes`. It stays valid until Python
+ * code runs. */
 static const void *memory_of(const struct compared *compared, size_t *bytes)
 {
     PyObject *object = compared->object;
@@ -68,7 +87,7 @@ static int differs(const struct compared *compared)
     return bytes != (size_t)Py_SIZE(compared->bytes) || (bytes && memcmp(memory, PyBytes_AS_STRING(compared->bytes), bytes));
 }
 
-/* Take the object's present content for the one that handlers have to leave. */
+/* Make the object's present content the one that handlers must leave it with. */
 static int accept_content(struct module_watch *watch, struct compared *compared)
 {
     PyObject *new_content = ask_watch(watch, "content_of", PyTuple_Pack(1, compared->object));
@@ -86,7 +105,8 @@ static int accept_content(struct module_watch *watch, struct compared *compared)
     return 1;
 }
 
-/* For what a test or an `unchecked` block has changed. */
+/* Accept what a test or an `unchecked` block has changed in the compared objects. An object that the handler had
+ * already changed before that block is not accepted. */
 static int accept_changes(struct module_watch *watch)
 {
     for (size_t at = 0; at < watch->compared_count; at++)
@@ -95,6 +115,7 @@ static int accept_changes(struct module_watch *watch)
     return 1;
 }
 
+/* Restore those of these compared objects that differ from their copies. */
 static int restore_compared(struct module_watch *watch, struct compared *all, size_t count)
 {
     for (size_t at = 0; at < count; at++) {
@@ -176,7 +197,8 @@ static int renew_cached(struct module_watch *watch)
     return done;
 }
 
-/* The machine may have run the app's code outside of any section, as when it restored a snapshot. Those writes end here. */
+/* Make this the current watch. The machine may have run the app's code outside of any section, as when it restored a
+ * snapshot. Those writes are undone here. */
 static int make_current(struct module_watch *watch)
 {
     struct module_watch *former = current_watch;
@@ -199,7 +221,8 @@ int open_slowly(struct module_watch *watch)
     return 1;
 }
 
-/* A listed memo that hands out one object for each key will hand out another in the next section. */
+/* Mark the objects that a write has put into a listed dict, so that no actor stores them as its own. Such a memo hands
+ * out one object for each key, but is emptied, and so will hand out another object in the next section. */
 static int mark_memoized(struct module_watch *watch, struct module_write write)
 {
     PyObject *value;
@@ -213,6 +236,7 @@ static int mark_memoized(struct module_watch *watch, struct module_write write)
     return 1;
 }
 
+/* Return a write as a tuple with the fields of `Write` in changes.py. */
 static PyObject *describe_write(const struct module_write *write)
 {
     PyObject *new_key = write->kind == SAVED_SLOT ? PyLong_FromSize_t(write->offset) : Py_NewRef(write->key ? write->key : Py_None);
@@ -244,6 +268,7 @@ int check_slowly(struct module_watch *watch)
     return watch->has_passed;
 }
 
+/* Handle a failure to restore the modules. Without memory, the replica cannot go on. */
 static void end_restoring(struct module_watch *watch, int done)
 {
     if (!done && PyErr_ExceptionMatches(PyExc_MemoryError))
@@ -280,8 +305,9 @@ static int copy_listed_compared(struct module_watch *watch, struct compared *cop
     return 1;
 }
 
-/* Only the first handler of a process runs an import, so none may find what the import has put into a listed object. To
- * import the module for each handler anew would give its classes other identities than those in the state. */
+/* Import a module within a section, and then undo what the import has written to listed objects. Only the first handler
+ * of a process runs the import, so that handler must not find such writes either. Importing the module anew for each
+ * handler would not work, since its classes would then differ from those in the state. */
 static PyObject *import_and_undo(struct module_watch *watch, PyObject *load, PyObject *spec, struct compared *copies, size_t copies_count)
 {
     size_t earlier_count = watch->count;
@@ -295,7 +321,8 @@ static PyObject *import_and_undo(struct module_watch *watch, PyObject *load, PyO
     return new_module;
 }
 
-/* Stands around the function with which Python loads each new module. */
+/* load_module(load, spec): wrap the function with which Python loads each new module, and watch a module that a section
+ * has imported. */
 static PyObject *load_module(PyObject *Py_UNUSED(module), PyObject *arguments)
 {
     PyObject *load, *spec, *new_module = NULL;
@@ -528,7 +555,8 @@ static int traverse_map(const struct object_map *map, visitproc visit, void *arg
     return 0;
 }
 
-/* The App holds its watch, and the modules hold the App. So the collector frees all three with their build. */
+/* The App holds its watch, and the modules hold the App. That is a cycle, so the garbage collector must see these
+ * references to free all three with their build. */
 static int watch_traverse(PyObject *self, visitproc visit, void *arg)
 {
     struct module_watch *watch = (struct module_watch *)self;
@@ -552,7 +580,8 @@ static int watch_traverse(PyObject *self, visitproc visit, void *arg)
     return 0;
 }
 
-/* It runs before the collector empties the modules' dicts, which must not look like writes. */
+/* Stop being the current watch. This runs before the collector empties the modules' dicts, which must not look like
+ * writes. */
 static void watch_finalize(PyObject *self)
 {
     if (current_watch == (struct module_watch *)self)

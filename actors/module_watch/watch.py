@@ -1,4 +1,5 @@
-"""The watch over the modules of one App. __init__.py states its rule.
+"""The watch over the modules of one App, which undoes a handler's changes to them, and fails the
+handler. __init__.py states the rule, and defines its terms.
 
 A watch starts when a machine first needs the App, so clients and workers notice nothing. It sees the
 writes of one thread, and only while it is the *current* watch: that of the build which was loaded last,
@@ -25,7 +26,8 @@ NAMES_SHOWN_MAX = 20
 
 
 class ModuleWatch(_native.WatchedObjects):
-    """The objects that the modules of one App hold. sections.c calls the methods in the last part."""
+    """The watch over the objects that the modules of one App hold. The C base class has the objects
+    and the log of writes, and calls the methods at the end of this class."""
 
     def __init__(
         self,
@@ -46,8 +48,8 @@ class ModuleWatch(_native.WatchedObjects):
         self._are_watched: dict[str, bool] = {}
         self._walk: Walk | None = None
         self.noted: dict[str, str] | None = None
-        """None, unless a check wants to hear of all changes. Then they fail nothing, and this has the
-        first line of each, by its name."""
+        """None, unless a check wants a list of all changes. Changes then fail no handler, and this
+        maps the name of each changed object to the first line that changed it."""
 
     def __deepcopy__(self, _memo: object) -> ModuleWatch:
         return self  # A handler may copy its context, which leads here.
@@ -66,7 +68,8 @@ class ModuleWatch(_native.WatchedObjects):
         self.activate()
 
     def is_watched(self, module: str) -> bool:
-        """Tell by its name whether a module is under the rule. Those of leftfold's own apps are not."""
+        """Tell by its name whether a module is watched. The modules of the apps that come with
+        leftfold are not."""
         if module not in self._are_watched:
             package = module.partition(".")[0]
             is_exempt = package == OWN or package in self._libraries
@@ -74,7 +77,8 @@ class ModuleWatch(_native.WatchedObjects):
         return self._are_watched[module]
 
     def is_exempt(self) -> bool:
-        """Tell whether the whole App is outside the rule, as one that comes with leftfold is."""
+        """Tell whether none of the App's modules is watched, as for an app that comes with
+        leftfold."""
         modules = *self._names.modules, str(self._namespace.get("__name__"))
         return not any(map(self.is_watched, modules))
 
@@ -152,8 +156,9 @@ class ModuleWatch(_native.WatchedObjects):
             raise self._error_for(found, is_of_import=any(write.is_of_import for write in lasting))
 
     def add_import(self, module: ModuleType) -> None:
-        """Watch a module that a handler has just imported. If the handler leaves a change, the import
-        may be the cause. It then has to run again, as it would on a replica that has restarted."""
+        """Watch a module that a handler has just imported. If the handler leaves a change, the
+        import may be its cause. The module is then removed from `sys.modules`, so that the import
+        runs again, as it would on a replica that has restarted."""
         if not self.is_watched(module.__name__):
             return
         self.add_modules([vars(module)])
