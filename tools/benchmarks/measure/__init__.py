@@ -6,6 +6,7 @@ missing_packages.py says what to install
 memory_use.py       the memory of a process
 cpu_time.py         the CPU time of a process and its children
 machine_stalls.py   the pauses that a hypervisor causes
+steal_time.py       the share of time that a hypervisor withholds
 ring_latency.py     how long one message takes through a ring or a queue
 slow_disk.py, .c    makes the syncs of servers take longer
 slow_network.py     delays and limits the traffic between servers

@@ -4,6 +4,7 @@ postgresql_bank.py                the bank; bank_interface.py is its API
 postgresql_standbys.py            the same with TLS and two synchronous standbys
 postgresql_warehouse.py           runs postgresql_warehouse.sql; warehouse_interface.py is its API
 postgresql_tpcc.py                TPC-C's transactions, on the tables of postgresql_tpcc.sql
+postgresql_copy.py                COPY, as the floor of a first load of the mirror
 zodb_stock.py                     a plain domain model in ZODB, behind a ZEO server
 sqlalchemy_stock.py               the same model in PostgreSQL, through SQLAlchemy
 etcd.py  pysyncobj.py             three nodes each
