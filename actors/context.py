@@ -16,6 +16,11 @@ card could be charged twice. So the keys are derived from the cause, in `_identi
 Each machine has one context, which is reset for each handler. Do not keep it. Calls between actors
 need the undo log, so machine/transaction_context.py implements them. Logs of cluster versions 1 to
 5 get the subclass in machine/replay_only/context.py.
+
+A test of `_rules` keeps the behavior of an older cluster version for the entries that were written
+under it (protocol/rules.py). The public methods come first, each with its own helpers. The shared
+helpers that encode outputs and check limits are at the end. Most limits warn at half of their
+value, which is why sizes are first compared with `limit // 2`.
 """
 
 from __future__ import annotations
@@ -572,6 +577,7 @@ class Context:
         actor = self._actor
         assert actor is not None
         rule = actor.audience_of(output[2])
+        # A *marked* audience records that the class has named it, and not the handler.
         is_marked = to is None and self._rules.class_audiences_marked
         if is_marked and rule.is_current:
             self._put(self._to_current_audience(actor.id, output))
@@ -912,6 +918,7 @@ class Context:
         """Add the output that sets a timer, and return the timer's id. An effect is stored as a
         timer too, with a `PendingEffect` as its message."""
         timers = self._state.timers
+        # Code with the reserve may go on to twice the limit.
         timers_max = self._limits.timers_max * (2 if self._has_reserve else 1)
         if len(timers.by_id) >= timers_max and not self._replaces_timer():
             raise self._no_timers_left(f"more than {self._limits.timers_max} timers")
@@ -935,6 +942,7 @@ class Context:
     def _replaces_timer(self) -> bool:
         """Return whether this command has cancelled a timer and not yet set another in its place.
         It may then set one even at the limit."""
+        # Going back from the last output, count this actor's cancelled timers less the new ones.
         surplus = 0
         for output in reversed(self._outputs) if self._rules.limits_adjustable else ():
             if isinstance(output, Timer | SetTimer):
@@ -1089,7 +1097,10 @@ def hash_of(identity: object) -> bytes:
 
 def effect_key(state: State, origin: object) -> str:
     """Return a key for an effect with this identity that no pending effect uses. It is a UUID,
-    since some services accept no other idempotency keys."""
+    since some services accept no other idempotency keys.
+
+    If the key is taken, it is hashed again until one is free.
+    """
     while True:
         origin = key = _native.uuid4_text(hash_of(origin))
         if key not in state.timers.effects.by_key:

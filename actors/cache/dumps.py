@@ -89,6 +89,7 @@ def _dumped(head: bytes, texts: Iterable[bytes]) -> Iterator[bytes]:
     for batch in in_steps(texts):
         parts.append(b"".join([_length(len(text)) + text for text in batch]))
         for at in range(0, len(parts[-1]), STEP_BYTES):
+            # Pause before each step but the very first.
             if at or len(parts) > 2:
                 yield b""
             so_far = checksum(parts[-1][at : at + STEP_BYTES], so_far)
@@ -183,6 +184,7 @@ def _value_of(dumped: bytes) -> Value:
     if kind == STRING:
         return texts[0]
     fields = dict(zip(texts[::2], texts[1::2], strict=False))
+    # A hash has at least one field, a value for each, and no field twice.
     _require(0 < len(texts) == 2 * len(fields))
     return fields
 
@@ -242,6 +244,8 @@ def _unpacked(reader: _Reader, size: int) -> bytes:
     """Decompress LZF, which consists of literal runs and back-references, to `size` bytes."""
     text = bytearray()
     while len(text) < size:
+        # The top three bits are 0 for a literal run, whose length less 1 is in `low`. Otherwise
+        # they begin a back-reference's length, and `low` begins its distance.
         count, low = divmod(reader.byte(), 32)
         if not count:
             text += reader.take(low + 1)

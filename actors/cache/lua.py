@@ -3,6 +3,10 @@
 A script must be deterministic. So each run gets a fresh Lua state, with no access to the real
 clock, files, addresses or randomness. Memory, steps and work are limited (lua_limits.py).
 Coroutines are unavailable, since they would escape these limits.
+
+PRELUDE is Lua code in this order: the conversions from and to RESP (the Redis protocol), the table
+`redis`, a JSON library that behaves as cjson, the table `env` with all the globals that a script
+can see, and the function that runs a script. `run`, at the end, is the way in.
 """
 
 from collections.abc import Callable

@@ -8,6 +8,18 @@ pattern for years. So a script also has a budget of work, whose unit is about on
     `..`, `<` and `>`                are charged by sampling the lengths of the strings in scope
 
 The steps of the Lua code in this file count as work, and not as the script's steps.
+
+How the Lua code below works:
+
+- `charge` adds to the work. Beyond the limit it installs `stop` as a hook that raises at every
+  step, so that no `pcall` can go on.
+- `sample` is the hook that runs every SAMPLE steps. It counts the script's steps. If long strings
+  are in scope, and the lines around the current one have such an operator, it charges as if every
+  STEP-th step had copied or compared them.
+- `items_of` parses a pattern, `attempt` matches it by backtracking, and `rehearse` does that for a
+  whole call, only to charge for it. A pattern whose worst case is small is not rehearsed.
+- The remaining functions wrap the library. ITEM is the charge for one item of a table, or for one
+  result.
 """
 
 STEPS_MAX = 5_000_000

@@ -3,6 +3,9 @@ operations in bits.py.
 
 Each function takes the keyspace, the words of the command and the log time in milliseconds, and
 returns the reply. The caller has checked the arity.
+
+A value that is a `dict` is a hash, and so has the wrong type for these commands. A helper that
+parses an argument returns either its result or, as bytes, the error reply.
 """
 
 from attrs import define
@@ -66,6 +69,7 @@ def set_(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
     if options.wants_old and isinstance(old, dict):
         return resp.WRONG_TYPE
     before = resp.bulk(old) if options.wants_old else b""  # type: ignore[arg-type]
+    # NX or XX forbids the write. `before` is the reply for the option GET, or else empty.
     if options.must_exist is not None and (old is not None) is not options.must_exist:
         return before or resp.NIL
     kept_ms = space.deadlines.get(key) if options.keeps_deadline else None

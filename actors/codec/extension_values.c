@@ -40,6 +40,7 @@ int prepare_extension_values(void)
 static int next_extension(struct reader *reader, uint8_t head, uint8_t code, struct reader *content)
 {
     uint64_t length = 0;
+    /* These heads stand for the lengths 1, 2, 4, 8 and 16. After 0xc7 and 0xc8, the length follows in 1 or 2 bytes. */
     if (head >= 0xd4 && head <= 0xd8)
         length = (uint64_t)1 << (head - 0xd4);
     else if ((head != 0xc7 && head != 0xc8) || !next_number(reader, head == 0xc7 ? 1 : 2, &length))
@@ -179,6 +180,7 @@ static PyObject *read_key(struct reader *reader)
     uint64_t length;
     const uint8_t *text = head ? next_str(reader, *head, &length) : NULL;
     if (!text)
+        /* `*head >> 5 == 5` is the head of a short string */
         return head && *head >> 5 != 5 ? read_int(reader, *head) : NULL;
     size_t hash = 0;
     for (size_t at = 0; at < length && at < SHARED_KEY_BYTES_MAX; at++)

@@ -145,7 +145,11 @@ def request_form(_: type) -> datetimes.Form:
 
 
 def encode(value: object, form_of: FormOf = usual_form) -> bytes:
-    """Encode a value as msgpack."""
+    """Encode a value as msgpack.
+
+    msgspec encodes it in one pass. Two cases take a second, slow pass in Python (`_write`): an
+    integer overflows, or a local datetime has lost a zone that should be kept.
+    """
     # Messages with `Any` or pydantic models have a faster path in C. If that declines, the values
     # under `Any` are first replaced by ones that msgpack can restore.
     if Untyped.exists and (
@@ -292,7 +296,12 @@ def _to_builtins(value: object) -> Any:
 
 
 def decoder(cls: type[T]) -> Callable[[bytes], T]:
-    """Return a function that decodes values of this class from msgpack."""
+    """Return a function that decodes values of this class from msgpack.
+
+    The function has up to four layers, from the outside in: C takes the usual messages; former
+    names of fields are replaced; datetimes get their offsets, or are made UTC; and msgspec decodes.
+    If msgspec stumbles over an extension, `_decode_extended` takes over.
+    """
     decode_64_bits = msgspec.msgpack.Decoder(
         cls, dec_hook=_decode_custom, ext_hook=_read_value
     ).decode

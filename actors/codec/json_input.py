@@ -7,6 +7,10 @@ by the declared type, and then validated in the same way.
 A *plain* value is parsed JSON: dicts, lists and scalars. `members` are the types that a value may
 have, which are several for a union. The *exact way* of reading parses fractions as Decimals, and
 then translates. The format STATE is the JSON that operators see and type (json_values.py).
+
+`decode_json` tries msgspec alone, and falls back on `from_plain`. There, `_translated` walks the
+data along its type, with `_from_array`, `_from_object` or `_from_scalar`, and `_convert` lets
+msgspec build the message from the result.
 """
 
 import re
@@ -411,6 +415,7 @@ def _from_name(name: str, members: list[inspect.Type], how: _Reading) -> object:
     if _find(members, inspect.FloatType):
         with suppress(msgspec.ValidationError):
             return _number_of_name(name, float)
+    # "True" and "true" are valid base64 too. Where the key may be bytes, it stays text.
     is_base64 = not how.is_typed and len(name) % BASE64_GROUP == 0
     may_be_base64 = is_base64 and _find(members, inspect.BytesType)
     if _find(members, _types_that_write(name)) and (name not in BOOLEAN_KEYS or may_be_base64):

@@ -7,6 +7,10 @@
  * Invariant: the bytes and the values are exactly those that msgspec would give. A function that meets anything else
  * *declines*: it returns NULL or 0 without an exception, and the caller passes the whole message to msgspec, which
  * also words any error.
+ *
+ * A *head* is the first byte of a msgpack value. A short map has the head 0x80 plus its number of entries, and a
+ * short string 0xa0 plus its length. A field's `holds` has a bit for each kind of scalar that it takes, `lists`
+ * says in how many lists its values are nested, and `form` is not 0 if they are more than scalars (typed_values.c).
  */
 #include "message_codec.h"
 

@@ -8,6 +8,11 @@ taken from what it writes, and it gets every message that is unusual in any way.
 
 A *plain* value is an int, a bool, a float, a str, bytes or None. A *form* tells C how to handle any
 other value.
+
+`codec_for` is the way in. `_codec` describes a class, `_places` its fields, and `_form_of` the type
+of a field that is not plain, which leads back to them for a record or a container. Each returns
+None if C cannot do it, and then the whole message is left to msgspec. `outer` is the chain of
+classes that leads to a type, so `outer[0]` is the message.
 """
 
 from decimal import Decimal
@@ -40,6 +45,7 @@ from .records import (
 KINDS: Final[dict[type, int]] = {NoneType: 1, bool: 2, int: 4, float: 8, str: 16, bytes: 32}
 """The `HOLDS_` bit of each plain type, as in message_codec.h."""
 TABLE_DEPTH_MAX = 3
+# The most entries of a map, and bytes of a string, whose msgpack header is a single byte.
 FIELDS_MAX = 15
 NAME_BYTES_MAX = 31
 HOOKS = ("__attrs_pre_init__", "__attrs_post_init__")
@@ -79,6 +85,7 @@ def model_codec(cls: type) -> _native.MessageCodec | None:
     as the only item of a tuple. A model has no slots, so the loops in C cannot use the codec, and
     only `encode_with` and `decode_with` work."""
     form = _container_form(tuple, (cls,), (cls,))
+    # What reads a container is its codec.
     return cast(Any, form and form[2])
 
 
@@ -237,6 +244,7 @@ def _model_form(cls: Any, outer: tuple[type, ...]) -> Typed | None:
         cls, tuple((name, *holds[name]) for name in names), forms, True, written
     )
     described = enumerate(cls.model_fields.values())
+    # One bit for each field that has a default.
     optional = sum(1 << number for number, field in described if not field.is_required())
     return Form.MODEL, cls, codec, optional
 

@@ -101,7 +101,10 @@ PyObject *decimal_from(PyTypeObject *type, const uint8_t *text, uint64_t length)
     return new_decimal;
 }
 
-/* Read a nested record. It must be a map with exactly the fields of its class, in their order. */
+/* Read a nested record. It must be a map with exactly the fields of its class, in their order.
+ *
+ * The head of a short map is 0x80 plus its number of entries.
+ */
 static PyObject *read_record(struct reader *reader, uint8_t head, const struct message_codec *codec)
 {
     PyObject *new_record = head == (0x80 | codec->count) ? PyType_GenericAlloc(codec->type, 0) : NULL;
@@ -152,6 +155,7 @@ static PyObject *read_member(struct reader *reader, uint8_t head, PyObject *by_v
 {
     enum { SEARCHED_MAX = 6 };
     uint64_t length;
+    /* the heads of a short string (0xa0 to 0xbf), and of the longer ones */
     int is_text = head >> 5 == 5 || (head >= 0xd9 && head <= 0xdb);
     if (!is_text || PyDict_Size(by_value) > SEARCHED_MAX) {
         PyObject *new_value = is_text ? read_str(reader, head) : read_int(reader, head);
@@ -197,6 +201,7 @@ PyObject *read_typed(struct reader *reader, enum form form, const struct typed_f
     case FORM_LIST:
         return read_items(reader, *start, form, (const struct message_codec *)field->read);
     case FORM_MOMENT: /* a timestamp has 4, 8 or 12 bytes after its type */
+        /* Count the type byte too, and for 12 bytes also the byte with that length. */
         length = *start == 0xd6 ? 5 : *start == 0xd7 ? 9 : *start == 0xc7 ? 14 : 0;
         /* Anything but an ordinary timestamp may be a local or a naive datetime. */
         if (!length || (*start == 0xc7 && reader->at < reader->end && *reader->at != 12))

@@ -108,6 +108,7 @@ def unfolded(value: Any, info: Info = None, unfolding: Unfolding | None = None) 
         return value
     unfolding = unfolding or Unfolding()
     result = unfolding.of(value, info)
+    # The tree is needed only if it has a `$` form, and the value is undeclared or in a graph.
     return result if unfolding.has_marks and (is_open or unfolding.has_met_graph) else value
 
 
@@ -148,7 +149,12 @@ def holds_objects(value: Any) -> bool:
 @define
 class Unfolding:
     """One breadth-first walk, which unfolds a value. The order ensures that each object is shown at
-    the reference nearest to the root."""
+    the reference nearest to the root.
+
+    `of` takes each waiting value and calls `_shown`, which makes one level of the result, by
+    `_declared` or `_undeclared`. Those call `_put` for each part, which leaves a placeholder and
+    queues the part. An object's *home* is the spot at which it is shown in full.
+    """
 
     root_path: str = ""
     elsewhere: Callable[[Any, Spot], str | None] | None = None

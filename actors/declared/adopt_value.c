@@ -16,6 +16,12 @@
  *
  * Adoption runs while no undo log is active, and cannot be undone. The objects of a graph are handed to
  * adopt_graph.c.
+ *
+ * `adopt_value` is the center. In order, it deals with a plain scalar, a value of a class that must be converted, a
+ * value with an identity in a graph, a tuple or a frozenset, and last a record or a container. `declared` is the
+ * shape of a location, and `shape` that of a value. `adoption.owner` is the number of the graph that is being
+ * adopted into, or 0 if the actor is a plain tree. A *stand-in* is an object that is stored in place of one that
+ * cannot be stored itself.
  */
 #include "graph.h"
 
@@ -322,6 +328,7 @@ int adopt_value(const struct shape *declared, PyObject *value, size_t depth, PyO
     if (!shape && declared->undeclared_shapes && is_buffer(value))
         return !adoption.owner || adopt_buffer(value, new_value);
     if (!shape) {
+        /* An undeclared location converts only to a stand-in, and only in a graph. */
         int needs_conversion = declared->undeclared_shapes ? adoption.owner && has_stand_in(value) : !is_placeholder(value);
         return !needs_conversion || adopt_converted(declared, value, depth, new_value);
     }
@@ -379,7 +386,7 @@ int set_tracking(const struct shape *shape, PyObject *value, int tracks, size_t 
         for (Py_ssize_t at = 0; done && at < shape->count && at < Py_SIZE(value); at++)
             done = track_value(shape->parts[at].shape, PyTuple_GetItem(value, at), tracks, depth);
     } else if (!shape->count || (shape->count <= 2 && !(shape->parts[shape->count - 1].shape->flags & HAS_CONTAINERS))) {
-        return 1;
+        return 1; /* its items, which are its last part, hold no containers */
     } else if (shape->kind == DICT) {
         PyObject *key, *item;
         for (Py_ssize_t at = 0; done && PyDict_Next(value, &at, &key, &item);)

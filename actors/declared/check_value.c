@@ -15,6 +15,15 @@
  *
  * The file begins with the `fits` functions, which are a quick test that never calls Python. They return 1 if a
  * value is certain to pass, and 0 if it takes the full check to tell.
+ *
+ * The full check begins at `check_root` or `check_value`, at the end of the file, and returns 1, or 0 with an
+ * exception. `check_value` picks the shape of the value's class, and `check_inside` goes into its parts, which
+ * leads back to `check_value`. `declared` is always the shape of a location, and `shape` that of a value. A value
+ * `is_settled` if it is a plain scalar that its location takes as it is.
+ *
+ * Three members of `struct check` change the walk. With `is_whole`, even what is in the state already is entered.
+ * With `graph`, the actor may have shared objects and cycles (graph.h), so each object is entered once. With
+ * `conflict_search`, nothing is validated, and the walk only hands the values to `search_written`.
  */
 #include "graph.h"
 #include "local_times.h"
@@ -87,6 +96,7 @@ static int items_fit(const struct shape *shape, PyObject *container, size_t dept
  * passes. */
 static int typed_dict_fits(const struct shape *shape, PyObject *dict, size_t depth)
 {
+    /* two parts are for the keys and for unknown values; each other part is a field */
     int fits = PyDict_GET_SIZE(dict) == shape->count - 2;
     PyObject *key, *value;
     for (Py_ssize_t at = 0; fits && PyDict_Next(dict, &at, &key, &value);)
@@ -332,11 +342,14 @@ static int check_with_identity(struct check *check, const struct shape *shape, P
     size_t count = graph->seen.count, nesting = graph->nesting, nested = graph->nested;
     if (!map_object(&graph->seen, value, 0, shape))
         return 0;
+    /* the map has not grown, so the value was seen before */
     if (graph->seen.count == count)
         return 1;
     if (graph->levels == RECURSION_MAX)
         return leave_for_later(graph, shape, value);
     graph->levels++;
+    /* `levels` counts the objects that are being entered, and `nesting` the tuples within the innermost of them.
+     * The outermost object also checks those that were left for later. */
     graph->nesting = 0;
     int is_valid = check_parts(check, shape, value);
     if (graph->levels == 1) {

@@ -20,6 +20,10 @@ replica decides the same. For this purpose, each object with a hook gets a `Base
 command first touches it.
 
 Before the rule `values_unchanged`, a rerun's changes were stored, and inner objects ran first.
+
+A command goes through these steps: `touch` or `construct` takes a baseline, `settle` reruns the
+hooks of all touched objects, and the commit's check calls `validator`, which reruns any hook that
+is not settled. A rerun is `_check_rerun`, or `_rerun` under the older rule.
 """
 
 from collections.abc import Callable
@@ -187,6 +191,8 @@ def _check_rerun(hook: Hook, instance: object, baseline: Baseline | None) -> Non
     try:
         changed = _run_once(hook, instance, baseline)
         inner = {id(each): each for each in _native.written_since(mark) if each is not instance}
+        # No field was reassigned, but the hook has written to other objects. To see whether that
+        # has changed them, compare their encodings before and after undoing those writes.
         if inner and not changed:
             after = _native.unlogged(_fingerprints, inner)
             _native.undo_since(mark)
@@ -269,6 +275,7 @@ def _rerun(hook: Hook, instance: object, baseline: Baseline | None) -> bool:
         _check_attributes(hook, instance)
         if baseline is not None and changed:
             _native.unlogged(baseline.rebase, [*changed])
+        # The run has changed nothing. If it was the second run, the first has changed something.
         if not changed and sizes == (sizes and _sizes(before)):
             return is_repeated
     raise _never_settles(hook)

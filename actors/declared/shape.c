@@ -9,6 +9,12 @@
  *
  * Each shape of a container has its own subclass. That is how a container knows its declared type without any room
  * for a pointer: `shape_of` gets from the class to the shape.
+ *
+ * A *location* is the shape of something that holds a value, such as a field, and its `parts` are the shapes of the
+ * values that it may hold. To *adopt* a value is to make it a part of the state, which tracks its containers
+ * (adopt_value.c). An actor is a *tree* of declared values, or a *graph*, whose objects may be shared or
+ * undeclared, and have its *owner* number (graph.h). Most methods of `Shape` only pass their arguments on; the
+ * table `methods` at the end describes them.
  */
 #include "graph.h"
 
@@ -118,14 +124,17 @@ struct shape *find_class_shape(struct undo_log *log, PyTypeObject *type)
 struct shape *find_shape_for(const struct shape *declared, PyObject *value)
 {
     PyTypeObject *type = unwatched_class_of(value);
+    /* The parts after `declared_count` are subclasses that the annotation does not name. Only graphs admit them. */
     Py_ssize_t count = active_log && !active_log->keeps_graphs ? declared->declared_count : declared->count;
     for (Py_ssize_t at = 0; at < count; at++) {
         struct shape *shape = declared->parts[at].shape;
         if (shape->traits & IS_UNDECLARED && owner_number(value) == CONSTANT)
             return NULL;
+        /* The value must have the part's class, or be a container of that class that any shape tracks. */
         if (shape->type != type && shape->tracked != type &&
             !(shape->tracked && is_tracked(value) && shape_of(value)->type == shape->type))
             continue;
+        /* the `function` of a Literal's leaf is the set of its values */
         if (shape->kind != LEAF || !shape->function || PySet_Contains(shape->function, value) == 1)
             return shape;
     }

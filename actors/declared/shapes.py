@@ -16,6 +16,11 @@ hold:
 
 A class may refer to itself, so each shape is registered before its parts are made. For the same
 reason, the flags that describe everything inside a shape are computed last (`_spread_flags`).
+
+A *part* is (shape, the field's name or "", the class that has the field's slot or None). A field is
+*tracked* if its writes go into the undo log. An *undeclared* location takes values of any class
+(fields/open_hints.py). An actor is stored as a *tree* of declared values, or else as a *graph*, in
+which objects may be shared or undeclared (graph.h).
 """
 
 from collections import Counter, deque
@@ -168,6 +173,7 @@ class Shapes:
     def is_open(self, actor: type, field: str) -> bool:
         """Return whether a field has an undeclared location, at any depth."""
         location = next(location for location, name, _ in self._fields[actor] if name == field)
+        # `_note_undeclared` has given such a location exactly these flags, and no parts.
         return holds_undeclared(actor) and any(
             self._flags[each] == UNDECLARED_FLAGS and not self._inside[each]
             for each in (location, *self._below(location))
@@ -283,7 +289,12 @@ class Shapes:
             own_code.admit_probes(self.names)
 
     def _location(self, info: inspect.Type, *, is_field: bool = False) -> Shape:
-        """Return the shape of a location of this type. `is_field` is false for an item or a key."""
+        """Return the shape of a location of this type. `is_field` is false for an item or a key.
+
+        Each alternative of the type ends up in one of three places. A plain scalar becomes a bit of
+        `holds`. A class, a container or a Literal becomes a part. A scalar with a limit or a time
+        zone gets neither, so that each of its values takes the function `convert`.
+        """
         hint = hint_of(info)
         key = Kind.LOCATION, hint, is_field, zones_needed(info)
         if key in self._known:

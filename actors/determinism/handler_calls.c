@@ -9,6 +9,15 @@
  * of `float`. Both places are private to CPython (type_object.h). The function objects keep their identity, so it
  * does not matter when or under which name a module imported them. Outside of handlers, and in other threads, the
  * call goes straight to the original. A handler that makes no such call only pays for setting `running`.
+ *
+ * A call arrives at its function's entry point, which leads to `call_simple` or `call_fast`, by its calling
+ * convention. Both take the first of these routes that applies:
+ *
+ * 1. For the clock or randomness in LOGGED_SOURCES, `use_of_source` decides.
+ * 2. If the mode does not cover the function, the original runs.
+ * 3. `sum` and `breakpoint` have their own functions, and some functions get a list in place of a set.
+ * 4. A `math` function keeps the original's result if that is provably the nearest float.
+ * 5. The substitute runs.
  */
 #include "handler_calls.h"
 #include "logged_sources.h"

@@ -301,6 +301,15 @@ def _refuse_pdb(_event: str, _details: tuple[Any, ...]) -> None:
         raise refusal
 
 
+# `_check` lets a call pass in these cases, in order:
+#
+# 1. An exempt package, an import, a finalizer or one of CACHED_FUNCTIONS is on the stack.
+# 2. `copy` is seeding a generator that it has just made.
+# 3. The call's result may be cached, and its caller is a library or has somewhere to cache it.
+# 4. A frame `is_bystander` (stack_frames.py).
+# 5. A function on the stack is certainly filling a cache. That gets a warning.
+#
+# Otherwise it words the refusal. `frames` begins with the innermost frame.
 def _check(source: Hazard, call: str) -> None:
     """Fail the running handler for making this call, unless a function on the stack is exempt."""
     frames: list[FrameType] = []

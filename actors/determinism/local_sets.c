@@ -5,6 +5,13 @@
  * order, and the queue must learn of members that are added later. CPython has no way to watch a set, so the methods
  * that add members are replaced by ones that report them. Removals need no report, since `pop` skips the members
  * that have left.
+ *
+ * A set's `LocalOrder` has four lists. `queue` has the member to pop next at its end. `added` has the members that
+ * were reported since the last pop. `heap` replaces the queue once a member cannot be sorted into the queue, and only
+ * Python changes it. `inherited` has the order of a stored set of which this is a copy.
+ *
+ * `pop_local_set` takes the least member of a small set that has no queue, or else the end of the queue. All other
+ * cases go to Python. A *serial* is a number that a stored object has on every replica alike, unlike its address.
  */
 #include "plain.h"
 #include "graph.h"
@@ -64,6 +71,7 @@ static PyObject *order_with_queue(PyObject *set)
 /* Additions */
 
 static struct {
+    /* CPython's own functions. To *toggle* is `symmetric_difference_update`, or `^=`. */
     PyCFunction add, toggle;
     PyCFunctionFast update;
     binaryfunc unite_in_place, toggle_in_place;
@@ -186,6 +194,7 @@ static int compare_members(PyObject *left, PyObject *right, size_t depth)
         int result = Py_SIZE(left) == Py_SIZE(right) && depth < COMPARED_DEPTH_MAX ? 0 : UNDECIDED;
         for (Py_ssize_t at = 0; result != UNDECIDED && at < Py_SIZE(left); at++) {
             int of_items = compare_members(PyTuple_GET_ITEM(left, at), PyTuple_GET_ITEM(right, at), depth + 1);
+            /* The first difference decides, but a later pair that cannot be compared still makes it UNDECIDED. */
             result = of_items == UNDECIDED || !result ? of_items : result;
         }
         return result;

@@ -118,6 +118,7 @@ static inline struct exponential exponential(struct wide x)
     double t = rest.high;
     double tail = t * square.high * (1. / 6 + t * (1. / 24 + t * (1. / 120 + t * (1. / 720 + t * (1. / 5040)))));
     struct wide series = plus(rest, (struct wide){square.high / 2, square.low / 2 + t * rest.low + tail});
+    /* EXP_STEPS is 2 ** 8, so the low 8 bits of `steps` select a table entry, and the others a power of 2. */
     struct wide base = tables.powers[steps & (EXP_STEPS - 1)];
     return (struct exponential){power_of_2(steps >> 8), base, times(base, series)};
 }
@@ -134,6 +135,7 @@ static inline struct wide logarithm(double x)
     return fabs(correction) <= 0x1p-50 * fabs(guess) ? (struct wide){guess, correction} : narrow(NAN);
 }
 
+/* Return sin(steps * angle_step). The table has a quarter turn, and symmetry gives the rest. */
 static inline struct wide table_sine(int64_t steps)
 {
     int64_t within = steps & (2 * QUARTER_STEPS - 1);

@@ -9,6 +9,10 @@ changing any step here requires a new rule (rules.py).
 Most calls never get here, because nearest_float.c proves that the C library's result is the same.
 
 Errors, and results for zeros, infinities and NaN, are left to `math`: the C standard defines them.
+
+In reading the formulas, note that a shift binds less tightly than `+` and `-`: `1 << bits + 16` is
+`1 << (bits + 16)`. A product of two fixed-point numbers is `a * b >> bits`, and a quotient is `(a
+<< bits) // b`. An argument is clamped, as to 50 or 7, where the result no longer changes.
 """
 
 import math
@@ -64,6 +68,7 @@ def tables() -> bytes:
             number -= _fixed(floats[-1], bits)
 
     for step in (exp_step, angle_step):
+        # The first of the three floats has only the leading 26 bits (`struct step` in C).
         rest = step % (1 << step.bit_length() - 26)
         split(step - rest, 1)
         split(rest, 2)
@@ -164,6 +169,7 @@ def _exp_fixed(x: int, bits: int) -> int:
 
 
 def _sin(x: int, bits: int) -> int:
+    """Return sin(x) by its Taylor series, after reducing x to at most pi / 2."""
     pi = _pi(bits)
     turns, x = divmod(x, pi)
     x = min(x, pi - x)
@@ -196,6 +202,8 @@ def _angle(y: int, x: int, bits: int) -> float:
 
 
 def _erf(x: float, bits: int) -> int:
+    """Return erf(x) in fixed point: 2 / sqrt(pi) * e ** -(x * x), times a series whose terms are
+    all positive."""
     term = _fixed(abs(x), bits)
     total, square, count = 0, term * term >> bits, 1
     while term:

@@ -131,7 +131,11 @@ def takes_models(root: type) -> bool:
 def prepare_annotations(root: type, *, may_be_open: bool = False) -> None:
     """Rewrite the annotations of a class, and of all classes in its fields. `may_be_open` allows
     undeclared types. Raises NameError if a type is not defined yet, and the caller may then retry
-    later."""
+    later.
+
+    It has three phases: rewrite each class that the root leads to, sum up their `Contents` in
+    attributes of the root, and mark the fields that lead to a union of classes.
+    """
     if is_model(root) and takes_models(root):
         adapt_model(root)
     fields: dict[type, dict[str, Contents]] = {}
@@ -365,7 +369,20 @@ def _rewrite(
 ) -> Any:
     """Rewrite one hint, and return the same object if nothing changes. `aliases` are the aliases
     being expanded, `sample` gives the default for this part of the field, and `notes` are the
-    metadata around the hint."""
+    metadata around the hint.
+
+    It takes the first of these cases that applies:
+
+    1. A type whose values are undeclared is replaced (`_untyped`).
+    2. An alias is expanded. A NewType stays, unless it hides a `Was`.
+    3. A datetime, a time or an `Annotated` type gets its notes.
+    4. A deque, a defaultdict or a Counter becomes a `Collection`.
+    5. A class with fields is only listed in `contents`; `prepare_annotations` gets to it later.
+    6. A union or another container has its arguments rewritten.
+
+    A class may be prepared again, so a `TaggedUnion` or a `Collection` may be there already. Its
+    parts are then visited only to fill `contents`.
+    """
     if hint in PLAIN:
         return hint
     if contents.is_sent and is_model(hint):
@@ -403,8 +420,7 @@ def _rewrite(
     if origin is Iterable and not contents.is_state:
         return _rewrite(GenericAlias(list, arguments), where, contents, aliases, sample, notes)
     if hint in DATETIME:
-        # With the note NAIVE, also add AWARE, so that msgspec refuses the field: nothing would keep
-        # zones out of it.
+        # NAIVE gets AWARE too, so that msgspec refuses the field: nothing would keep zones out.
         return hint if contents.may_be_naive and NAIVE not in notes else Annotated[hint, AWARE]
     if hint is time:
         return Annotated[hint, NAIVE]
@@ -493,6 +509,7 @@ def _rewrite_union(
     if not contents.may_be_open or _can_be_declared(parts):
         contents.has_union |= has_classes
         return _union(parts, where) if has_classes else _with_parts(hint, parts)
+    # The union is undeclared as a whole, so its classes need not be prepared.
     del contents.classes[count:]
     contents.has_open_place = True
     return open_hint(*parts)
@@ -533,6 +550,7 @@ def _outline(hint: Any) -> Any:
         return tuple[Any]
     origin = get_origin(hint)
     if origin in (list, set, frozenset, tuple):
+        # The id keeps two arrays distinct, which `Union` would otherwise merge into one.
         return origin[Annotated[Any, id(hint)]]  # pyright: ignore
     return dict if origin is dict else hint
 

@@ -10,6 +10,11 @@ such as one inside a NewType. It is kept apart so that their logs replay with th
 
 In this file, a *note* is an item of `Annotated` metadata. The constraints of an annotation are
 gathered in one `msgspec.Meta` note, which carries them into msgspec's description of the type.
+
+The file has two halves. When a class is defined, `note_for` and its relatives gather the notes.
+Later, `_Compiler` and `StateCheck` turn msgspec's description of a type into a `Check`. A *limit*
+is a bound that was written with `msgspec.Meta`, which msgspec itself checks when it decodes. A
+*former* check is the one for older cluster versions, without the nested constraints.
 """
 
 import math
@@ -307,7 +312,12 @@ def _all_of(constraints: list[Constraint], check_parts: Check | None = None) -> 
 
 def _by_member(choices: list[Member], checks: list[Check | None]) -> Check:
     """Make a check for a union, which runs the check of the alternative that a value belongs to, or
-    will be converted to."""
+    will be converted to.
+
+    The alternative is the first of these that fits: a Literal with that value, the value's class or
+    its nearest base, the class that a dict names by its tag, and the alternative that is encoded as
+    a map or an array, if the value is one. `_by_first_class` decides the rest.
+    """
     by_first_class = _by_first_class(choices, checks)
     if sum(not isinstance(member.info, inspect.NoneType) for member in choices) == 1:
         return by_first_class
@@ -452,6 +462,8 @@ def _for_fields(fields: FieldChecks, dict_test: Callable[[object], bool] | None)
 def _for_items(info: inspect.Type, checks: list[Check | None]) -> Check:
     """Make the check of a container's items. A value of the wrong type passes, since the type
     checks refuse it."""
+    # `checks` has one for each position of a fixed tuple, for the key and the value of a mapping,
+    # or else a single one for all items.
     check_key, check_value = checks[0], checks[-1]
     in_turn = checks if isinstance(info, inspect.TupleType) else repeat(checks[0])
 

@@ -304,7 +304,12 @@ def _admits_any(info: msgspec.inspect.Type, seen: set[type]) -> bool:
 
 def _check_type(info: msgspec.inspect.Type, where: str, seen: set[type]) -> None:
     """Raise DefinitionError if a type, or any type inside it, is not allowed. `where` names the
-    field."""
+    field.
+
+    The cases, in order: a leaf passes, and a class with fields has each field checked. For a set, a
+    dict or a Table, the members or keys are checked first. Then each type inside a container is
+    checked in turn, and what is no container either is refused.
+    """
     is_custom = isinstance(getattr(info, "type", info), msgspec.inspect.CustomType)
     # Only tuple_enums.py puts such a note on a custom type.
     is_sent_enum = is_custom and _Sent in seen
@@ -377,6 +382,7 @@ def _refusal_of(info: msgspec.inspect.Type) -> str:
 
 
 def _check_record(info: msgspec.inspect.DataclassType, where: str, seen: set[type]) -> None:
+    """Check a dataclass or an attrs class, and its fields, unless it has been seen before."""
     if info.cls in seen:
         return
     seen.add(info.cls)
@@ -410,6 +416,7 @@ def _check_field(cls: type, field: msgspec.inspect.Field, seen: set[type]) -> No
 
 
 def _is_actor_with_open_places(info: msgspec.inspect.DataclassType) -> bool:
+    """Return whether a class is an actor that has a field with undeclared values."""
     return hasattr(info.cls, "__actor__") and any(note_on(field.type) for field in info.fields)
 
 

@@ -12,6 +12,10 @@ on where the data comes from:
                        compute attributes that are not fields.
 
 declared/hook_runs.py says when a hook runs in a command.
+
+In `DataOrigin`, a message is CLIENT or OTHER. The way to the hook: `divert_hooks` puts a
+`_HookMethod` in its place, which leads a decoder's call to `Hook.on_decoding`. A *computed* field
+is one with `init=False`.
 """
 
 import dataclasses

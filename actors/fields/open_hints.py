@@ -39,6 +39,7 @@ from ..undeclared.storable.stored_locks import LOCKS
 from .aliases import alias_in
 
 NOTE = "undeclared"
+# The containers that say nothing about their items when they are written without arguments.
 BARE = (list, dict, set, frozenset, tuple, *COLLECTIONS)
 DECLARED = {row.cls: row for row in FIELD_TYPES}
 WITH_BEHAVIOR = (defaultdict, Counter, OrderedDict)
@@ -119,7 +120,14 @@ def _classes_of(hint: Any) -> Iterator[type]:
 
 def is_open(hint: Any, hints_of: HintsOf) -> bool:
     """Return whether a type leaves its values undeclared in the state. If not, its arguments still
-    may."""
+    may.
+
+    These are open: `object` and a type variable; a set whose members cannot be kept sorted; a
+    record or a model that `is_open_record`, or that has type arguments and is no attrs class,
+    unless it is an actor; a NamedTuple or a TypedDict that has type arguments or leads to an open
+    record; an enum that msgspec refuses; and a class that msgspec does not know, if it can be
+    stored.
+    """
     cls = get_origin(hint) or hint
     if isinstance(hint, TypeVar) or hint is object:
         return True
@@ -155,6 +163,7 @@ def has_behavior_of_its_own(cls: Any, name: str, hint: Any, sample: Callable[[],
         return False
     field = attrs.fields_dict(cls)[name] if attrs.has(cls) else cls.__dataclass_fields__[name]
     maker = getattr(field.default, "factory", None) or getattr(field, "default_factory", None)
+    # A `DefaultValue` stands for its `original` value, and a `partial` for its function.
     maker = getattr(maker, "original", getattr(maker, "func", maker))
     named = getattr(getattr(maker, "__code__", None), "co_names", ())
     if any(each.__name__ in named for each in WITH_BEHAVIOR):

@@ -11,6 +11,11 @@ Translating the request in advance would hide the JSON from these validators.
 
 A *before validator* is one with `mode="before"`, which gets the raw input. The *core schema* is the
 tree of dicts, or *nodes*, from which pydantic compiles a validator.
+
+`validated` is the way in. `_Adapter.adapted` copies one node: first its children
+(`_with_children`), and then it wraps the copy (`_with_functions`). A class gets two functions from
+`_Keys`: `renamed` outside of the app's validators, and `checked` inside of them. The compiled
+validator is cached, so those functions get the request's options from `_request`.
 """
 
 from collections.abc import Callable
@@ -39,6 +44,7 @@ Schema = dict[str, Any]
 
 HIDDEN = "$"
 """This begins the labels of our own choices in a union, which the path of an error leaves out."""
+# The keys under which a node has other nodes.
 CHILDREN = (
     *("schema", "items_schema", "keys_schema", "values_schema", "choices", "steps", "fields"),
     *("lax_schema", "strict_schema", "python_schema"),
@@ -163,6 +169,7 @@ class _Adapter:
         if _is_encoded_bytes(node):
             return copy
         for name in CHILDREN:
+            # The `fields` of a dataclass's node are only names.
             if name in node and (name, node["type"]) != ("fields", "dataclass"):
                 inner = _Context(context.owner, is_key=True) if name == "keys_schema" else context
                 copy[name] = self._each(node[name], inner)
@@ -339,6 +346,7 @@ class _Keys:
             key = sent if sent in kept else self.by_name.get(sent, sent)
             if key in self.ignored or (key == TAG and value == self.tag):
                 continue
+            # If a field was sent under two names, the key that pydantic reads wins.
             if key == sent or key not in result:
                 result[key] = value
         return result

@@ -37,6 +37,7 @@ SESSION_TAGS = frozenset((8, 9, 10, 34, 35, 43, 49, 52, 56, 122))
 """The tags that the session writes itself, such as BeginString (8) and MsgSeqNum (34)."""
 READABLE_TAGS = frozenset((43, 52, 122))
 """The session's tags that a class may declare, to read them."""
+# Signature and SignatureLength; then Password and NewPassword.
 TRAILER_TAGS = frozenset((89, 93))
 PASSWORD_TAGS = frozenset((554, 925))
 HEADER_TAGS = (SESSION_TAGS - {10}) | {
@@ -259,6 +260,7 @@ def _declare(
 
 
 def _member(cls: type, field: attrs.Attribute[Any], hint: Any) -> Tagged:
+    """Describe one field of a class, or raise DefinitionError if FIX cannot carry it."""
     where = f"{cls.__qualname__}.{field.name}"
     if "fix" not in field.metadata:
         raise DefinitionError(f"{where} has no tag: write `= fix.tag(NUMBER)`")

@@ -16,6 +16,15 @@ other versions of leftfold send these commands too, so their arguments never cha
 
 If a second connection logs on, the first may be dead without anyone knowing. So the session sends a
 *challenge* to the first connection's acceptor, and turns the second away only if that is answered.
+
+`self.fix` has the session's stored fields (records.py). Those that recur below:
+
+- `connection` is the id of the current connection, or 0 if there is none.
+- `next_in` and `next_out` are the next sequence numbers from and to the member.
+- `kept` has the sent messages that can be resent, by number, and `queued` those that have yet to be
+  sent. An item of either has its time at position 2.
+- `forgotten` is the last number that was dropped from `kept`, and `confirmed` the last that the
+  member is known to have received.
 """
 
 from datetime import timedelta
@@ -364,8 +373,11 @@ class Session(Closing):
         fix = self.fix
         first, last = max(first, 1), min(last or fix.next_out, fix.next_out - 1)
         if not self._fix_is_current(connection) or first > last:
+            # The next number is beyond the last, which says that nothing is left to resend.
             return Page(1, 0)
         fix.confirmed = min(fix.confirmed, first - 1)
+        # The page ends before `end`. `gap` is the first number that has been neither resent nor
+        # covered by a gap fill.
         start = max(first, fix.forgotten + 1)
         gap, end, size = first, min(last + 1, start + PAGE_NUMBERS), 0
         for number in range(start, end):
@@ -423,6 +435,13 @@ class Session(Closing):
     def _fix_log_on(
         self, header: Header, heartbeat_s: int, reset: bool, is_asked: bool, next_expected: int
     ) -> int:
+        """Decide on a Logon, and return the reply to its acceptor.
+
+        `fault` says what is wrong with the Logon's sequence numbers, or is empty. The Logon then
+        meets one of four cases: it came on the current connection; the session is closed;
+        another connection is current, and may have to give way; or there is no connection. If it
+        gets past these, the session opens, or refuses it with a Logout.
+        """
         fix = self.fix
         if not header.connection:
             raise Rejected("a connection's id is never 0")
@@ -521,6 +540,8 @@ class Session(Closing):
         fix = self.fix
         if fix.phase and fix.phase is Phase.DISMISSED:
             raise BusinessReject("Not executed: it arrived after our Logout", code=UNAVAILABLE)
+        # `taken_us` is the latest sending time among the messages that were taken. A duplicate that
+        # was first sent by `cutoff_us`, if that is set, may have run under a former number.
         if header.is_duplicate and header.sent_us <= fix.cutoff_us != 0:
             self._fix_tell_operator(
                 f"Message {header.number} is from before a reset, and was refused"

@@ -4,6 +4,18 @@ conditions.
 An index serves equality on its first fields, which are then *fixed*, and a range or an order on the
 next field. A path may also hold actors that do not meet the conditions, unless it `is_exact`. A
 *level* is the set of entries that have the same values in some leading fields.
+
+For an index on (status, price), `status__in=["open", "paid"], price__lt=100` gives two ranges, with
+one fixed field:
+
+    from "open" to before "open" + 100
+    from "paid" to before "paid" + 100
+
+An entry is the encodings of its fields, followed by that of its actor's key (sortable.py). A *span*
+is a pair (start, end) of such bytes, without its end, and adding a prefix to both narrows it to the
+entries with that prefix. Within a field, PRESENT is above None and below every other value, and END
+is above all values. A *cursor* has the values and the key of the last actor of the previous page.
+`descending` has a direction for each field of an order, and a last one for the key.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -150,6 +162,8 @@ class Path:
         is_backward, leading = descending[0], _leading(descending)
         first = len(self.declared.names) + 1 - len(descending)
         is_mixed, inner, found = leading < len(descending), descending[leading:], list[Any]()
+        # Skip what precedes the cursor. With mixed directions, the rest of the cursor's level is a
+        # page of its own. Otherwise the cursor's key says where to go on within that level.
         if after is not None:
             low, high = self._level(base, first, after.values[:leading])
             if is_mixed and low < high:
@@ -167,6 +181,8 @@ class Path:
             return found + actors
         names = self.declared.names[first:]
         levels = _levels(actors, names[:leading])
+        # If the page is full, its last level may have been cut off at the wrong end, so that level
+        # is read again below. The whole levels only need their inner fields turned around.
         last = levels.pop()[0] if len(found) + len(actors) == count else None
         for level in levels:
             level.reverse()
@@ -262,6 +278,8 @@ def path_of(
             if field is not declared.fields[-1]:
                 prefixes = [(*prefix, start) for prefix in prefixes for start, _ in points]
                 continue
+        # The other conditions on this field bound each range. An index that is not ordered can
+        # apply them only to the values of an equality.
         limits = [test for test in tests if test is not equal and test.operator != "in"]
         limits = limits if equal or declared.is_ordered else []
         used += [(field, test) for test in limits]

@@ -13,6 +13,10 @@
  * Invariant: after an update, each index has exactly the entries for the current values of the actors in the state.
  * The exception is a value that the index cannot encode, which sets `has_unindexed`, and fails the commit if it
  * stays.
+ *
+ * A *move* removes an actor's entry for `values[0]` and adds one for `values[1]`, and either value may be NULL.
+ * `may_defer` allows a move to be queued instead of being made at once. Only the last update of a small transaction
+ * does that, and only for an index that is neither unique nor on a collection.
  */
 #include "index.h"
 
@@ -284,6 +288,8 @@ int prepare_indexes(struct transaction *transaction)
         return 0;
     for (size_t at = 0; at < log->count; at++) {
         struct change change = log->changes[at];
+        /* Three checks: a value that could not be indexed must be gone, a frozen buffer must pass its own check,
+         * and an entry that was added to a unique index must have no duplicate. */
         if (log->has_unindexed && !check_write(transaction, &change))
             return 0;
         if (change.kind == &buffer_frozen && !check_frozen_buffer(&change))

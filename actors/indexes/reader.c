@@ -15,6 +15,11 @@
  * changing some of them. tests/actors/indexes/test_plans.py compares the two. It declines whatever is unusual: a
  * value of another type, a lookup that examines too many actors, or an order whose ties the index leaves open.
  * Python then starts over.
+ *
+ * A *span* is the start and the end of a range, as bytes. An outline `is_exact` if each actor in its ranges is a
+ * match. A plan `is_direct` if its first outline is exact and has the order, so that there is nothing to choose.
+ * `scan_max` is the most actors that a lookup may examine. A function declines by returning 0 or NULL without an
+ * exception. `keep` holds a reference until the lookup ends, so the objects that the steps return are borrowed.
  */
 #include "plan_reader.h"
 
@@ -60,6 +65,7 @@ static int examine(struct lookup *lookup, PyObject *keys, int is_filtered, PyObj
         if (at == fetched)
             fetched = prefetch_actors(lookup->actors, keys, at);
         PyObject *actor = reach_actor(lookup->transaction, lookup->actors, PyList_GetItem(keys, at), NULL);
+        /* The rest of a batch is reached even when the page is full, as it is in Python, but is not tested. */
         enum finding finding = !actor ? FAILED : !*room ? DOES_NOT_HOLD : is_filtered ? meets_tests(lookup, actor) : HOLDS;
         if (finding == FAILED || finding == UNDECIDED || (finding == HOLDS && PyList_Append(found, actor) < 0))
             return 0;
@@ -84,6 +90,7 @@ static PyObject *take_keys(struct lookup *lookup, const struct walk *walk, struc
     PyObject *last = keep(lookup, new_last);
     if (!keys || (new_last && !last))
         return NULL;
+    /* `covered` becomes the part of the span that was read. Without a `last` entry, that is all of it. */
     struct span covered = *span;
     if (!last)
         span->start = span->end;
@@ -101,6 +108,7 @@ static int walk_range(struct lookup *lookup, const struct walk *walk, struct spa
     Py_ssize_t room = walk->limit, batch = room == NO_LIMIT ? lookup->reader->first_batch : room;
     for (; room && is_less(span.start, span.end); batch = batch < NO_LIMIT / 2 ? 2 * batch : batch) {
         Py_ssize_t budget = lookup->examined_max - lookup->examined;
+        /* Without a budget, take one key only to learn whether the range has more. */
         PyObject *keys = take_keys(lookup, walk, &span, !budget ? 1 : batch < budget ? batch : budget);
         lookup->is_exhausted = keys && Py_SIZE(keys) && !budget;
         if (!keys || lookup->is_exhausted || !examine(lookup, keys, walk->is_filtered, found, &room))
@@ -134,6 +142,7 @@ static PyObject *read_in_order(struct lookup *lookup, int number, Py_ssize_t exa
         if (!walk_range(lookup, &walk, span, found))
             return NULL;
     }
+    /* `ranges` is a flat list with RANGE_ITEMS items for each range. A single range is in order already. */
     return !found || Py_SIZE(ranges) == RANGE_ITEMS ? found : sorted_page(lookup, found, Py_None);
 }
 
@@ -202,7 +211,20 @@ static int are_same(struct positions first, struct positions second)
     return first.count == second.count && memcmp(first.all, second.all, (size_t)first.count) == 0;
 }
 
-/* Choose how to read the lookup, and return the list of its matches. */
+/* Choose how to read the lookup, and return the list of its matches.
+ *
+ * `smallest` is the narrowed outline with the fewest entries, and `in_order` the ordered one with the fewest. The
+ * first of these routes that works is taken:
+ *
+ * 1. If there is no choice, read the one ordered index.
+ * 2. If every narrowed index has more than `few` entries, try to fill the page from about `few` actors in order.
+ * 3. Read in order if `in_order` is no larger than `smallest`, or if `smallest` is too large to be read.
+ * 4. Try to fill the page in order, but examine no more actors than `smallest` has.
+ * 5. If no index is narrowed, test every actor.
+ * 6. Read all of `smallest`, and sort the matches.
+ *
+ * Routes 2 and 4 need a limit. A try that runs out of its budget sets `is_exhausted`.
+ */
 static PyObject *read_best(struct lookup *lookup)
 {
     const struct reader *reader = lookup->reader;

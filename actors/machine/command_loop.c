@@ -10,7 +10,11 @@
  *
  * The rest of this file builds a CommandLoop, which copies what it needs from the `Executor` once. A loop applies
  * one entry at a time, and raises AssertionError if a handler tries to apply another. If an exception leaves
- * `apply`, the state is unusable, as machine.py says.
+ * `apply`, the entry is only partly applied, and the state is unusable.
+ *
+ * The calls nest in this order: `apply_commands` (an entry), `apply_slots` (each of its slots), `take` (one
+ * command), and `run` in execution.c. They return 0 only with an exception; a refused command returns 1. A
+ * command's `tag` is its message id, and its *ordinal* is its number within the entry.
  */
 #include "command_loop.h"
 
@@ -45,7 +49,11 @@ int is_withdrawn(const struct command_loop *self, uint16_t message_id, uint32_t 
     return verdict;
 }
 
-/* Check one command against its session, and then run it, refuse it, or repeat its reply. */
+/* Check one command against its session, and then run it, refuse it, or repeat its reply.
+ *
+ * Up to the verdict, a refusal (`refuse`) leaves the request's number unused. After it, each answer is kept as the
+ * request's reply, even one with a fixed text (`answer_fixed`).
+ */
 static int take(struct command_loop *self, struct execution *execution, PyObject *skips)
 {
     static const enum status statuses[] = {
@@ -262,6 +270,7 @@ static int add_target(struct command_loop *self, PyObject *id, PyObject *fields)
     Py_INCREF(target.actor);
     Py_INCREF(target.table_paths);
     self->targets[self->targets_count++] = target;
+    /* the position plus 1, so that 0 means no target */
     self->target_of[target.id] = (uint16_t)self->targets_count;
     return 1;
 }

@@ -13,6 +13,11 @@
  *
  * Whatever is unusual or wrong goes to the context's method of the same name with a leading underscore
  * (transaction_context.py). So no rule and no error text is defined twice.
+ *
+ * A message's *codec* encodes and decodes its class in C. If the codec `has_forms`, some fields are more than
+ * scalars, such as lists or records. An event's *audience* is the callers who may read it, and a public event has
+ * none. In the functions that Python calls, `names` is the tuple of keywords, or NULL, and the keywords' values
+ * follow the `count` positional `arguments`.
  */
 #include "guards.h"
 
@@ -338,6 +343,7 @@ static size_t encode_audience(PyObject *to, uint8_t text[CODEC_TEXT_BYTES])
             PyErr_Clear();
             return 0;
         }
+        /* an empty name is left out, as None is */
         count += callers[count].length > 0;
     }
     if (count > 1)
@@ -435,7 +441,16 @@ static int is_addressed(PyObject *names, PyObject *value)
            !PyType_Check(value);
 }
 
-/* Implement `Context.emit`. */
+/* Implement `Context.emit`.
+ *
+ * The routes, in order:
+ *
+ * 1. An unusual call, or a class that the actor may not emit, goes to Python's `_emit`.
+ * 2. A class without a codec is encoded by Python (`emit_without_codec`).
+ * 3. If a function of the app names the audience, Python calls that function (`emit_to_listed`).
+ * 4. A private event, or any event once `outputs` has an item, is appended to `outputs` (`event_output`).
+ * 5. Any other event goes into the buffer (`encode_event`).
+ */
 static PyObject *emit(PyObject *context, PyObject *const *arguments, Py_ssize_t count, PyObject *names)
 {
     (void)context;

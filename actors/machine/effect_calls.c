@@ -9,6 +9,9 @@
  * Only the *simple* effects of simple_effects.py are handled here. Each step first checks that nothing is unusual.
  * If anything is, it changes nothing, and leaves the step to context.py and requests/effects.py, which define the
  * behavior and every error. A test compares the two.
+ *
+ * Step 1 begins at `start_effect`. Steps 2 and 3 begin at `run_worker_request`, which goes on to `lease` or
+ * `finish`. The *key* of an effect is the string that identifies it, and is not the key of its actor (TIMER_KEY).
  */
 #include "command_loop.h"
 #include "timer_table.h"
@@ -36,6 +39,7 @@ struct simple_effect {
     long long patience_ns;     /* how long it is retried; negative if it is never given up */
     long long lease_ns;        /* how long a lease lasts; negative if its leases are left to Python */
     PyObject *result_codecs;   /* by message id and version */
+    /* `is_boxed`: the result is a plain value, which travels in the field `value` of a message */
     int is_boxed, may_return_none;
 };
 
@@ -279,6 +283,7 @@ static int lease(const struct step *step)
     if (step->simple->lease_ns < 0 || PyDict_Contains(effects->limits, of_pending(step, MESSAGE_ID)))
         return LEFT_TO_PYTHON;
     int64_t now_ns = step->execution->time_ns, deadline_ns = later_by(now_ns, step->simple->lease_ns);
+    /* the effect waits for a worker, and it is not yet time to give it up */
     int is_ready = of_pending(step, PHASE) == effects->ready && natural_number(of_pending(step, GIVE_UP_NS)) > now_ns;
     if (!is_ready || field_of(step->new_request, IS_ALONE) != Py_False || deadline_ns < 0 || !is_up_to_date(step))
         return LEFT_TO_PYTHON;
@@ -300,6 +305,7 @@ static int lease(const struct step *step)
 static PyObject *decode_result(const struct simple_effect *simple, PyObject *outcome)
 {
     PyObject *id = field_of(outcome, MESSAGE_ID), *body = field_of(outcome, BODY);
+    /* the message id 0 stands for a result of None */
     if (natural_number(id) == 0)
         return simple->may_return_none && !Py_SIZE(body) ? Py_NewRef(Py_None) : NULL;
     PyObject *new_name = PyTuple_Pack(2, id, field_of(outcome, VERSION));
@@ -321,6 +327,7 @@ static int transact(const struct step *step, PyObject *message_and_result)
     PyObject *new_error = prepare_without_reply(transaction, step->simple->route, of_timer(step, TIMER_KEY),
                                                 message_and_result);
     int done = 0;
+    /* None: the method has succeeded. NULL: an exception is set. Anything else is the method's error. */
     if (new_error == Py_None)
         done = commit_transaction(transaction) && apply_outputs(step->loop, step->execution);
     else if (new_error)

@@ -12,6 +12,14 @@
  *
  * A handler may change any object that it can reach, so this file holds a reference to whatever it uses after a
  * handler.
+ *
+ * The calls for a command nest in this order: `run`, `run_creation` if the actor does not exist, `run_guarded`, and
+ * `run_transaction`. Those for a query are `answer_slot`, `answer_execution` and `run_query`. A query is always
+ * rolled back.
+ *
+ * A command's functions return 1 once it is answered, even with a rejection or a failure, and 0 with an exception
+ * that concerns the whole process. A query's functions return its answer, None to leave it to Python, or NULL with
+ * an exception. A *target* has what is needed to run one message id, and a command's `tag` is that id.
  */
 #include "guards.h"
 #include "reply_slots.h"
@@ -463,6 +471,8 @@ int run(struct command_loop *self, const struct execution *execution)
 {
     const struct command *command = execution->command;
     struct target *target = target_of(self, command->tag);
+    /* C needs a known command of the current version, a transaction (without which there is no `route`), a body
+     * within the limit, and a caller whom the guard may admit. */
     if (!target || !target->route || target->route->is_query || target->version != command->version || self->slow ||
         execution->body_bytes > ARGUMENTS_BYTES_MAX || (target->guard && !may_admit(target, execution)))
         return run_slowly(self, execution);

@@ -11,6 +11,15 @@
  *
  * Invariant: the outcome is replicated state. It never depends on reference counts, which only save a search, nor on
  * whether two equal values are one object.
+ *
+ * There are three ways in:
+ *
+ * - `check_deletions` looks at the writes that follow the first deletion of an actor.
+ * - `check_query_writes` looks at a query's writes. `mark` is the position in the log at which the query began.
+ * - `end_nested_query` does that for a query that another handler has called, and decides what becomes of its
+ *   changes.
+ *
+ * The checks return 0 with an exception, which fails the handler, and 1 otherwise.
  */
 #include "transaction_steps.h"
 
@@ -125,6 +134,7 @@ static int report_deletions(struct transaction *self, size_t first, PyObject *wr
 int check_deletions(struct transaction *self)
 {
     size_t first = find_change(self, 0, &actor_deleted);
+    /* nothing was deleted, or nothing follows the deletion */
     if (first + 1 >= self->log.count)
         return 1;
     PyObject *new_writes = PyList_New(0);
@@ -203,6 +213,8 @@ static int visit_part(PyObject *part, void *ownership)
     return 0;
 }
 
+/* Count the log's references, and then mark the query's own objects: first the answer, to which our caller has one
+ * reference, and then the written objects to which only the log refers. */
 static void find_own_objects(struct ownership *ownership, const struct undo_log *log, size_t mark, PyObject *answer)
 {
     for (const struct change *change = log->changes + mark; change < log->changes + log->count; change++) {
@@ -234,6 +246,7 @@ static int has_writes(const struct transaction *self, size_t mark)
 
 static void key_of_field(struct key *key, const struct change *change)
 {
+    /* A field is named by its object and its slot's offset, or by its name if it has no slot. */
     uintptr_t place[] = {(uintptr_t)change->owner, change->at ? (uintptr_t)change->at : (uintptr_t)change->key};
     make_key(key, KEY_BYTES, place, sizeof place);
 }
@@ -286,6 +299,8 @@ int check_query_writes(struct transaction *self, size_t mark, PyObject *answer)
     int done = new_writes && find_first_writes(self, mark, &firsts);
     for (size_t at = self->log.count; done && at-- > mark; at = skip_steps(self, at)) {
         const struct change *change = &self->log.changes[at];
+        /* A write is suspect unless its object is undeclared or the query's own. Each field is judged once, by its
+         * first write. */
         if (is_write(self, change) && !is_in_plain_object(&self->log, change->owner) && !is_own(&ownership, change->owner) && !is_later_write(&firsts, change, at))
             done = add_write(self, &new_writes, at);
     }
@@ -316,6 +331,9 @@ enum query_ending end_nested_query(struct transaction *self, size_t mark, PyObje
     /* the log does not say what was written to an exposed __dict__ */
     if (find_change(self, mark, &dict_exposed) < self->log.count)
         return QUERY_COPIED;
+    /* Actors that the query has created must be undone, unless its answer shares an object with one of them. The
+     * query's other writes have passed the check above, but the answer may consist of them, so they must be kept or
+     * the answer copied. */
     size_t at = find_change(self, mark, &actor_created);
     int has_own_writes = has_writes(self, mark);
     if (at == self->log.count)

@@ -16,6 +16,15 @@ replaced along with it. The `Cursor` and the `Observers` last as long as the mac
 
 An entry may hand the state to another build of the application (releases/activation.py). The logic
 process reads the log, waits for time, and sends the outputs.
+
+Terms:
+
+- The *ordinal* numbers the executions within one entry, such as its commands or its timers.
+- The *rules* are the flags of a cluster version (protocol/rules.py). A test such as `if
+  rules.secure_random` keeps the former behavior for entries that were written under an older
+  version, since a replay must give the same results.
+- A *quarantined* actor is out of service until an operator steps in (quarantines.py).
+- A *run* is a sequence of slots, one after the other in one buffer.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -179,6 +188,7 @@ class Machine:
         self.preparation: Preparation | None = None
         """The conversion of the state for a build that is expected."""
         state, limits = self.state, limits or self.limits
+        # The App needs ids that the state has not assigned yet.
         if state.build and self.app.ids and not self.app.ids.keys() <= state.ids.keys():
             state.ids = assign(state.ids, self.app.claims)
         self.app = self.app.numbered(state.ids)
@@ -214,7 +224,11 @@ class Machine:
         outputs.egress += self.apply_entry(index, time_ns, kind, body)
 
     def apply_entry(self, index: int, time_ns: int, kind: int, body: Any) -> bytes:
-        """Apply one committed entry, and return its outputs. `body` may be any buffer."""
+        """Apply one committed entry, and return its outputs. `body` may be any buffer.
+
+        It advances the index and the clocks, does what the entry's kind calls for, drops the holds
+        that have reached a limit, and adds the outputs to the digest.
+        """
         state = self.state
         assert index == state.index + 1, f"I5: entry {index} came after {state.index}"
         assert time_ns >= state.time_ns, f"log time goes back at entry {index}"
@@ -257,6 +271,8 @@ class Machine:
         state, rules, executor = self.state, self.active_rules, self._executor
         timers = DueTimers(self.app, state, executor, rules, self.limits.timers_per_entry)
         self.fired = timers.fired
+        # A batch of jobs and the mark of a restore do nothing else. Every other body goes on to the
+        # last line, which handles what has become due.
         match body:
             case JobBatch(batch):
                 assert isinstance(executor, TransactionExecutor)
@@ -421,6 +437,9 @@ class Machine:
 
         With tag 0 it is a system request, or with version 0 too an inspection: the body names an
         actor type, and the answer is JSON.
+
+        The routes, in order: C answers the common case. Otherwise a malformed slot or a withdrawn
+        method is refused, and then the tag, which is the message id, decides.
         """
         # C cannot tell a guard's request for the time from a query's.
         may_use_c = not self._executor.read_time.is_hidden_from_guards_only

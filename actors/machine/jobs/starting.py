@@ -61,7 +61,13 @@ class JobStarter:
     """Returns the `cause` of the next job whose command has this message id."""
 
     def new_job(self, command: object, filters: dict[str, Any], then: object) -> StoredJob:
-        """Return the job for these arguments, or raise if it could never run."""
+        """Return the job for these arguments, or raise if it could never run.
+
+        It checks the arguments, finds the keys of all actors that match at this moment, and then
+        records where the job comes from. A job on a base class has one command for each subclass.
+        `number` is the position of a command, and each run of keys begins with a mark of its
+        number.
+        """
         commands = self._for_each_class(command)
         routes = [self._route_of(each, "its command") for each in commands]
         _check_has_actors(routes[0], filters)
@@ -111,8 +117,8 @@ class JobStarter:
             )
 
     def _mark_run(self, job: StoredJob) -> None:
-        """Record which run of a timer or a schedule the job belongs to. A job that another job
-        starts inherits that job's run."""
+        """Record which firing of a timer or a schedule the job belongs to. That is called a run
+        too, but has no keys. A job that another job starts inherits that job's run."""
         if timer := self.running_timer:
             job.schedule = timer_jobs.schedule_of(timer)
             job.run_ns = timer_causes.due_ns_of(timer)

@@ -4,6 +4,14 @@ that end.
 Each step is a transaction with an ordinal of its own. A step that is rolled back is counted, and
 its key is kept for a retry. visit_loop.c runs the visits that succeed; this file must behave
 identically, and a test compares the two.
+
+A *job* sends a command to many actors (`context.for_each`), and a *visit* is that command on one
+actor. The *final method* is the job's `then`, which runs after the last visit. A *step* is a visit
+or a final method. A *batch* is a log entry's list of (job id, number of steps), and a job's *turn*
+is its part of one batch. A *miss* is a visit that was rolled back or not run.
+
+The calls nest in this order: `run` (a batch), `_take_turn` (a job), `_visit_some` (a group of its
+keys), and `_visit_in_c` or `_step` (the visits).
 """
 
 import sys
@@ -135,6 +143,7 @@ class Visits:
             job.starts_jobs = True
 
         steps_taken = self.next_ordinal - first_ordinal
+        # Ending the job counts as a step, so it waits for the next turn if this one is used up.
         if not job.waiting and steps_taken < steps:
             self._finish(job)
             return steps_taken + 1
@@ -159,6 +168,8 @@ class Visits:
         missed: list[bytes] = []
         visited = 0
         while visited < len(keys) and self._may_visit(job):
+            # C goes as far as it can. The visit at which it stops has either failed there, or is
+            # run in Python. C then goes on after that visit.
             succeeded, error = self._visit_in_c(job, call, target, keys, visited)
             job.done += succeeded
             visited += succeeded
@@ -171,6 +182,7 @@ class Visits:
             else:
                 break
             self.next_ordinal += 1
+            # The key is not counted as visited, so the job's next turn begins with it.
             if outcome is POSTPONED:
                 job.needs_timers = True
                 break
@@ -240,6 +252,7 @@ class Visits:
         )
         self.next_ordinal += 1
         if status is Status.OK and _is_taken_for_complete(step):
+            # The method has treated an incomplete job as done. `_finish` will not call it again.
             job.then_ran_early = self.rules.jobs_accounted
 
     def _begin(self, steps: JobSteps, call: StoredCall, key_at: KeyAt) -> Target:
@@ -284,6 +297,8 @@ class Visits:
     def _rolled_back(
         self, error: BaseException, target: Target, key: bytes, *, is_final: bool
     ) -> Outcome:
+        """Report the error of a step that was rolled back, and return its outcome. A visit that
+        has failed only for lack of room for timers is postponed instead."""
         if isinstance(error, FATAL):
             raise error
         may_wait = self.rules.jobs_accounted and not is_final
