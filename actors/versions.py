@@ -76,6 +76,9 @@ _decode_fields = msgspec.msgpack.Decoder(Fields, ext_hook=read_extension).decode
 _decode_many = msgspec.msgpack.Decoder(list[Fields], ext_hook=read_extension).decode
 
 
+# `upcast` and `mark_inverse` keep their options in attributes of the function: `__upcasts__` is
+# `from_version`, `__inverts__` is the upcaster that an inverse undoes, and `__converts__` has a
+# converter for each field in `types`. The other attributes are named after their options.
 def upcast(
     *,
     from_version: int,
@@ -159,6 +162,8 @@ def _field_names(names: Iterable[str]) -> frozenset[str]:
 def _converter(upcaster: Lift, name: str, hint: object) -> Callable[[object], object]:
     """Return a function that converts a field's value to the type that `types=` names. It accepts a
     plain value or a real one, since an earlier upcaster may have returned either."""
+    # The codec works on classes. So make a class with just this field, and convert a value by
+    # encoding it and decoding it as that class.
     body = {"__module__": upcaster.__module__, "__annotations__": {name: hint}}
     holder = frozen(type(f"{upcaster.__qualname__}: types", (), body))
     check_types(holder, is_last_try=True, is_state=True)

@@ -53,7 +53,12 @@ between calls: one write, one AppendEntries per peer, and one heartbeat round fo
   If it held their only copy, it could neither campaign nor let the others bootstrap again.
 
 `applying` is the last index that `Ready.apply` has handed out, and `applied` the last that logic
-has finished. An *elector* is a voter of either half of a joint configuration (membership.py).
+has finished. An *elector* is a voter of either half of a joint configuration (membership.py). An id
+of 0 means no replica, as in `leader_id` and `voted_for`.
+
+Below the inputs and `ready()`, the private methods are grouped by topic, in this order: sending,
+terms and roles, votes, a dropped batch, the follower's log, repair and snapshots, the membership,
+and the leader.
 
 Invariant: applied <= applying <= min(commit, durable) <= last (I6).
 """
@@ -207,6 +212,8 @@ class Raft:
         self.membership = initial
         self.membership_index = 0
         self._quorum: Quorum = ()
+        # Whether this replica is an elector that is not under repair, and whether it is also the
+        # only elector.
         self._is_elector = False
         self._is_alone = False
         # Whether a leader has a further step to take for this configuration (_settle_membership).
@@ -221,6 +228,8 @@ class Raft:
         # The term for which each candidate was granted a pre-vote. Only pre-votes granted since
         # this start are valid, because the disk may have been wiped before it.
         self._pre_votes_granted: dict[int, int] = {}
+        # These times are in ticks. A leader uses `_election_elapsed` for its check of the quorum,
+        # and as the time limit of a transfer.
         self._election_elapsed = 0
         self._heartbeat_elapsed = 0
         self._election_timeout = self._draw_election_timeout()
@@ -610,6 +619,7 @@ class Raft:
             for peer in self.membership.voters - {self.id} - excluded
             if not self._peers[peer].repairing
         ]
+        # The id is negated in the tuples, so that the lowest id wins a tie.
         return -max(eligible)[2] if eligible else 0
 
     def persisted(self, sequence: int) -> None:
@@ -962,6 +972,8 @@ class Raft:
         return tuple(released)
 
     def _take_persist(self) -> Persist | None:
+        """Return one write with all that the journal has not been given yet, or None if there is
+        nothing."""
         first, last = self._submitted_last + 1, self.log.last
         if (
             first > last
@@ -1001,6 +1013,7 @@ class Raft:
         return persist
 
     def _take_apply(self) -> tuple[int, int] | None:
+        """Return the first and the last index of the entries that logic may apply next, or None."""
         last = min(self.commit, self._durable_last)
         if last <= self._applying:
             return None
@@ -1008,6 +1021,8 @@ class Raft:
         return first, last
 
     def _take_reads(self) -> tuple[Read, ...]:
+        """Take the reads whose heartbeat round a quorum has answered, and whose entries have been
+        handed out to be applied."""
         confirmed = self._round
         if not self._is_alone:
             rounds = {peer: progress.round for peer, progress in self._peers.items()}
@@ -1030,7 +1045,11 @@ class Raft:
         return submitted.term != self.term or submitted.voted_for != self.voted_for
 
     def _send(self, message: Message, *, promises: bool = False) -> None:
-        """Queue a message: to be sent now, or once everything written so far is durable."""
+        """Queue a message: to be sent now, or once everything written so far is durable.
+
+        A message waits if this replica's term is not durable yet, or if it `promises` something
+        that a crash must not undo, such as a vote or an acknowledgement.
+        """
         if not promises and self._durable_hard_state.term == self.term:
             self._send_now.append(message)
             return
@@ -1164,6 +1183,7 @@ class Raft:
         # persisted() counts this replica's own vote.
 
     def _count_vote(self, voter: int, *, granted: bool) -> None:
+        """Record a vote or a pre-vote, and change the role if that decides the election."""
         self._votes.setdefault(voter, granted)
         granting = {peer for peer, vote in self._votes.items() if vote}
         # With an empty log, a majority is not enough: every initial member must grant its pre-vote.
@@ -1476,6 +1496,8 @@ class Raft:
             self._repaired = False
             self._adopt_membership()
         last_term = self.log.last_term
+        # A log that ends in this term's entry has got it from this leader, and so agrees with the
+        # leader's throughout.
         agreed_up_to = last if last_term == self.term else max(self.commit, self._matched)
         if self._repair is None and message.commit <= agreed_up_to:
             self._commit_to(message.commit)
@@ -1791,7 +1813,14 @@ class Raft:
         return self.log.last
 
     def _replicate(self, peer: int, progress: Progress) -> None:
-        """Send what the peer lacks, as far as its window allows, in as few messages as possible."""
+        """Send what the peer lacks, as far as its window allows, in as few messages as possible.
+
+        The entries that the peer needs next are in one of three places. If they were compacted
+        away, it gets the snapshot. If they are only on disk (`entries` is None), the journal is
+        asked for them, and `fetched` sends them. Otherwise they are sent from memory. A peer that
+        one message cannot bring up to date is `far_behind`, and is served on the bulk flow
+        (progress.py).
+        """
         config = self.config
         if progress.outgoing is not None:
             self._send_snapshot(peer, progress.outgoing.snapshot)
@@ -1885,9 +1914,12 @@ class Raft:
                     f"Replica {message.source} acknowledges {message.index}, "
                     f"which its leader has not written."
                 )
+            # A peer whose repair has just ended may complete a quorum without any new entry.
             if progress.accepted(message.index) or not was_counted:
                 self._advance_commit()
             return
+        # The peer has refused. Its hint names the last entry at which the logs may agree, so go
+        # back there, and further past this log's entries of later terms.
         retry = self.log.last_index_of_term_at_most(message.hint_term, message.hint_index)
         retry = min(retry, message.hint_index)
         if message.repairing or progress.probes_match(message.index):
@@ -1910,6 +1942,8 @@ class Raft:
                 self._ask_for_snapshot(message.source)
                 progress.needs_snapshot(self._stored)
             return
+        # `is_waiting`: all entries have been sent, or the peer is on the bulk flow. No new entry
+        # may then follow soon to reveal a lost message.
         is_waiting = progress.next > self.log.last or progress.bulk
         if (
             (progress.match < progress.next - 1 or progress.repairing)

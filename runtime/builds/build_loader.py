@@ -9,6 +9,16 @@ Both builds have modules of the same names. `sys.modules` holds only the modules
 was loaded last, so that an `import` inside a handler finds its own build's modules. Each build has
 its own `decimal` context too, since modules set its precision and rounding while they are imported,
 and settings of its own. import_effects.py keeps the builds apart within libraries.
+
+`load` takes the first of these that can run the build that the log names:
+
+1. The build from the log that is loaded now (`_loaded`).
+2. The offered build.
+3. The build from the log that was loaded before (`_last`). It is kept because a release may fail.
+4. A new import from the log's sources.
+
+`_enter` sets the offered build's modules and settings aside, and `_unload` brings them back. So a
+switch between two builds from the log always passes through the offered one.
 """
 
 import importlib
@@ -189,6 +199,8 @@ class BuildLoader:
         if not record.sources:
             return self._load_without_sources(build)
         archive = SourceArchive.unpack(record.sources)
+        # The classes are defined under the log's cluster version, or under the one for which the
+        # build was written if that is older.
         version = min(record.rules, archive.extras.written_for)
         # Importing is the last resort. First try the loaded build, the offered one, and the one
         # that was loaded before.
@@ -288,6 +300,9 @@ class BuildLoader:
             self._unload()
             libraries = set(filter(is_installed_library, archive.stored_libraries))
             with suppress(ImportError):
+                # Import without the stored libraries. If one of them turns out to be part of the
+                # app, take its stored sources back, and try again. If nothing works, raise the
+                # first error.
                 while libraries:
                     app = self._import(build, archive.without(libraries), rules)
                     own = {*defining_packages(classes_of(app)), *app.packages}

@@ -16,6 +16,19 @@ first use, so a service can start while the cluster is down.
 
 This file handles time and waiting. asyncio_connection.py owns the socket, session.py decides
 what is sent, reconnect.py where the client connects, and lookout.py when it moves.
+
+The way of a call:
+
+1. `_submit` encodes the request, gives it to the session, and schedules a `_flush`. The task then
+   awaits the request.
+2. `_flush` sends everything that was submitted in this iteration of the event loop, in one write.
+3. `_received` passes the replica's bytes to the session, which settles the requests and lists them
+   in `session.woken`.
+4. `_pass_on` calls `_flush`, which resumes those tasks, and at once sends what they have submitted
+   next.
+
+Meanwhile the task `_run` keeps a connection open. A signal handler may raise an exception between
+any two lines here. `_begin_step` and `_flush_again` recover from that.
 """
 
 import asyncio
@@ -348,6 +361,7 @@ class Client(ClusterClient):
         return self._outcome(request)
 
     def _abandon(self, request: Request, error: BaseException) -> None:
+        """End a call, and schedule a write if a withdrawn query has made room in the window."""
         made_room = request.is_query and not request.settled
         super()._abandon(request, error)
         if made_room and not request.loop.is_closed():
@@ -380,6 +394,8 @@ class Client(ClusterClient):
     async def _resolve_earlier(
         self, number: int, key: Key | None, command: Command[Any] | None, deadline_s: float | None
     ) -> Any:
+        """Resolve a request of the process whose session this client resumes. If the command was
+        not applied, and the caller has passed it, send it now."""
         if self._is_resuming:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(self.deadline_s if deadline_s is None else deadline_s):
@@ -521,6 +537,7 @@ class Client(ClusterClient):
         session, loop = self.session, connection.loop
         if connection.departure is None:
             departure = self._take(connection.link, count, loop.time())
+            # The replica has refused a request. Either leave it, or retry here after a pause.
             if departure is None and session.refusal is not None:
                 departure = self._rejected(connection.link, session.refusal)
                 if departure is None and not self._retrying:

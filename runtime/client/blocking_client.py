@@ -11,6 +11,14 @@ own session.
 
 The client uses its connection only inside calls. After a long silence the gateway may have closed
 it, and the next call reconnects.
+
+There is no thread for the connection. A call takes its *turn*, which is the client's lock, and
+repeats `_pump` until its request is settled. Each `_pump` connects if necessary, sends, and
+receives, for all threads. A `deadline` is a time on the monotonic clock.
+
+In `turns.run(action, deadline, otherwise, ...)`, the third argument runs instead of the action if
+the turn does not come. An optional fourth tells that the turn is no longer needed, as when another
+thread has received the reply.
 """
 
 import socket
@@ -234,6 +242,9 @@ class BlockingClient(ClusterClient):
     def _ask_many(
         self, pairs: Iterable[Item[Any]], deadline: float, caller: str | None
     ) -> list[Any]:
+        # Each round takes as many commands from `pairs` as there is room for, exchanges bytes, and
+        # collects the outcomes. After the deadline, the rest of `pairs` is still read, so that
+        # every command gets an outcome.
         batch, has_more, in_time = self._batch(caller), True, True
         batch.deadline_s = deadline
         try:
@@ -458,6 +469,9 @@ class BlockingClient(ClusterClient):
     def _events(
         self, wanted: EventFilter, subscription: Subscription, silence_s: float | None
     ) -> Generator[Event[Any]]:
+        """Yield a subscription's events, taking a turn for each batch. `deadline` is the end of the
+        permitted silence. Each event resets it to None, so that the reader's own time does not
+        count."""
         subscriptions = self.session.subscriptions
         try:
             # `events` consumes this value. That enters the `try`, so even a stream that is never

@@ -2,6 +2,17 @@
 handling of received bytes, and the outcome of a call.
 
 asyncio_client.py and blocking_client.py add the sockets, clocks and waiting.
+
+A `Departure` is a reason to leave the current replica, and says where to go next
+(reconnecting/failover.py). A *roster* is a replica's list of the members and the leader.
+
+A request is *settled* once it has a reply or an error. Every wait for one ends in one of two ways:
+
+- `_outcome`, if the request is settled or its deadline has passed.
+- `_interrupted` or `_withdraw`, if the call ends for another reason, such as a cancellation.
+
+Unless there is a reply, both lead to `_abandon`. A command that has a number but no outcome may
+still be applied, so it stays in the session, and in `_unresolved`. Any other request is dropped.
 """
 
 import logging
@@ -132,6 +143,7 @@ class ClusterClient:
     _idleness: Idleness = field(
         factory=lambda: Idleness(time.time(), time.monotonic()), init=False, repr=False
     )
+    """Tells whether the session has been unused for so long that it may have expired."""
     _since_draw: Idleness | None = field(default=None, init=False, repr=False)
     """The clocks' readings when the session's id was drawn for the first OPEN. A call that fails
     resets this, since the process's memory image may be saved next, and each copy then needs a new
@@ -299,6 +311,8 @@ class ClusterClient:
         session, replies = self.session, self.session.replies
         self._liveness.heard(now_s)
         try:
+            # `session.take` handles the ordinary replies and events in C. Only the other frames
+            # come out of this loop.
             for frame in link.decoder.remaining(link.buffer[:count], session.take):
                 link.unsent += link.greeting.answer(frame)
                 if isinstance(frame, frames.Welcome) and not session.connected_now:
@@ -334,6 +348,7 @@ class ClusterClient:
             if self.on_restore:
                 return self._move_to(session.cluster_id)
             session.expire(SessionExpired(LOG_REPLACED))
+        # The replica has answered something. So the window may have room, and the replica works.
         if session.replies != replies:
             session.admit()
             self._liveness.answered()
@@ -349,6 +364,8 @@ class ClusterClient:
         Move to that cluster if it was restored from a backup. Otherwise try another address, since
         a restore may yet follow.
         """
+        # The id of a restored cluster names its origin. Never move back to the cluster from which
+        # this client's own was restored.
         own = restore_point(self.cluster_id)
         is_origin = own is not None and welcome.cluster_id.startswith(own.origin)
         if is_origin or restore_point(welcome.cluster_id) is None:
@@ -562,6 +579,8 @@ class ClusterClient:
         number = request.request if isinstance(request, Unknown) else request
         if isinstance(request, Unknown) and request.session_id:
             found = self._unresolved.pop((request.session_id, number), None)
+            # `first_id` is the session's id from before any renewal, and so the id of a resumed
+            # session.
             if found is None and request.session_id not in (self.session.id, self.session.first_id):
                 raise SessionExpired(f"request {number} belongs to a session that has ended")
             if found is None and request.session_id != self.session.first_id:

@@ -5,6 +5,14 @@ actor class says which events it emits.
 
 This is the only place where the clients interpret messages. `call`, `Call.decode` and
 `EventFilter.event` define every case. A `Route` and its `Readers` let C repeat the common one.
+
+A message class has either a *fixed* id, which its code declares, or only a name, to which the
+cluster assigns an id. For the latter, `message_id` returns None, and the client has to ask the
+cluster. A *boxed* message only wraps a reply of another type, such as an int. A *post* is a message
+for another cluster's actors, which travels among the events.
+
+A *decoder* is a Python function of (version, body) that handles every case. A *reader* is its
+counterpart for C.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -166,6 +174,8 @@ class Call:
     def decode(self, reply: frames.Reply | frames.Answer) -> Any:
         """Decode a successful reply. Raises Unreadable."""
         decoders = _reply_decoders(self.message)
+        # An unknown id belongs to the reply class without a fixed id, if there is one. The id 0
+        # means that the reply is None.
         decode = decoders.get(reply.message_id, decoders.get(None) if reply.message_id else None)
         try:
             if decode is not None:
@@ -285,6 +295,8 @@ class Codec:
         """Encode any message in Python, and add a route for the next one of its class."""
         encoded = call(key, message)
         id, version, key_type = encoded.message_id, encoded.version, encoded.key_type
+        # Use the id of the message's name if the session has learned it. Otherwise the id is 0, and
+        # the session asks for it before it sends the request.
         if key_type.startswith(NAMED) and (id := self.ids.get(key_type.removeprefix(NAMED), 0)):
             key_type = ""
         request = Request(id, encoded.key, encoded.body, None, version, key_type, is_query)
@@ -326,6 +338,8 @@ def _encoded_call(key: Key, message: Command[Any]) -> Call:
     if isinstance(key, int) and not -(1 << 63) <= key < 1 << 63:
         raise KeyOutOfRange(f"the key {key} does not fit into 64 bits")
     key_type = ""
+    # If this process knows no actor that takes the message, only the replica can check the key's
+    # type. `key_type` then names that type.
     if kind not in keys_of(cls):
         _check_key(cls, key)
         if id != SYSTEM and not keys_of(cls):
@@ -504,6 +518,8 @@ class EventFilter:
     actor_type: int
     key: bytes
     key_kind: type
+    """The type to which an event's key is decoded. `actor_type` is 0 if it is left open or not
+    known yet, and `key` is empty if it is left open."""
     decoders: dict[int, Any]
     decoded_only: bool = False
     """Whether the subscription wants only the messages that it can decode."""

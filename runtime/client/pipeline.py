@@ -25,6 +25,19 @@ takes the replies that arrive in order; this file handles everything else.
 
 session.py opens, renews and resumes the session, and so decides when requests may be sent.
 throttled_pipeline.py handles overload, and subscriptions.py handles events.
+
+The stations of a command, by the fields that hold it:
+
+1. `_backlog`, without a number. `admit` numbers it, and it then stays in `_commands` until it has
+   an outcome.
+2. `_unsent`, until `_frame_requests` puts it into the output.
+3. In flight, until the replica answers. A reply *settles* it, which gives the caller its outcome.
+4. `_returned`, if it has to be sent again. `_send_returned` takes it back to 2. So does a lost
+   connection, from 3 or 4.
+
+Two flags of a request forbid giving its number to another command: it is `exposed` if it may be in
+a log, and `pinned` if its caller knows the number. A `raw` request is the session's own. An
+*interrupt* is an exception from a signal handler, which can come between any two lines.
 """
 
 from bisect import bisect_left
@@ -328,6 +341,7 @@ class Pipeline(SessionCore):
         count."""
         numbers = (request.number for request in numbered.values() if not request.filler)
         unsent.sort()
+        # Count the unsent numbers below that of the first request beyond the limit.
         return bisect_left(unsent, next(islice(numbers, self.limit, None), frames.LAST_REQUEST_MAX))
 
     def _check_key(self, request: Request) -> None:
@@ -358,6 +372,8 @@ class Pipeline(SessionCore):
                     self._take_reply(frame)
             case frames.EventFrame():
                 self.subscriptions.take_events([frame])
+            # An Answer is for a caller's query, for the check of a key, or for a subscription's
+            # lookup of ids.
             case frames.Answer():
                 self.replies += 1
                 request = self._queries.pop(frame.request, None)
@@ -531,11 +547,13 @@ class Pipeline(SessionCore):
         failure = MemoryFull if self._is_memory_full else DiskFull
         for number in sorted(self._returned):
             request = self._commands[number]
+            # `full` is the reason of the last refusal, if that was a full disk or full memory.
             if request.full and not (request.exposed or request.pinned or request.raw):
                 self._commands[number] = filler(number)
                 request.settle(None, failure(request.full))
             elif request.full and not request.raw and self._is_memory_full:
                 self._replace(request)
+        # Drop the fillers at the end, unless they may be in a log.
         while (last := self._commands.get(self.last_request)) is not None:
             if not last.filler or last.exposed or last.in_flight:
                 break
@@ -573,6 +591,8 @@ class Pipeline(SessionCore):
         need no pause.
         """
         kind = frame.refused_type
+        # The replica has no room for this query's answer. Such queries are repeated one at a time,
+        # so postpone this one unless it already has its turn.
         if frame.reason == ANSWERS_UNREAD:
             is_again = frame.request == self._resent_query
             (self._unsent_queries if is_again else self._postponed).append(frame.request)
@@ -592,6 +612,8 @@ class Pipeline(SessionCore):
                 return
             self.refusal = frame
             self._queue_for_resend(request, NO_LEADER if frame.reason == NOT_LEADER else why(frame))
+        # There are three kinds of queries: the check of a key, a subscription's lookup of ids, and
+        # a caller's query.
         elif kind == SlotType.QUERY and (request := self._keys.waiting.pop(frame.request, None)):
             request.reason = why(frame)
             if frame.reason == DISK_FULL and request.key_type.startswith(NAMED):

@@ -6,6 +6,13 @@
  *
  * A Request follows asyncio's protocol for future-like objects. With an asyncio.Future, each reply would schedule a
  * callback of its own, which costs more than all the rest of a call; `wake` resumes a whole batch of tasks from one.
+ *
+ * So a task awaits a request like this. `request_next` yields the request to the task, which registers its own
+ * resumption with `add_done_callback`. If session.c takes the reply, it lists the request for `wake`. If Python settles
+ * the request, or its wait is cancelled or times out, `wake_soon` resumes the task through the event loop.
+ *
+ * request.py describes the fields. The key and the body lie one after the other in `content`, at the end of the object,
+ * so Py_SIZE of a request is the sum of their lengths.
  */
 #include "client_request.h"
 #include "field_names.h"

@@ -3,6 +3,15 @@
  * It numbers requests, frames them, and takes the replies that arrive in order. pipeline.py has the rules and every other
  * case, and works on the same fields. Nothing here calls Python while the fields are inconsistent, so the exception of a
  * signal handler cannot leave a step half done.
+ *
+ * A request passes through three steps, which are the sections of this file:
+ *
+ * 1. Numbering. `core_submit` gives it a number, or leaves it in the backlog for `core_admit`.
+ * 2. Framing. `core_frame` turns the unsent requests into bytes.
+ * 3. Receiving. `core_take` stores each reply in its request, and stops at the first frame that needs Python.
+ *
+ * Py_SIZE of a request is the length of its key and its body together. The method table at the end lists the arguments
+ * of each `core_` function.
  */
 #include "client_request.h"
 
@@ -104,6 +113,8 @@ static PyObject *core_swap_state(struct core *self, PyObject *const *arguments, 
 
 /* Numbering */
 
+/* The results of `assign_number`. FAILED comes with an exception. UNSENDABLE means that the session has ended, or
+ * that the request is too large. */
 enum admission { FAILED, ADMITTED, NO_ROOM, UNSENDABLE };
 
 /* Give a request the next number of its kind and queue it for sending, if the window has room. */
@@ -258,8 +269,10 @@ static uint8_t *put_frame(struct core *self, struct request *request, uint8_t *a
     memcpy(head.session, PyBytes_AsString(self->id), SESSION_ID_BYTES);
     if (request->is_query) {
         uint32_t caller_bytes = (uint32_t)Py_SIZE(self->caller);
+        /* A query has no use for this field, so it gives the length of the caller's name, which follows the body. */
         head.unanswered = caller_bytes ? CALLER_FOLLOWS + caller_bytes : 0;
     } else {
+        /* This distance confirms the replies that the client has, so that the cluster can forget them. */
         long long unanswered = (long long)request->number - self->answered;
         head.unanswered = unanswered > 1 ? (uint32_t)unanswered : 1;
         request->in_flight = 1;
@@ -392,6 +405,7 @@ static int take_reply(struct core *self, const uint8_t *frame)
     struct lane *lane = lane_of(self, is_query);
     PyObject *number = PyLong_FromUnsignedLongLong(head.request);
     struct request *request = pending_request(lane, number);
+    /* A request with a `settle` function of its own needs a call of Python. `callback` is set if a task awaits it. */
     PyObject *reply = request && !request->settle && !request->settled ? bytes_from(frame, head.length) : NULL;
     int taken = reply && (!request->callback || PyList_Append(self->woken, (PyObject *)request) == 0);
     if (taken) {

@@ -14,6 +14,19 @@ session_states.py has the states and their transitions, and pipeline.py the requ
 session_renewal.py and session_resume.py explain the steps that this file performs. A *probe* is a
 request that only asks whether the session still exists. A *fence* uses up the request numbers that
 an earlier process may have had in flight.
+
+A session takes one of three routes, which are the last sections of this file:
+
+- Opening: it sends OPEN, and serves once that is answered.
+- Renewing: after a long silence, a probe goes ahead of the next command. If the session has
+  expired, the commands that cannot have run are *carried* into a session with a new id, and the
+  others fail.
+- Resuming: a probe finds the earlier process's session, and OPEN tells its last request number. The
+  session then fetches the replies that the cluster has kept, sends the fence, and serves.
+
+`opened` means that the session has begun to serve, and stays true during a renewal.
+`is_unconfirmed` means that commands wait for a probe or for OPEN. An *interrupt* is an exception
+from a signal handler, which can come between any two lines.
 """
 
 import secrets
@@ -137,6 +150,8 @@ class Session(ThrottledPipeline):
         if self.is_unconfirmed and (self._backlog or self._unsent) and self._expects(Trigger.ASKED):
             self._advance(Trigger.ASKED)
             self._ask()
+        # Requests wait for a subscription that starts from now, or it could miss their events.
+        # While resuming, the session sends only its own requests.
         if (self.opened and not self.subscriptions.starting) or self.state is State.RESUMING:
             self._frame_requests()
         data = b"".join(self._out)
@@ -182,6 +197,7 @@ class Session(ThrottledPipeline):
         if reply.status != Status.OK:
             self._take_failed_open(reply)
             return
+        # A reply from an earlier position than a previous reply's cannot come from the same log.
         if reply.index < self._answered_index:
             raise LogReplaced
         self._answered_index, self._answered_ordinal = reply.index, reply.ordinal
@@ -262,6 +278,8 @@ class Session(ThrottledPipeline):
         self.draw_id()
 
     def _take_probed(self, reply: frames.Reply) -> None:
+        """Take the reply to a probe. Its request number is never the next one, so a session that
+        exists answers OUT_OF_ORDER."""
         if reply.status == Status.SESSION_EXPIRED:
             self._take_expired(reply)
         elif self.opened:

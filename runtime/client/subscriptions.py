@@ -16,6 +16,18 @@ may be from either log, and is refused.
 A subscription from now on has no position until the cluster has answered. Until then the session
 sends no request (`starting`): a request could overtake the subscription, and its events would be
 missed.
+
+The life of a subscription:
+
+1. `_ask` gives it a new number, and `_send` checks its position. If only the cluster knows the ids
+   of its classes, a *lookup* queries them first.
+2. SUBSCRIBE goes out, and `take_subscribed` takes the answer. The *retained* events follow, which
+   are the past ones that the cluster still keeps.
+3. If those were all, the subscription is `live`, and gets new events as they happen.
+4. If they were only one page, or if its queue overflows, it is `behind`. It returns to 1 when its
+   reader has emptied the queue.
+
+A position is a tuple whose first item is the index of a log entry.
 """
 
 from collections import deque
@@ -59,6 +71,7 @@ class Subscription:
     key: bytes
     position: Position | None
     wake: Callable[[], Any]
+    """Tells the reader that there are new events, or that the subscription has stopped."""
     number: int = 0
     live: bool = False
     """Whether the replica sends new events as they happen, because the subscription has caught

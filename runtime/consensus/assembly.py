@@ -287,6 +287,8 @@ class Assembly:
         )
 
     def _send_first_messages(self) -> None:
+        """Have logic restore the newest snapshot, and tell the gateway which replicas to link
+        with."""
         snapshot = self.recovered.snapshot_index
         self.counters.counters["snapshot_index"].set(snapshot)
         self.counters.counters["log_first_index"].set(self.recovered.first)

@@ -160,6 +160,9 @@ class PeerMessages:
             return
         raft, before = self.raft, self.announced
         addresses, last_id, initial = self.addresses(), 0, ""
+        # Before the cluster has begun, replicas compare their lists of initial members. Later,
+        # `last_id` lets the gateway recognize removed members, so it is sent only for a committed
+        # membership.
         if not raft.log.last and raft.is_member:
             initial = slots.founders_text(self.initial_members)
         elif raft.commit >= raft.membership_index:
@@ -232,6 +235,8 @@ class PeerMessages:
         room = slot_bytes_max - MESSAGE_FIXED_BYTES
         run: list[bytes] = []
         size = 0
+        # Both are (index, term): `previous` of the entry before the current piece, and `last` of
+        # the entry that was added last.
         previous = (message.prev_index, message.prev_term)
         last = previous
         for entry in message.entries:

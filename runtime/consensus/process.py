@@ -17,6 +17,18 @@ none.
 
 At a start, the journal sends logic the state in the newest snapshot, and consensus then feeds logic
 the entries after it. The common case runs in C (fast_path/), and everything else in Python.
+
+One iteration (`work`) has these phases:
+
+1. Take the reports of the journal and of logic, and the peers' messages.
+2. Do what is due by the clock: Raft's tick, the check for overdue timers, and housekeeping.
+3. Take clients' requests, and propose entries: for their commands, for timers, and for a job.
+4. Carry out Raft's decisions (`_process_ready`), which sends the messages and starts the writes.
+5. Feed logic the committed entries.
+6. Do the occasional work: snapshots, output that has waited for room, and starting or stopping.
+
+A replica is *serving* once its start has come far enough to answer clients, and *draining* while it
+shuts down gracefully.
 """
 
 from collections.abc import Callable
@@ -637,6 +649,8 @@ class Consensus:
         readiness, applied = self.readiness, self.feed.applied_index
         if readiness.is_ready or self.feed.restoring:
             return
+        # A start has two milestones. The replica first begins to serve, and is reported as ready
+        # once it has also caught up. A leader has to apply the log up to `serve_from`.
         serve_from = self.term.serve_from if self.lifecycle.leader else None
         if not self.lifecycle.serving and readiness.may_serve(now_ns, applied, serve_from):
             # If the replay gave other results than clients once received, this state must not be

@@ -16,6 +16,10 @@ messages wait in the cluster, for example behind a backlog of timers.
 To keep latency low, a single message does not wait for another turn of the event loop. Its command
 is sent in the callback that has read the message, and the answer is written in the callback that
 has read the session's event.
+
+Each connection has one task, `_run`. It waits for a Logon, and then `_converse` sends batches until
+the conversation is over. Closing takes three waits, each of at most LINGER_S: for the session's
+last events, for the member to close its side, and for the socket to close.
 """
 
 from __future__ import annotations
@@ -110,6 +114,8 @@ class Connection(asyncio.BufferedProtocol):
             self._read_limit, self._send_limit = Bucket(rate, rate), Bucket(rate, rate)
 
     def _admit(self, comp_id: str, sub_id: str, password: str) -> Admission:
+        """Check a Logon's credentials, and register this as the member's connection. Raises
+        Refused."""
         self._credentials = Credentials(comp_id, sub_id, password, self._certified_names())
         admission = self._credentials.present_to(self.acceptor.members)
         self._previous = self.acceptor.by_member.get(admission.key)

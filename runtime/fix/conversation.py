@@ -16,6 +16,15 @@ still held here.
 If a command fails, it is rolled back, and its sequence number remains unused. A second command then
 uses up that number and rejects the message. The commands that followed it in the batch have done
 nothing, since their numbers were not the next, and are sent again.
+
+`next_batch` takes the first of these that has something:
+
+1. One of our own urgent commands.
+2. The next page of a resend that the member has asked for.
+3. The messages that came early, and whose turn has now come (`_held`).
+4. A Logon or a Logout that had to wait (`_undeferred`).
+5. The messages that have arrived (`_arrived`).
+6. The command that ends the connection, once no message waits.
 """
 
 import re
@@ -167,6 +176,8 @@ class Conversation:
     _last: Command[Any] | None = field(default=None, init=False)
     """The command that ends the connection. It is sent after the waiting commands."""
     _batch_size: int = field(default=BATCH_MAX, init=False)
+    """The most requests in a batch. It falls to 1 when a handler fails, and doubles with each
+    batch."""
     _has_failed: bool = field(default=False, init=False)
     """Whether one of our own commands has failed. A second failure ends the conversation at
     once."""
@@ -322,6 +333,7 @@ class Conversation:
         if resends := self._outgoing.resends:
             if may_resend:
                 return [self.translator.session.fix_resend(self.id, *resends[0])]
+            # The member has not read the last resend, so its next ResendRequest has to wait.
             if self.waiting and self.waiting[0].resend:
                 return []
         batch = self.in_flight = self._held() or self._undeferred() or self._arrived(room)
@@ -399,6 +411,7 @@ class Conversation:
         else:
             self._batch_size = min(2 * self._batch_size, BATCH_MAX)
         for request, outcome in zip(self.in_flight, outcomes, strict=False):
+            # An int is the session's reply, and anything else is an error.
             if isinstance(outcome, int):
                 if self._settle_request(request, outcome):
                     answered.append(request)
@@ -485,6 +498,7 @@ class Conversation:
         if isinstance(outcome, Page):
             if outcome.has_forgotten:
                 self.report("forgotten", "asked for messages that are no longer kept")
+            # The session has resent one page of the first range, and names what remains of it.
             if resends := self._outgoing.resends:
                 resends.popleft()
                 if outcome.first <= outcome.last:
@@ -543,6 +557,7 @@ class Conversation:
         # A new message, unlike a resent one, must have the next number.
         if event.first_sent_ns is None:
             if type == LOGON:
+                # The member's Logon has shown that it lacks earlier messages.
                 if 0 < outgoing.next_expected < number:
                     outgoing.resends.append((outgoing.next_expected, number))
             elif outgoing.next_number not in (0, number):

@@ -84,11 +84,14 @@ class Acceptor:
         self.by_member: dict[str, Connection] = {}
         """Each member's connection, from its admission until its session has heard of its end."""
         self._strangers: dict[int, Connection] = {}
+        """The connections that have not been admitted, oldest first. The oldest is dropped when
+        there are too many connections."""
         self.client: EagerClient | None = None
         """The client for the members' messages, or None until the cluster can take them."""
         self.prompter: Client | None = None
         """The client for heartbeats, which must not wait behind the members' messages."""
         self._ids: dict[str, int] = {}
+        """The message ids that the cluster has assigned to the commands of the wills, by name."""
         self._changed = asyncio.Event()
         """Set and replaced when there is a client, and when a connection has ended."""
         self._warnings, self._notices = Bucket(20, 1), Bucket(config.limits.connections_max, 20)
@@ -224,6 +227,7 @@ class Acceptor:
     ) -> None:
         """Let the connections use these clients, and deliver the sessions' events, until the client
         fails."""
+        # Only the classes of the wills matter here, so any connection id will do.
         names = [message_names(type(will))[0] for will in self._wills(1)]
         ids, position = await client.query_with_position(NO_KEY, ReadIds(names))
         if not ids.assigned.keys() >= {*names}:

@@ -2,6 +2,14 @@
  *
  * Only what FIX defines is accepted, which is less than Python's constructors take: no exponent, plus sign, underscore or
  * NaN. tests/support/fix_engines/reference.py has the same rules in Python.
+ *
+ * A message arrives as a flat list of (tag, text) pairs. A *layout* (actors/fix/messages.py) says which class to build,
+ * and which of its attributes each tag fills. A *repeating group* is a field with a count, followed by that many
+ * *entries*, each of which begins with the same tag. Groups may be nested, so `new_instance_of`, `take_field` and
+ * `new_entries` call each other, and share one cursor.
+ *
+ * The `kind` of a field is the class of its value, or a dict from each permitted text to its value. `invalid` makes the
+ * exception for a message that is to be rejected. A function named `new_...` returns a new reference.
  */
 #include "fix_text.h"
 
@@ -295,6 +303,8 @@ static PyObject *new_instance_of(struct cursor *cursor, const struct scope *scop
 {
     PyObject *values = PyDict_New();
     int succeeded = values != NULL;
+    /* Take an entry's first field without a test, since `is_at_end` would mistake it for the start of the next
+     * entry. */
     if (succeeded && scope->parent)
         succeeded = take_field(cursor, scope, values);
     while (succeeded && !is_at_end(cursor, scope))

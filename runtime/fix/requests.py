@@ -56,6 +56,7 @@ GROUP_TAGS = frozenset((372, 385, 628, 629, 630))
 """The tags of the standard repeating groups. They are the only ones that an administrative message
 may repeat, apart from user-defined tags."""
 FIRST_USER_TAG = 5_000
+# Matches the MsgTypes that FIX defines. Those that begin with U are left to users.
 is_defined_type = re.compile(r"[0-9A-HJ-NP-TV-Za-z]|A[A-Z]|B[A-H]|U[0-9A-Za-z]*").fullmatch
 _read_integer, _read_flag = partial(read_value, int), partial(read_value, bool)
 
@@ -126,7 +127,12 @@ class Translator:
             self.data_tags |= layout.data_tags()
 
     def request(self, frame: Frame, header: Header, sender: str, time_s: float) -> Request:
-        """Turn a message into a request, or raise Invalid. `time_s` is the time since 1970."""
+        """Turn a message into a request, or raise Invalid. `time_s` is the time since 1970.
+
+        After the checks of its form, its CompIDs and its times, the message takes one of three
+        routes: to the app's handler for its type, to the session if it is administrative, or to a
+        refusal as unsupported.
+        """
         values = frame.values
         type, has_repeats = frame.fields[0][1], len(values) < len(frame.fields)
         if frame.fault is not None:
@@ -160,6 +166,8 @@ class Translator:
         return Request(header, type, refuse)
 
     def _administrative(self, type: str, values: dict[int, str], header: Header) -> Request:
+        """Return the request for a message of the session layer. The default command is that of a
+        Heartbeat, which only uses up the message's number."""
         session = self.session
         request = Request(header, type, session.fix_heartbeat(header))
         if type == HEARTBEAT and Tag.TEST_REQ_ID in values:
@@ -191,6 +199,8 @@ class Translator:
     def logon(self, header: Header, logon: Logon, *, resets: bool = False) -> Request:
         """Return the request for a Logon. `resets` says whether the acceptor's options reset the
         numbers."""
+        # A Logon acts at once, whatever its number. So the two False below are `is_handled` and
+        # `is_ordered`.
         terms = header, logon.heartbeat_s, resets or logon.asks_for_reset, logon.asks_for_reset
         request = Request(header, LOGON, self.session.fix_logon(*terms), False, False, logon=logon)
         if logon.next_expected:

@@ -2,6 +2,17 @@
  *
  * Any bytes are safe: every read is within a `struct text`. wire.py says what becomes of garbled messages, and
  * tests/support/fix_engines/reference.py has the same rules in Python.
+ *
+ * A *member* is the counterparty. Its messages look like this, with | for the delimiter SOH (the byte 1):
+ *
+ *     8=FIX.4.4|9=<bytes of the body>|35=<type>|...|10=<checksum>|
+ *
+ * The first two fields are the *start*, the last is the *trailer*, and the rest is the body. `take_messages` skips to
+ * the next start, `take_message` finds and checks the trailer, and `add_message` splits the body.
+ *
+ * A message is *garbled* if its length or its checksum is wrong, or if its body does not begin with its type. It
+ * becomes None. Any other flaw is a *fault*, which the message's Frame carries. Functions that build results return 0
+ * only with a Python exception.
  */
 #include "fix_text.h"
 
@@ -234,6 +245,8 @@ static int take_message(const struct splitter *splitter, const struct start *sta
     Py_ssize_t received = unread->end - start->body, received_max = splitter->body_bytes_max + TRAILER_BYTES_MAX;
     if (received < start->body_length)
         return 1;
+    /* Search for the trailer from where the body should end. If the length was too small, it comes later. But give
+     * up once even the largest message would have ended. */
     int is_overdue = received >= received_max;
     struct text tail = {start->body + start->body_length - 1, is_overdue ? start->body + received_max : unread->end};
     struct text trailer;
@@ -259,6 +272,7 @@ static int take_messages(const struct splitter *splitter, struct text *unread)
         if (unread->at == start.at)
             return 1;
     }
+    /* There is no complete start, but the last bytes may be the beginning of one. */
     if (length_of(*unread) > START_BYTES_MAX)
         unread->at = unread->end - START_BYTES_MAX;
     return 1;

@@ -6,6 +6,11 @@
  * `scratch`. What the protocol does not take from it is kept as the connection's *leftover*.
  *
  * This file does no I/O itself. Before it closes a client as a slow reader, it calls sockets.c to send once more.
+ *
+ * A connection is GREETING until its client has said HELLO, and then OPEN. It is CLOSING while its last output drains,
+ * DONE when only its socket remains to be closed, and then FREE. Its *generation* changes whenever its number is freed
+ * or reused, so that a stale reference can be recognized. It is *stalled* if its input has found no room at the
+ * `destination`, which is the space for requests on their way to the replica.
  */
 #include "connections.h"
 #include "frame_connection.h"
@@ -307,6 +312,8 @@ void connection_consume_output(struct gateway *gateway, struct connection *conne
 /* --- closing a connection. Its routes and subscriptions are removed by the next gateway_flush,
  * not here, since the caller may be iterating over them. */
 
+/* Move a connection to CLOSING or DONE, and drop its input. `forget` asks for the removal of its routes and
+ * subscriptions. */
 static void end(struct gateway *gateway, struct connection *connection, uint8_t state)
 {
     if (connection->state == CONNECTION_GREETING || connection->state == CONNECTION_OPEN) {

@@ -165,6 +165,7 @@ static void publish_activation(struct gateway *gateway, const uint8_t *slot)
     }
 }
 
+/* Keep a roster, and send it to the clients that read notices, unless it is the same as the last. */
 static void publish_roster(struct gateway *gateway, const uint8_t *slot)
 {
     if (memcmp(gateway->roster, slot, wire_length(slot)) == 0)
@@ -204,6 +205,8 @@ static void note_leader(struct gateway *gateway, uint64_t leader)
     }
 }
 
+/* Consensus is probably stuck if it has stopped repeating the roster. Tell the clients that no leader is known here,
+ * so that they look elsewhere. */
 void gateway_expire_roster(struct gateway *gateway)
 {
     if (!wire_length(gateway->roster) || gateway->now_ns < gateway->roster_ns + ROSTER_STALE_NS)
@@ -284,6 +287,7 @@ int64_t gateway_deliver(struct gateway *gateway, const uint8_t *run, uint64_t by
             break;
         case WIRE_RAFT_MESSAGE:
         case WIRE_PEERS:
+            /* This slot is for the links to other replicas. The caller passes it on, and calls again for the rest. */
             return (int64_t)at;
         case WIRE_PADDING:
             break;

@@ -248,6 +248,7 @@ class Gateway:
         if self.peers is not None:
             loop.due_ns = min(self._tick_ns, self.peers.due_ns)
             loop.one_turn |= self.peers.waits_for_room
+        # The result has a LOOP_ bit for each thing that Python has to do, or is a negated errno.
         reasons = lib.loop_run(self._native, loop)
         loop.interrupt = 0
         if reasons < 0:
@@ -312,6 +313,7 @@ class Gateway:
             routed = lib.gateway_deliver(self._native, address + at, length - at, now_ns)
             assert routed >= 0, "a process of this replica wrote a malformed slot for the gateway"
             at += routed
+            # C has stopped at a slot that is for the other replicas.
             if at < length:
                 at += self._pass_to_peers(run[at:])
         self.send.release(length)
@@ -344,6 +346,7 @@ class Gateway:
         accepted = [
             self._accept_from(number, listener, now_ns)
             for number, listener in self._listeners.items()
+            # `listening` has a bit for each protocol whose listener has clients waiting.
             if self._report.listening >> number & 1
         ]
         self._loop.accept_ns = 0 if all(accepted) else now_ns + TICK_NS

@@ -16,6 +16,13 @@
  * The app's code runs only to hash and compare keys. loading.py supplies a `struct layout` for each stored class,
  * which says how to make its instances in the build that reads them. The result is not tracked yet: the caller
  * adopts it.
+ *
+ * `read_graph` runs the passes: `make_empty` is pass 1, `fill_entry` pass 2, and `meet_needs` pass 3. Between the first
+ * two, it reads the end of the bytes: the *serials*, which are the objects' lasting numbers, and the *links*, which say
+ * that a dict is the __dict__ of an object.
+ *
+ * Nearly every function that returns an int returns 0 after a failure. `damaged() != NULL` is such a 0, with the
+ * exception set.
  */
 #include "serialized_graph.h"
 
@@ -228,6 +235,7 @@ static int read_entries(struct graph_reader *self, PyObject *mapping, size_t cou
         Py_XDECREF(new_key);
         Py_XDECREF(new_value);
     }
+    /* A dict that has got all of its keys, and yet has fewer than were stored, has merged two of them. */
     return done && (!is_dict || self->needs & KEYS || (size_t)PyDict_GET_SIZE(mapping) == count || refuse_merged(mapping));
 }
 
@@ -356,6 +364,7 @@ static int fill_keys(struct graph_reader *self, size_t count)
 {
     int is_right = 0;
     for (int round = 1; !is_right && round <= ROUNDS_MAX; round++) {
+        /* A round succeeds if it has nothing to fill. The first round fills every container, so it never does. */
         is_right = round > 1;
         for (size_t at = count; at-- > 0;) {
             struct entry *entry = &self->entries[at];
@@ -378,6 +387,7 @@ static int fill_keys(struct graph_reader *self, size_t count)
     return 1;
 }
 
+/* Run pass 3. The frozensets come first, since a key of a dict or a set may hold one. */
 int meet_needs(struct graph_reader *self, size_t count)
 {
     unsigned int needs = NOTHING;
@@ -386,6 +396,7 @@ int meet_needs(struct graph_reader *self, size_t count)
     if (!needs)
         return 1;
     self->frozensets = PyList_New(0);
+    /* `result` is that of `make_frozensets`. It starts as 1 if no frozenset was postponed, which skips the loop. */
     int result = self->frozensets ? !(needs & FROZENSETS) : -1;
     for (int round = 1; !result; round++)
         result = make_frozensets(self, count, round == ROUNDS_MAX);
@@ -473,6 +484,7 @@ static int parse_layout(PyObject *described, struct layout *layout)
         return damaged() != NULL;
     for (Py_ssize_t at = 0; at < flags_count; at++)
         parts_count -= layout->is_dropped[at] != 0;
+    /* No shape is needed if a function takes the attributes, or if there are none. */
     int has_parts = layout->function || (!parts_count && !layout->defaults) || (layout->shape && layout->shape->count == parts_count);
     return (kind >= 0 && kind < KINDS_COUNT && has_parts) || damaged();
 }
@@ -515,6 +527,7 @@ static PyObject *read_graph_from_python(PyObject *Py_UNUSED(module), PyObject *a
     struct reader bytes = {body.buf, (uint8_t *)body.buf + body.len};
     int done = (count > 0 && count <= body.len) || damaged();
     done = done && start_reader(&self, bytes, (size_t)count, layouts);
+    /* Filling these new objects is no write of the running command, so it must not reach the undo log. */
     struct undo_log *log = active_log;
     active_log = NULL;
     done = done && read_graph(&self, (size_t)count);

@@ -14,6 +14,15 @@
  * - for a leaf or a function, it is a function that takes the value apart
  * - for an object, it is the shape
  * - for a container, it is the name of its one stored attribute, such as a deque's `maxlen`, or None
+ *
+ * A *leaf* is an immutable value such as a date, and a *shape* lists the fields of a class. A *layout* is a label
+ * together with a list of attribute names. Each layout is stored once, and a value gives only its number. After the
+ * entries come the *serials*, which are the objects' lasting numbers, and the *links*, which say that a dict is the
+ * __dict__ of an object.
+ *
+ * Three functions carry the walk. `write_entry` writes the next entry of the list. `write_whole` writes the parts of
+ * one value, each by `write_part`. That writes a scalar or a reference, or calls `write_whole` again for a value
+ * without identity.
  */
 #include "serialized_graph.h"
 
@@ -218,7 +227,7 @@ static int write_leaf(struct writer *self, struct known_class *known, PyObject *
         return 0;
     PyObject *new_parts = PyObject_CallOneArg(take_apart, leaf);
     struct object_map *values = self->values;
-    self->values = NULL; /* These parts were just made, so a census must not record them. */
+    self->values = NULL; /* These parts were just made, so `values` must not record them. */
     int done = new_parts && write_part(self, new_parts);
     self->values = values;
     Py_XDECREF(new_parts);
@@ -281,8 +290,10 @@ static int write_part(struct writer *self, PyObject *value)
     struct known_class *known;
     if ((kind && PyErr_Occurred()) || !know_class(self, value, &known))
         return 0;
+    /* The kinds from AN_OBJECT on are those with an identity. */
     if (known->kind >= AN_OBJECT)
         return write_reference(self, value);
+    /* A caller that sets `values` collects the values without identity, and wants each of them visited only once. */
     if (self->values && known->kind != A_LEAF) {
         if (find_object(self->values, value, 0, NULL))
             return 1;
@@ -311,6 +322,7 @@ int write_entry(struct writer *self, PyObject *entry)
          * entry. So a value in it is met twice although it has one reference, as in a tuple. */
         int has_attributes = known->kind == AN_OBJECT && ((struct shape *)known->detail)->traits & HAS_ATTRIBUTES;
         int has_shared_dict = has_attributes && Py_REFCNT(attributes_of(entry)) > 1;
+        /* The list `entries` and the dict's location are two references, so a third may be an object's __dict__. */
         int may_repeat = has_shared_dict || (PyDict_CheckExact(entry) && Py_REFCNT(entry) > 2);
         self->has_shared_dicts |= has_shared_dict;
         self->has_watched_dicts |= is_watched_dict(entry);

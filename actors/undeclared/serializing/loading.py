@@ -53,7 +53,17 @@ Reading = (
     tuple[int, type, int, _native.Shape | None, Maker | None]
     | tuple[int, type, int, _native.Shape, None, tuple[Maker, ...], bytes]
 )
-"""The instructions for reading one layout; see `struct layout` in serialized_graph.h."""
+"""The instructions for reading one layout (`struct layout` in serialized_graph.h). By position:
+
+0. The `Kind`.
+1. The class.
+2. The number of stored attributes.
+3. The shape, which tells C where to set the attributes, or None.
+4. A function, or None. It makes a leaf, a tuple or a function from its stored parts. For any other
+   kind, it is given the empty object and the values of its attributes.
+5. The functions that make the defaults of new fields.
+6. A byte for each stored attribute, which is 1 if the attribute is dropped.
+"""
 OWN_NAMES: dict[str, type] = {
     graph_format.TABLE: Table,
     graph_format.FIELD_DEFAULTS: FieldDefaults,
@@ -198,6 +208,8 @@ class Loading:
             raise refusal_of_changed([name], succession)
         if heir is Fate.GONE or self.former is None:
             return MISSING
+        # Copy the former build's constant. The copy has objects of its own to convert, so it gets
+        # its own Loading, whose findings are added to this one's.
         inner = Loading(self.shapes, self.actor, self.former, former_names=self.former_names)
         self.copies[name] = read_copy(name, succession, self.former, inner.reading_of)
         inner.compute_defaults()
@@ -216,6 +228,8 @@ class Loading:
                 raise refusal_of_changed(left, succession)
 
     def _new_function(self, name: str) -> object:
+        """Return a new function with the code of the named one. A function that a handler has made
+        has an identity, so each needs an object of its own."""
         found = self._named(name)
         if type(found) is not FunctionType:
             return found
@@ -327,6 +341,9 @@ class Loading:
         defaults and the removal of attributes. Otherwise, the reading passes each object to the
         adaptation."""
         cls, names = adaptation.cls, adaptation.names
+        # If C drops an attribute, its value is never seen here. So C may do that only if no
+        # upcaster could want the value, and the former build's objects can still show what was lost
+        # (`find_dropped_values`).
         has_originals = adaptation.former is not None and kind is Kind.OBJECT
         may_drop = has_originals and not self.upcast_classes and cls is not self.actor
         may_drop &= RUNNING_ENTRY.rules.attributes_dropped_early

@@ -108,6 +108,9 @@ def find_conflict(placed: list[tuple[Any, int]], is_complete: bool) -> bool:
     """
     by_root: dict[int, dict[tuple[int, int], Any]] = {}
     for buffer, owner in placed:
+        # Buffers can share memory only if they have the same root. If an actor already holds that
+        # root, its pair may be missing from an incomplete list. That is harmless only if the pair
+        # at hand is that very one (`is_own`).
         root = _root_of(buffer)
         record = _RECORDS.get(id(root))
         is_own = record is not None and root is buffer and record.owner == owner
@@ -185,6 +188,7 @@ def _add_record(buffer: Any, owner: int) -> None:
 
 
 def _drop_unused(records: Iterable[Record]) -> None:
+    """Drop those of the records whose buffer nothing else holds any more."""
     for record in [*records]:
         if sys.getrefcount(record.buffer) == 2:  # Only the record and the argument refer to it.
             del _RECORDS[id(record.buffer)], _native.BUFFERS[record.owner][id(record.buffer)]
@@ -273,6 +277,7 @@ def _restore_array(array: Any, parts: Parts, present: Parts) -> None:
     _, dtype, shape, order, is_writable = parts
     former = from_parts(parts)
     array.flags.writeable = True
+    # Compare with the present dtype and order.
     if (dtype, order) != (present[1], present[3]):
         _reset_layout(array, former.dtype, order)
     if array.shape != shape:

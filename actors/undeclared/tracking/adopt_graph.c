@@ -20,6 +20,17 @@
  *
  * A commit also adopts what a command has written to an object that it then dropped. No check has seen such garbage,
  * so a key's hash may raise there. The commit ignores that error, and goes on with the rest (`may_go_on`).
+ *
+ * A *shape* describes a type, and a *location* is a field, an item or a key. An adoption has these phases:
+ *
+ * 1. `adopt_with_identity` chooses among the three cases for a value. `take_over` then *claims* the object or its copy,
+ *    which tracks it and gives it the owner number, and adopts its parts in the same way.
+ * 2. `adopt_waiting` adopts the parts of the objects that lay too deep for that recursion.
+ * 3. `adopt_new_keys` adopts the keys. They have parts too, so phases 1 and 2 run again for them.
+ * 4. `end_adoption` records the keys' hashes, and forgets the copies.
+ *
+ * A function with a parameter `new_value` sets it to the object that the location is to hold instead. It leaves it
+ * alone if the value stays.
  */
 #include "graph.h"
 
@@ -59,6 +70,8 @@ static int add_new_keys(const struct shape *shape, PyObject *container, size_t c
     return is_listed || append_to(&keyed, container);
 }
 
+/* A plain leaf, such as a str, needs no adoption. But the keys are popped from the end of the dict, so once an
+ * earlier key is queued, every later one has to be counted too. */
 int count_new_key(const struct shape *shape, PyObject *container, PyObject *key)
 {
     if (is_plain_leaf(shape->parts[0].shape, key) && !find_object(&new_keys, container, 0, NULL))
@@ -119,6 +132,7 @@ static int put_back(PyObject *container, PyObject *dict, PyObject *keys, PyObjec
     return 1;
 }
 
+/* Pop the queued keys of a dict or a set, adopt them, and insert them again. */
 static int adopt_newest_keys(PyObject *container)
 {
     struct mapped *entry = find_object(&new_keys, container, 0, NULL);
@@ -378,6 +392,8 @@ static int can_be_taken(const struct shape *shape, PyObject *value)
     return Py_REFCNT(value) == 1 || (adoption.is_loading && !owner_number(value));
 }
 
+/* Choose among the three cases at the top of this file. `original` is what the handler has stored. `value` differs
+ * from it if it was converted, and is then a new object, which needs no further copy. */
 int adopt_with_identity(const struct shape *shape, PyObject *original, PyObject *value, size_t depth, PyObject **new_value)
 {
     if (original == value && is_own(shape, value)) {
@@ -394,6 +410,7 @@ int adopt_with_identity(const struct shape *shape, PyObject *original, PyObject 
         return take_over(shape, value, value, depth);
     *new_value = original == value ? shallow_copy(shape, value) : Py_NewRef(value);
     int done = *new_value != NULL;
+    /* Remember the copy in both directions. A conversion counts as a copy only if the original's identity matters. */
     if (done && (original == value || is_mutable_container(original) || has_stand_in(original))) {
         original = original_of(original);
         done = remember(original, adoption.owner, shape, *new_value) && remember(*new_value, 0, NULL, original);

@@ -11,6 +11,11 @@
  * `player.__class__ = ...`, which Python reports to an audit hook.
  *
  * Invariant: the __dict__ of every undeclared object in the state is watched, and has its actor's owner number.
+ *
+ * An *undeclared* value is one whose type no field declares. An *owner number* says which actor holds an object, and is
+ * CONSTANT for an object that a module holds. A *shape* describes a type, and a *location* is a field, an item or a
+ * key. A *stand-in* is an instance of one of leftfold's classes that is stored in place of a value that cannot be
+ * tracked, such as a closure.
  */
 #include "graph.h"
 
@@ -73,6 +78,7 @@ static PyObject *stand_ins; /* maps a class to the class that stands in for it *
 
 int has_stand_in(PyObject *value)
 {
+    /* All functions have one class, but only a closure needs a stand-in. */
     if (!stand_ins || PyFunction_Check(value))
         return stand_ins && is_closure(value);
     return PyDict_GetItem(stand_ins, (PyObject *)Py_TYPE(value)) && owner_number(value) != CONSTANT;
@@ -244,6 +250,8 @@ static int on_dict_event(PyDict_WatchEvent event, PyObject *dict, PyObject *key,
     if (event == PyDict_EVENT_DELETED)
         note_key_deletion(dict);
     struct undo_log *log = active_log;
+    /* Nothing is logged outside of a transaction, in an app without undeclared values, or for a constant's dict that
+     * belongs to the modules. */
     if (!log || !log->undeclared_dict || (owner_number(dict) == CONSTANT && is_of_modules(dict)))
         return 0;
     log->is_unlimited++;
@@ -293,6 +301,8 @@ void watch_dict(PyObject *dict, owner_id owner)
 
 /* Assignments to __dict__ */
 
+/* The next three functions are the steps of this kind of change. `change->owner` is the object, and `change->old`
+ * its former __dict__. */
 static int undo_replaced_attributes(struct change *change) { return PyObject_GenericSetDict(change->owner, change->old, NULL) == 0; }
 
 static int check_replaced_attributes(struct check *check, struct change *change)

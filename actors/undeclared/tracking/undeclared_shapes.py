@@ -128,6 +128,7 @@ class UndeclaredShapes(dict[type, Shape | None]):
         return shape
 
     def __missing__(self, cls: type) -> Shape | None:
+        """Make the shape of a class at its first lookup, and keep it."""
         shape = self[cls] = None if self.refusal_of(cls) else self._shape_of(cls)
         return shape
 
@@ -194,6 +195,7 @@ class UndeclaredShapes(dict[type, Shape | None]):
         if issubclass(cls, Gone):
             return "the build lacks it"
         is_enum = issubclass(cls, enum.Enum)
+        # Refuse a library's class, unless it is an enum or one that leftfold knows how to store.
         if not (is_enum or self.names.is_own(cls) or kinds.is_of_library(cls)) or issubclass(
             cls, CODE
         ):
@@ -217,6 +219,9 @@ class UndeclaredShapes(dict[type, Shape | None]):
         """Check an undeclared value whose class has no shape, and return what to store for it.
         Raises TypeError if it cannot be stored."""
         cls = value.__class__
+        # The cases, in order: a later kind, a value that is stored by its name, a leaf, a class
+        # that is refused, and a value that gets a stand-in. `name_of` and `parts` are called only
+        # for the TypeError that they raise if the value cannot be stored.
         if _is_later_kind(value):
             return self._check_later_kind(value)
         if isinstance(value, CODE) or cls in SENTINELS or id(value) in self.names.constants:
@@ -366,6 +371,8 @@ def method_parts(method: Any) -> tuple[object, str]:
         )
     if is_built_in or bound(owner, name) == method:
         return owner, name
+    # The method's own name does not lead back to it, as with an alias. Try every other name in the
+    # class.
     cls = owner if isinstance(owner, type) else type(owner)
     for candidate in chain(*map(vars, cls.__mro__)):
         if bound(owner, candidate) == method:

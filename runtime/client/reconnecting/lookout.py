@@ -166,6 +166,8 @@ class Lookout:
     def take(self, roster: frames.Roster, now_s: float) -> None:
         """Take the roster that the current replica has sent."""
         last, self.roster = self.roster, roster
+        # Doubt is of use only if there are other members to ask. It begins after half an election
+        # timeout, or after half the client's patience if that is shorter.
         if roster.members.keys() - {self._replica_id}:
             self.liveness.doubt_s = min(roster.election_ms / 1e3, self.liveness.patience_s) / 2
         if roster.leader:
@@ -251,6 +253,8 @@ class Lookout:
         if own is None or not named:
             return None
         term, leader = max(named)
+        # The scouts know more if their term is later, or if they know the leader of a term in which
+        # the current replica knows none.
         if term > own.term or (term == own.term and not own.leader and leader != own_id):
             address = self.addresses.address_of(leader)
             hint = address_text(address) if address else ""
@@ -274,6 +278,8 @@ class Lookout:
                 addresses.learn(scout.roster, is_from_leader=False)
 
     def _send_scouts(self, targets: Iterable[Address], now_s: float) -> None:
+        """Send a scout to each target that has none. A scout that has ended stays in `_scouts`
+        until SCOUT_AGAIN_S after it was sent, which delays the next one to its address."""
         scouts = self._scouts = {
             address: scout
             for address, scout in self._scouts.items()

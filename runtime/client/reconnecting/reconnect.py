@@ -84,7 +84,10 @@ class Addresses:
     _hinted: Address | None = field(default=None, init=False)
     """The address to try next, out of turn, because it probably leads to the leader."""
     _successor: Address | None = field(default=None, init=False)
+    """The address of the expected successor, until the client is served or moves on."""
     _attempts: int = field(default=0, init=False)
+    """The number of attempts since a replica last served. A full round has one for each known
+    address."""
     _pause_s: float = field(default=PAUSE_S[0], init=False)
     _cold: dict[Address, _Cold] = field(factory=dict[Address, _Cold], init=False)
     """The addresses that are avoided for now, because they have timed out."""
@@ -277,6 +280,8 @@ class Addresses:
             return hinted
         if (address := self.address_of(id)) in self.known:
             return address
+        # The member has not answered at any known address. It may be behind one that has not been
+        # tried yet.
         tried = {*self._reached, *self.reasons}
         return next((address for address in self.known if address not in tried), hinted)
 

@@ -164,6 +164,8 @@ class AdminRequests:
             self._refuse(control, reason)
             return None
         parts, _ = self.upgrades.split(body)
+        # The caller has yet to propose the entries: first the parts of the build, and then the
+        # UPGRADE entry, whose index this is.
         fields = {"index": self.raft.log.last + len(parts) + 1}
         self.admin_replies.answer(control, self.feed.fed, fields)
         return body
@@ -191,9 +193,11 @@ class AdminRequests:
             self.admin_replies.refuse(control, fed, slots.AFTER_INTERIM)
         elif snapshots.busy:
             self.admin_replies.refuse(control, fed, "A snapshot is already being written.")
+        # The newest snapshot already covers every entry that logic has been given.
         elif fed == snapshots.taken and not snapshots.is_interim:
             self.admin_replies.answer(control, fed, {"index": snapshots.taken, "new": False})
         else:
+            # The operator is answered when the snapshot has ended.
             snapshots.want(slots.BY_COMMAND)
             self.compaction.requester = control
 
@@ -363,6 +367,7 @@ class AdminRequests:
         return "voter" if id in membership.voters else "leaving"
 
     def _change(self, operation: str, request: dict[str, Any]) -> Change:
+        """Turn an operator's request into a Change for Raft. Raises an error if it is malformed."""
         membership, known = self.raft.membership, self.peers.addresses()
         # The first change records the initial members' addresses in the log, for joining replicas.
         unrecorded = {
@@ -394,6 +399,7 @@ class AdminRequests:
         return f"Replica {self.raft.id} is not the leader: ask replica {leader}{where}."
 
     def _body(self, control: slots.Control) -> dict[str, Any]:
+        """Return a request's JSON object, or an empty dict if it has none that is valid."""
         try:
             request: Any = json.loads(control.body or b"{}")
         except ValueError:

@@ -15,6 +15,17 @@ operators' requests (ingress_split.py). The *fast path* is the common case of th
 While nothing waits, requests bypass the queue, and fast_path/leader_loop.c applies the same test.
 Otherwise Python serves the queue every few milliseconds, which is soon enough because logic has
 work for longer than that.
+
+For each batch, the caller calls `split`, then `refused` if it turns some of the requests away after
+all, and then `admitted`. `split` has two routes:
+
+- While `is_queueing` is false, the whole batch goes on if logic has time for it. Otherwise the
+  queue comes into use.
+- `_serve_queue` moves the batch into the queue, takes out as much as logic has time for, and tells
+  the waiting clients. `is_queueing` ends once the queue is empty.
+
+With `refuses_all`, the caller is going to refuse every command. That takes none of logic's time, so
+no request has to wait.
 """
 
 import secrets
@@ -91,8 +102,10 @@ class Admission:
     _began_ns: int = field(default=0, init=False)
     """When requests last began to queue."""
     _served_ns: int = field(default=0, init=False)
+    """When the queue was last served."""
     _next_notices_ns: int = field(default=0, init=False)
     _drain_by_ns: int = field(default=UNLIMITED_NS, init=False)
+    """When a replica that is stopping begins to refuse what still waits."""
     _overloaded_ns: int = field(default=0, init=False)
     """How long the queue has been in use. Gaps in its use are subtracted, and pauses such as a wait
     for timers do not count."""
@@ -173,6 +186,8 @@ class Admission:
                 return
             if lib.work_ahead_is_holding(self.ahead) or must_wait:
                 self._next_notices_ns = now_ns + SILENT_HOLD_NS
+            # The queue comes into use. The time since it was last served counts against the
+            # overload.
             self._overloaded_ns = max(0, self._overloaded_ns - (now_ns - self._served_ns))
             self._began_ns = self._served_ns = now_ns
             self.wake_ns = now_ns + POLL_NS_MIN

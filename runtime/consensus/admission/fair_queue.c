@@ -4,7 +4,20 @@
  * Each session that waits has a list of its requests, and is in one of three lists of turns: `clients`, `own` or
  * `held`. The first session of a list spends its *credit* on the estimated costs of its requests. When the credit does
  * not cover the next request, the session earns QUANTUM_NS more and goes to the back. So a request that costs 5 ms
- * waits about five rounds, and in each of them a session with requests of 0.1 ms sends ten. */
+ * waits about five rounds, and in each of them a session with requests of 0.1 ms sends ten.
+ *
+ * The lists: `own` has the sessions whose next request is one of leftfold's own or a live query, and shares logic's
+ * time equally with `clients`. `own_lead_ns` is how much more of that time `own` has had. `held` has the sessions that
+ * wait for a backlog of timers, and gets no turns.
+ *
+ * A client that sends little should not wait for a whole round. So a session that begins to wait with a cheap request
+ * gets an *express turn*, at the front of `clients`. Those turns are paid from `express_ns`, which grows by a part of
+ * the time that the clients use.
+ *
+ * A *kind* is a class of requests whose cost is measured together. A *slot* is the bytes of one request, and a *split*
+ * is the batch that goes on to the log and to logic. Sessions whose ids begin with SHARE_MARK and the same name form a
+ * *share*, which has a single list of requests.
+ */
 #include "fair_queue.h"
 
 #include <stdlib.h>
@@ -72,6 +85,7 @@ static void free_request(struct fair_queue *queue, struct queued_request *reques
     free(request);
 }
 
+/* Return whether this is a query whose result a web server keeps up to date. `request` may be NULL. */
 static int is_live_query(const struct queued_request *request)
 {
     return request && wire_type(request->slot) == WIRE_QUERY && !wire_u16(request->slot + WIRE_TAG_AT) &&
@@ -353,6 +367,9 @@ static void count_share(struct fair_queue *queue, const struct session_list *tur
         queue->own_lead_ns += time_ns;
 }
 
+/* Move requests into `split` until their costs have used up `room_ns`. Each pass of the loop looks at the next
+ * request of the session whose turn it is, and either ends that turn or gives the request out. Returns 1 if it has
+ * stopped only because the request cannot join this split. */
 int fair_queue_give(struct fair_queue *queue, struct wire_split *split, struct work *work, int64_t room_ns,
                     int64_t now_ns)
 {

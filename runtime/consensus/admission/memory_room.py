@@ -34,6 +34,14 @@ two measurements, the leader is *paced*: it takes no more commands than will fit
 measures before each entry. The fast path (the main loop in C) goes on until it has taken that many
 commands, or logic has worked long enough to fill half of the room. While memory is full, the leader
 is paced and stays in Python.
+
+Each `poll` measures memory, updates the estimates of the holes and of the growth, and calls
+`_decide`. A refusal passes through three states:
+
+1. `_needs_search`: `refusal` is set, and logic has yet to be asked for the search.
+2. `_awaits_search`: logic searches. So far, commands only wait.
+3. `_has_refused`: the search has not freed enough. Commands are refused, and the operator is
+   warned.
 """
 
 from collections.abc import Callable
@@ -169,6 +177,7 @@ class MemoryRoom:
     _reusable_bytes: int = field(default=0, init=False)
     """The size of the holes: logic's last measurement, less what has probably been filled since."""
     _event_bytes: int = field(default=0, init=False)
+    """The size of the events that logic kept at the last poll."""
     _allowed_bytes: int = field(default=0, init=False)
     """How much may be taken, if deleting has ended a refusal without lowering the kernel's
     figure."""
@@ -182,6 +191,7 @@ class MemoryRoom:
     """The last entry from before this refusal or this term. Timers are not blamed for growth up to
     this entry."""
     _applied_index: int = field(default=0, init=False)
+    """The last entry that logic had applied at the previous poll."""
     _peak_bytes: float = field(default=FIRST_GUESS_BYTES, init=False)
     """The assumed growth per command: the highest recent average, which fades over time."""
     _grown_bytes: int = field(default=0, init=False)
@@ -189,7 +199,10 @@ class MemoryRoom:
     _grown_commands: int = field(default=16, init=False)
     _growth: MemoryGrowth = field(factory=MemoryGrowth, init=False)
     _commands: int = field(default=0, init=False)
+    """The argument `commands` of the previous poll."""
     level: int = field(default=ROOMY, init=False)
+    """How short memory is (`level_of`). It falls with some delay, so that warnings are not
+    repeated."""
     _export_lag_ns: int = field(default=-CAUGHT_UP_NS, init=False)
     """When `waits_for_export` was last true."""
     _refresh_ns: int = field(default=0, init=False)
@@ -289,7 +302,13 @@ class MemoryRoom:
         self._peak_bytes = max(faded_bytes, self._grown_bytes / self._grown_commands)
 
     def _decide(self, now_ns: int, *, is_settling: bool) -> None:
-        """Begin or end a refusal, and decide whether timers and posts wait."""
+        """Begin or end a refusal, and decide whether timers and posts wait.
+
+        There are two reasons to refuse: too much is in use, or what is taken has reached the
+        `ceiling`. The ceiling is normally `taken_max`. After deletions it rises by a step at a
+        time, up to `last_resort`. `is_settling` says that growth does not count against timers and
+        posts yet.
+        """
         taken, logic, limit, source = self.usage
         at, (set_aside, unexported) = Thresholds.of(limit), self._event_figures()
         taken += set_aside
@@ -325,6 +344,8 @@ class MemoryRoom:
             if self._has_refused:
                 self.report({"warning": "There is room in memory again; commands are accepted."})
             self.refusal, self._has_refused = "", False
+        # The excess is how far logic has grown during the refusal, beyond the one step that is
+        # allowed. Posts wait for any excess, and timers only for what they may have caused.
         excess_bytes = logic - reusable - self._grown_max_bytes
         is_dire = in_use >= at.last_resort or self._has_event_backlog(at)
         self.posts_wait = bool(self.refusal) and (is_dire or excess_bytes > 0)

@@ -3,7 +3,16 @@
  * Each iteration mirrors `work` in ../process.py, step for step, in two phases. `plan` reads the inputs and computes
  * the new state in a copy, without consuming anything. If it meets anything unusual, the copy is dropped and Python
  * handles the same input. Otherwise `emit` writes the output, and the copy becomes the state. The steps of `plan`
- * return FOLLOWER_DONE to go on, or the reason to leave. */
+ * return FOLLOWER_DONE to go on, or the reason to leave.
+ *
+ * The inputs are three *rings*, which are queues of messages (*slots*) in shared memory. `persisted` has the reports of
+ * the journal, which writes the log to disk. `applied` has those of logic, which applies the log. `receive` has the
+ * leader's messages. The outputs are `persist` to the journal, `apply` to logic, and `send` to the leader.
+ *
+ * An entry passes these indexes in turn: `last` when it arrives, `durable` when it is on disk, `applying` when it is
+ * also committed, and `applied`. If `refill_bytes` is not 0, logic is behind, and Python feeds it: C then writes
+ * nothing to `apply`, and returns once that ring has this much room. I4 and I6 are invariants in ARCHITECTURE.md.
+ */
 #include "follower_loop.h"
 
 enum { INTERRUPTED = 2 }; /* the result of a wait that a signal has ended; see shm/waiting.h */

@@ -43,6 +43,9 @@ CARRIED_ENTRIES_MAX = 256
 TIME_MAX = COUNT_MAX = (1 << 63) - 1
 
 # The layouts of `struct leader_entry`, `struct leader_reached` and `struct leader_read`.
+# An entry is (time of its proposal, offset of its slot, bytes of its body, count of commands). A
+# pair is (index through which the log was durable, when). A read is (context, index, heartbeat
+# round, bytes of its queries).
 _ENTRY = Struct("<QQII")
 _PAIR = Struct("<QQ")
 _READ = Struct("<QQQQ")
@@ -62,6 +65,7 @@ class LeaderLoop:
     _digests: CData = field(init=False, repr=False)
     _peer_digests: CData = field(init=False, repr=False)
     _initial: FastPathState = field(init=False, repr=False)
+    """Raft's state when the run began. `leave` replaces the fields that C has changed."""
 
     def __attrs_post_init__(self) -> None:
         consensus, limits = self.consensus, self.consensus.config.limits
@@ -289,6 +293,9 @@ class LeaderLoop:
         if last - first >= CARRIED_ENTRIES_MAX:
             return False
         lead.first, lead.last, lead.slots_bytes, lead.unapplied_bytes = first, last, 0, 0
+        # These are for the metrics of latency: the first entry whose durability is not recorded
+        # yet, the time and the count of commands of each proposal, and the journal's reports that
+        # are still to be recorded.
         undurable, proposed, reached = self.consensus.proposer.proposals.in_flight()
         lead.undurable, lead.undurable_count = undurable or last + 1, 0
         if len(reached) > CARRIED_ENTRIES_MAX:
@@ -336,6 +343,8 @@ class LeaderLoop:
             return
         raft, feed = consensus.raft, consensus.feed
         run = memoryview(ffi.buffer(self._slots, len(self._slots)))
+        # Each write is (bytes handed to the journal so far, sequence, last index, commit index).
+        # The journal needs the first two, and Raft the last three.
         writes = writes_in(lead.writes, lib.LEADER_WRITES, lead.write_first, lead.write_count)
         packed, entries = new_entries(
             run, self._offset_of, raft.log.last + 1, lead.last, lead.applied

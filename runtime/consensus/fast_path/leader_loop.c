@@ -6,7 +6,18 @@
  * the same input. Otherwise the rest of `step` releases the input, updates the state and writes the output.
  *
  * `inputs` has the rings in the order of `enum leader_input`: 1 is `persisted`, 2 `applied`, 3 `receive` and 5
- * `ingress`. */
+ * `ingress`.
+ *
+ * A *ring* is a queue of messages (*slots*) in shared memory. `persisted` has the reports of the journal, which writes
+ * the log to disk, and `applied` those of logic, which applies the log. `receive` has the peers' messages, and
+ * `ingress` the clients' requests. The outputs are `persist` to the journal, `apply` to logic, and `send` to the peers.
+ *
+ * An iteration appends at most one entry: either the clients' commands, or an *offer*, which is the next batch of a
+ * background job as logic proposes it. An entry passes these indexes in turn: `last` when it is proposed, `durable` and
+ * `commit` in either order, `applying` once it has passed both, `fed` when it is in `apply`, and `applied`.
+ *
+ * Throughout, `l` is the loop's state, and `f` is what this iteration has found.
+ */
 #include "leader_loop.h"
 
 #include "leader_peers.h"
@@ -73,6 +84,8 @@ static int64_t timer_due(const struct leader_loop *l, int64_t deadline_ns)
 {
     if (deadline_ns < 0)
         return INT64_MAX;
+    /* Log time is `log_ns` at the monotonic time `monotonic_ns`. From there, it runs at half the speed for each of
+     * `log_halvings`. */
     int64_t due_ns;
     if (__builtin_mul_overflow(deadline_ns - l->log_ns, (int64_t)1 << l->log_halvings, &due_ns) ||
         __builtin_add_overflow(l->monotonic_ns, due_ns, &due_ns))
@@ -149,6 +162,7 @@ static int64_t entry_room(struct leader_loop *l, const struct iteration_input *f
         return -1;
     int64_t room = smaller(persist_free / 2, apply_room / 2) - ENTRY_OVERHEAD_BYTES;
     room = smaller(room, (int64_t)l->entry_bytes_max);
+    /* Take nothing if the largest request would not fit, or if too many entries are in flight or unapplied. */
     if (room < (int64_t)l->frame_bytes_max || l->last - l->fed >= l->in_flight_max ||
         l->last - f->applied >= l->unapplied_max)
         return -1;
@@ -480,6 +494,7 @@ static uint64_t wanted(struct leader_loop *l, const struct iteration_input *f)
         l->group.until_ns = 0;
         return 0;
     }
+    /* While logic is too far behind, no amount is enough. */
     if (l->last - f->applied >= l->behind_max || f->unapplied_bytes >= l->behind_bytes_max) {
         l->group.until_ns = 0;
         return UINT32_MAX;
@@ -491,6 +506,8 @@ static uint64_t wanted(struct leader_loop *l, const struct iteration_input *f)
         return l->gathered_bytes;
     }
     uint64_t waiting_bytes = l->calls->used(l->inputs[5]);
+    /* The last write has just become durable. Report it, so that group commit can decide whether to wait for more
+     * commands. */
     if (l->write_count && l->groups_commits && l->last >= l->first) {
         const struct leader_entry *synced = leader_entry(l, l->last);
         if (synced->count && waiting_bytes + synced->body_bytes <= l->gathered_bytes)

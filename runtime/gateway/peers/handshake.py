@@ -48,6 +48,7 @@ MAGIC = b"leftpeer"
 HELLO, REFUSED, ALIVE = 1, 2, 3
 # These three frames have the tag of ALIVE, and are told apart by their order after HELLO.
 NAMES = RELEASE = KEYS = ALIVE
+# The mark in HELLO which says that NAMES follows. It spells "name" in ASCII.
 NAMES_FOLLOW = 0x6E616D65
 RAFT_LINK, BULK_LINK = 1, 2
 LINKS = {RAFT_LINK: "messages", BULK_LINK: "bulk"}
@@ -68,6 +69,7 @@ RESP_LINE = "resp "
 
 _HELLO = Struct("<IHH8sHHHH16sQQIIHHHH")
 _FIXED_ALWAYS = Struct("<IHH8sH")
+"""The start of HELLO in every protocol version: the slot's header, the magic and the version."""
 HELLO_BYTES_MAX = _HELLO.size + 3 * TEXT_BYTES_MAX
 """The longest HELLO, without NAMES."""
 ALIVE_FRAME = slots.HEADER.pack(slots.HEADER_BYTES, slots.PEER, ALIVE)

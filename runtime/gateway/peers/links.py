@@ -52,6 +52,17 @@ The contract with consensus, on the other side of the rings:
 
 The caller passes the time and the random generator. Nothing here blocks: names are looked up by
 name_lookup.py.
+
+A link that this replica dials is DIALING, then GREETING until the other side's HELLO has arrived,
+and then OPEN. An accepted link begins as GREETING, and its `peer` and `kind` are 0 until that
+HELLO. A link ends in one of three ways:
+
+- `_refuse` and `_end` send the other side a reason. The link is then CLOSING, so that the reason
+  can be read.
+- `_lose` and `_close` close it at once, and schedule a redial.
+- `_forget` only releases it, and is the last step of the other two ways.
+
+A `clause` is a reason that is worded about the other side, such as "it does not answer".
 """
 
 import errno
@@ -152,6 +163,7 @@ class Peers:
     refused: int = field(default=0, init=False)
     _now_ns: int = field(default=0, init=False)
     _wake_ns: int = field(default=0, init=False)
+    """When housekeeping is due. Setting it to 0 makes the next `turn` run it."""
     _listening: bool = field(default=False, init=False)
     _links: list[Link] = field(factory=list[Link], init=False)
     _by_peer: dict[tuple[int, int], Link] = field(factory=dict[tuple[int, int], Link], init=False)
@@ -160,6 +172,7 @@ class Peers:
     _dirty: set[Link] = field(factory=set[Link], init=False)
     """The links that may have output to send, or need other epoll events."""
     _paused: set[Link] = field(factory=set[Link], init=False)
+    """The links that are not read until their ring has room."""
     _link_status: LinkStatus = field(init=False)
     _authorization: Authorization = field(factory=Authorization, init=False)
     _receiver: PeerReceiver = field(init=False)
@@ -374,6 +387,8 @@ class Peers:
             return
         if link.forwarder is not None:
             link.forwarder.python_sends = not flushed
+        # A closing link that has sent everything shuts its write side. If that fails, the link is
+        # gone, and there is nothing to watch.
         if not (flushed and link.state is State.CLOSING) or self._shut(link):
             self._watch(link, flushed=flushed)
 
@@ -391,6 +406,8 @@ class Peers:
             return
         if events & OUT:
             self._dirty.add(link)
+        # Any event but OUT is input, an error or a hang-up, and a read tells which. A paused link
+        # is not read, so an error or a hang-up ends it here.
         if events & ~OUT and not link.paused:
             self._read(link)
         elif events & ~(IN | OUT):
@@ -577,6 +594,8 @@ class Peers:
         if objection is not None:
             self._refuse(link, hello, objection)
             return
+        # There may already be a link of this kind to the caller, as when both sides have dialed.
+        # Only one of the two stays.
         older = None if link.dialled else self._by_peer.get((hello.source, hello.link))
         if older is not None and has_right_of_way(older, self.own, hello):
             self._begin_closing(link, refused=False)
@@ -630,6 +649,8 @@ class Peers:
         """Close a link whose other side broke a rule, and send it the reason if possible."""
         if link.state is State.CLOSING:
             return
+        # `read_hello` words a REFUSED frame from the other side like this. If it says that this
+        # replica was removed, the replica stops.
         refused = clause.startswith("it refuses")
         self.refused += 1
         if refused and REMOVED.format(self.own.source) in clause:
