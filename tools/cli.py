@@ -242,6 +242,7 @@ def import_command(arguments: Sequence[str]) -> None:
 def call(arguments: Sequence[str]) -> int:
     """Run one command, and return its exit code."""
     stdout: Any = sys.stdout
+    # Such a command must finish its work even if its output can no longer be written.
     if arguments and arguments[0] not in ONLY_SHOWING:
         stdout = DispensableStdout(stdout)
     code = 0

@@ -209,6 +209,9 @@ class Trial:
         )
 
     def _slot(self, id: int, version: int, key: bytes, body: bytes, is_query: bool) -> bytes:
+        """Encode a query or a command as a *slot*, the form in which the state machine gets it. A
+        query carries its caller after its body, and a command takes the next number of the session.
+        """
         if is_query:
             caller = self.case.caller.encode()
             head = id, SESSION, 1, CALLER_FOLLOWS + len(caller)

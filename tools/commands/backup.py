@@ -16,6 +16,10 @@ data is intact. It is marked as not verified, and the command reports a failure.
 
 An encrypted backup is a tar that is verified in the temporary directory too. Only the encrypted bytes
 reach the target.
+
+A *series* is a folder or an S3 prefix with many backups, of which old ones expire. Two backups of
+one cluster belong to different *histories* if their logs do not continue each other. A run only
+builds on and removes the backups of its own history.
 """
 
 import contextlib
@@ -320,6 +324,7 @@ def add_backup(
     new = evolve(new, encrypted=bool(recipients), history=history_id)
     expired = _expired(retention, existing, new)
     reach = max((stored.last for stored in existing if stored not in expired), default=0)
+    # The journal does not go back that far, so open the log again with the replica's older files.
     if 0 < reach < (history.earliest or 0):
         taken, history = datetime.now(UTC), open_history(directory, reach + 1)
         new = evolve(new, taken=taken, last=history.last)
@@ -398,6 +403,7 @@ def _write_tar(history: History, tar: Path, first: int) -> Manifest:
 def _expired(
     retention: Retention, existing: list[StoredBackup], new: StoredBackup
 ) -> list[StoredBackup]:
+    """Return the existing backups that expire once `new` has joined the series."""
     series = [*existing, new]
     expired = {*retention.expired(series), *retention.too_old(series, new.taken)}
     return [stored for stored in existing if stored in expired]

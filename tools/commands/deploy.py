@@ -3,6 +3,10 @@
 It prints them, or writes them to a new folder together with certificates and tokens. The folder is
 created atomically, and an existing one is never overwritten, since it holds a cluster's id and CA.
 Installing and starting are left to the operator (see docs/operations/).
+
+The options `worker`, `web` and `fix` have three values: True or False if the operator has chosen,
+and None to decide by the app and leftfold.toml. *Spare* hosts are names for replicas that may be
+added later. The *routes* are the app's own HTTP routes, which run as a separate service.
 """
 
 import contextlib
@@ -422,7 +426,15 @@ def _write(folder: Path, files: dict[str, str], deployment: Deployment, platform
 
 def _write_secrets(folder: Path, deployment: Deployment, platform: str) -> None:
     """Create the deployment's certificates and one token per role, and put them where the platform
-    expects them."""
+    expects them.
+
+    Everything is first written to the folder `certificates`. Three groups of files then go to the
+    replicas:
+
+    - `host_files`: the CA's certificate, and the host's own certificate and key.
+    - `access_files`: the lists of who may connect, which the servers reload when they change.
+    - `token_files`: the tokens with which programs on the host connect. Only systemd copies these.
+    """
     secrets_dir, hosts = folder / "certificates", deployment.all_hosts
     with contextlib.redirect_stdout(io.StringIO()):
         # Under Kubernetes, the ingress reaches the routes without TLS.

@@ -7,6 +7,18 @@ the last commands, and the generated types.
 
 The log runs each command with the code of its time, so correcting an endless loop does not end the
 command that is caught in it. The check finds that command, and the next start skips it.
+
+The main loop calls `Session.on_save` for each save, and `Session.poll` in between. A save goes
+through three stages, and a further save abandons the check of the one before:
+
+1. `_next_check` is set: a check is trying the saved code, while the old code still serves.
+2. `_is_starting` is set: the check has accepted the code, and the replica restarts. The check is
+   now `_last_check`.
+3. The replica serves, and `_last_check` is asked for its *report*: how the new code would have
+   answered the last commands. The check ends once the report is shown.
+
+If the saved code cannot read the state, the user gets an *offer* in place of stage 2: to `reset`
+the data, or, if that is enough, to `drop` the values that the code lacks.
 """
 
 import contextlib
@@ -247,7 +259,10 @@ class Session:
     _is_starting: bool = field(default=False, init=False)
     """Whether the replica was restarted, and does not serve yet."""
     _has_started: bool = field(default=False, init=False)
+    """Whether this session has started the replica at least once."""
     _has_saved: bool = field(default=False, init=False)
+    """Whether there has been a save. The check at the start reports only the effects on the
+    data."""
     _skips: list[str] = field(factory=list[str], init=False)
     """The commands that have never ended, as INDEX.ORDINAL."""
     _waiting: tuple[object, float] = field(default=(None, 0.0), init=False)

@@ -11,6 +11,18 @@ A side without an app or sources is replayed with the builds that its log names 
 Each side is replayed in its own process. Two logs, or two apps, are first compared by their
 outputs, from the first command that both can replay. If the outputs differ, the first such command
 is shown with both replies and both states; otherwise the final states are compared.
+
+A *side* is a log together with the code that replays it, and `Side.trace` runs an operation of
+history/comparing/fold_worker.py for it. Except with --release, the result is a report with these
+keys, of which the first three are None unless two replays are compared:
+
+    compared   the range of entries
+    log        the first command at which the logs differ, or None
+    outputs    the first command that is answered differently, or None
+    state      a summary of each side's state under "a" and "b", and the fields that differ
+
+The "difference" in a side's summary is another matter: it says where that side's replay disagrees
+with what clients received.
 """
 
 import sys
@@ -46,6 +58,7 @@ SHOWN_MAX = 40
 SHOWN_CHARACTERS = 120
 
 Position = tuple[int, int | None]
+"""An entry's index, and the ordinal of a command in it, or None for the whole entry."""
 
 
 def diff(
@@ -172,6 +185,7 @@ def _between_positions(
     for index, _ in (earlier, later):
         check_index(side.history, index)
     report = _sides_of(side, side) | {"compared": None, "log": None, "outputs": None}
+    # The last whole entry that both positions include.
     since = min(index - (ordinal is not None) for index, ordinal in (earlier, later))
     return report | {"state": _states(side, side, earlier, later, with_digests, since)}
 
@@ -278,6 +292,8 @@ def _first_difference(a: Side, b: Side, first: int, last: int) -> tuple[int | No
         b.trace("outputs", first, last) as right,
         progress("comparing", last - first + 1, "entries") as advance,
     ):
+        # A mark is the entry's index, a checksum of the entry, and a digest of all outputs so far.
+        # The first mark is for the state before `first`.
         for mark_a, mark_b in zip(left.marks(), right.marks(), strict=True):
             index = mark_a[0]
             assert index == mark_b[0]

@@ -3,6 +3,13 @@
 The log is replayed in this process, from the nearest snapshot or from its beginning, each entry
 with the build that was active (history/builds.py). Nothing is written to the directory, so the
 replica may be running.
+
+`replay` first finds the position: the one that --to names, or the result of a search. It then
+replays up to there, plainly, under the profiler or under the debugger. A position is the index of
+an entry, and the *ordinal* of a command within it, or None for the whole entry.
+
+`history.has_warned` means that the replay has differed from what clients received. The command then
+fails, unless --app has asked for other code than the log's.
 """
 
 import pdb  # noqa: T100 - the debugger is what this command offers.

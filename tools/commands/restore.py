@@ -14,6 +14,14 @@ was written, the restore replays it too, so that the operator learns of a differ
 
 What the restore forgets is listed last (tools/backups/forgotten.py), so that a slow or failing replay
 of the later log never keeps the operator from the new replica.
+
+`restore` goes through these phases:
+
+1. Open and verify the backup, or choose one from a *series*, a folder or bucket of backups.
+2. Add the *later logs*: other backups and data directories of the cluster, which go on past it.
+3. Find the entry to restore to, for which a later log may be needed.
+4. Create the replica (`restore_history`). A preview, which has no directory, skips this.
+5. List what the restore *forgets*: whatever the later logs have after that entry.
 """
 
 import os
@@ -394,6 +402,8 @@ def _newest_digest(history: History, index: int) -> Acknowledged:
         return history.acknowledged
     newest = Acknowledged()
     for entry, _ in history.entries(index + 1, index + slots.DISTANCE_MAX):
+        # An entry may note the digest of the outputs up to the entry that is `distance` before it.
+        # A distance of 0 means that it has no such note.
         distance, digest = slots.read_outputs_note(entry.note)
         if entry.kind == EntryKind.SKIP or (distance and entry.index - distance > index):
             break  # After a SKIP entry, the digests describe a replay that leaves a command out.
@@ -410,6 +420,7 @@ def _members(history: History) -> dict[int, str]:
         [] if newest is None else [read_header(history.snapshots[newest].stable_path).membership]
     )
     lists += [body for _, body in history.log_index.configurations]
+    # Apply the memberships from oldest to newest. Each adds addresses, and drops former members.
     for body in filter(None, lists):
         try:
             membership = Membership.decode(body)

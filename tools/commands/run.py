@@ -3,6 +3,21 @@
 The supervisor reports each step as an event, including handlers' output and tracebacks, and
 run_display.py words them. A thread does all the writing (terminal/background_output.py), so the
 replica keeps running when nobody reads its output.
+
+After its options, `run` has these phases:
+
+1. Import and check the app, unless this is a *plain* restart, which needs nothing from it.
+2. Merge the options with those that the replica remembers from its last start (`StartOptions`), and
+   build its `ReplicaConfig`.
+3. Plan the backups, and join or bootstrap a cluster if that was asked for.
+4. Start the endpoints for health and metrics, and run the supervisor until the replica stops.
+
+*Sidecars* are child processes beside the replica: the web server, the FIX acceptor and the schedule
+of backups. They start when the replica is first ready.
+
+`end_with` is set if another command, such as `leftfold up` or `leftfold dev`, runs this replica.
+That command then starts the servers that leftfold.toml asks for, and the replica does not report to
+systemd.
 """
 
 import contextlib

@@ -7,6 +7,11 @@
 
 The file remembers the ids of removed classes, so that no other class reuses them.
 actors/releases/predicting/schema_check.py decides what a change breaks; this module has the commands and I/O.
+
+A schema is JSON, and is *frozen* once it is saved in the file. Two of its kinds of entries are
+leftfold's own, and are neither counted nor shown: a "boxed" message wraps a method's plain return
+value, and the "keyless" actor owns the app's functions. A *finding* (`Incompatibility`) is an error
+if it `breaks` something, and otherwise a warning.
 """
 
 import contextlib

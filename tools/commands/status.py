@@ -5,6 +5,10 @@ supervisor replaces, and the memory-mapped `counters`, which the processes write
 replica nothing, and works even after a kill -9. A running replica is also asked which build is
 active, whether its clock is right and what its peers run, and its leader is asked about pending
 effects and streams.
+
+`make_report` collects everything in a dict, which is what --json prints, and `_headline` words that
+dict. A replica *offers* the build, the version of the app's code, that it was started with. That
+build need not be the active one.
 """
 
 import json as json_module

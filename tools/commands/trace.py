@@ -4,6 +4,10 @@ As long as the log holds the command, it gives the position, the log time, the e
 batch that contained the command, and, by replaying, the reply. The time until the command was
 durable and applied, and its path through the processes (tools/metrics/hops.py), are known only for
 the last entries that this replica sequenced as leader.
+
+To *sequence* a command is to give it its place in the log. A *hop* is one part of its path, such as
+the write to disk. A replica's *trails* are the times at which its recent entries passed each hop.
+The replica whose trails have the latest sequenced entry is taken for the leader.
 """
 
 import json as json_module

@@ -2,6 +2,15 @@
 
 They give editors completion and error checking, even in plain JavaScript. The types follow the
 schema that the web server sends to the script (runtime/web/messages/web_schema.py).
+
+The file has, in this order: the declarations that all apps share, an interface for each message,
+for each actor and for each rejection, the union `PendingCall`, the classes that fields refer to,
+and the interface `Leftfold`, through which a page reaches the actors.
+
+In the schema, a message with a "kind" is a command or a query, which pages send. A "boxed" message
+only wraps a plain reply, and gets no interface. The "keyless" actor stands for the app's functions,
+whose members go directly into `Leftfold`. A class may be declared twice, as `X` and `XToSend`,
+since a page may send more forms of a value than it receives.
 """
 
 import json
@@ -129,6 +138,7 @@ class Declarations:
         parts.append(f"export type Rejection = {' | '.join(rejections) or 'never'};\n")
         parts.append(self._pending_calls())
         done: set[tuple[str, bool]] = set()
+        # Declaring a class may add the classes of its own fields to the list.
         while self._undeclared:
             pending = self._undeclared.pop()
             if pending not in done:

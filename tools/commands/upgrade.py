@@ -7,6 +7,13 @@ activates it again. Before a rollout, it checks the new code, Python and librari
 Before a switch, the replicas *prepare* their state: they convert it for the new build while they go
 on serving clients. In this file, `members` is the leader's whole reply about the cluster and its
 builds, and "rules" in it is the cluster version.
+
+A *voter* is a replica with a vote, and it *offers* the build that it was started with. The command
+has three routes:
+
+- --check reads a replica's files, and contacts no replica (`_check`).
+- --back and --now change the active build (`_switch`), and then print the state of the builds.
+- Otherwise it only prints that state, after waiting for a build if --wait is given.
 """
 
 import json as json_module
@@ -234,9 +241,16 @@ def _switch(
     drop_actors: list[str] | None = None,
     undo_migrations: bool = False,
 ) -> tuple[Address, dict[str, Any]]:
-    """Activate another build, and return the leader and its member list afterwards."""
+    """Activate another build, and return the leader and its member list afterwards.
+
+    `operation` is "back" or "now", and `before` is the member list before the switch. This waits
+    for the preparation, asks the leader to switch, and waits until it has applied that entry. If
+    the active build is then still the same, the switch was refused, and OperatorError says why.
+    """
     has_consent = drop_values or bool(drop_actors)
     leader, members = _prepare(addresses, leader, before, operation, has_consent)
+    # The build has changed during the preparation. That is a success if it is the one that --now
+    # was to activate.
     if _has_other_build(members, before):
         if operation == "now" and set(_offers(members).values()) == {members["build"]}:
             return find_leader(addresses)
@@ -301,9 +315,12 @@ def _prepare(
                     break
             if members.get("is_over"):
                 break
+            # The preparation foresees a refusal. With consent to drop data, the switch may still
+            # succeed.
             if members.get("forecast") and not has_consent:
                 return leader, members | {"refusal": members["forecast"]}
             percents = {each["id"]: each["percent"] for each in _preparing(members)}
+            # A replica has reached a new percentage, so the preparation is not stalled.
             if not seen.issuperset(percents.items()):
                 seen.update(percents.items())
                 deadline = time.monotonic() + STALLED_S
@@ -407,6 +424,7 @@ def _report(members: dict[str, Any]) -> dict[str, Any]:
             "stack. Restart the voters with other code. If it is only slow, `leftfold upgrade --now` "
             "converts the state while clients wait."
         )
+    # At least half as many replicas have failed as there are voters.
     elif 2 * sum(each["stage"] == "failed" for each in preparing) >= max(1, len(offers)):
         step = (
             "Followers have met data that the new build cannot read; their output says which. Once "

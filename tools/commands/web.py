@@ -1,6 +1,10 @@
 """`leftfold web`: serve an app to browsers, as a client of its cluster (runtime/web/).
 
 Needs aiohttp and httptools, and uses uvloop if it is installed. The extra `web` has them all.
+
+With --processes above 1, this process only supervises: `WebProcesses` runs the same command once
+for each server. The hidden options are for that. `listening_fd` and `http_fd` are inherited
+sockets, and `like_parent` makes a child take its options from its parent.
 """
 
 import contextlib

@@ -9,6 +9,17 @@ Its arguments are DIRECTORY WORK APP PARENT SINCE [--json], where WORK is the in
 SINCE is the index of an entry. It runs with the replica's hash seed (history/worker.py) and only
 reads the replica's directory. While the replica runs, it indexes every entry that the replica has
 acknowledged, and none that is not committed.
+
+A step reaches the page in four stages:
+
+1. `_index` replays its entry, and collects the step in `_batch` and its changes in `_rows`.
+2. `_add_batch` turns the batch into columns, and adds them to `_rows`.
+3. `_write` inserts the rows into SQLite, in a transaction that stays open.
+4. `_publish` stores the number of the last step and commits. Queries ignore all later steps.
+
+Steps are numbered from 1, and step 0 is the state at which the replay begins. A step *touches* each
+actor that it may have changed. A *reading* of the log is a `History`, which ends where the log
+ended when it was read.
 """
 
 import gc
@@ -80,11 +91,14 @@ class Indexer:
     history: History
     builds: Builds
     work: Path
+    """The directory of the index."""
     copy: BinaryIO
+    """The file to which each indexed entry is appended. Checkpoints replay from this copy."""
     checkpoints: Checkpoints
     app_name: str | None = None
     machine: Replay = field(init=False)
     step: int = field(default=0, init=False)
+    """The number of the last step that was replayed."""
     _steps: Steps = field(init=False)
     _batch: StepBatch = field(factory=StepBatch, init=False)
     """The steps up to `step` that are not in `_rows` yet."""
@@ -96,13 +110,22 @@ class Indexer:
     _published: int = field(default=0, init=False)
     """The last step that queries see."""
     _batch_bytes: int = field(default=0, init=False)
+    """The size of the entries and outputs that were replayed since the last `_write`."""
     _since_checkpoint: int = field(default=0, init=False)
+    """An estimate of the work to replay from the last checkpoint, in steps. Each entry counts as
+    two more steps.
+    """
     _start: int = field(init=False)
+    """The entry after which the replay began, or 0 if it began with the empty state."""
     _start_ns: int = field(init=False)
     _last: int = field(default=0, init=False)
     """The entry up to which it is catching up."""
     _skips: set[tuple[int, int]] = field(init=False)
+    """The (index, ordinal) of the commands that an operator had skipped when the indexer
+    started."""
     _last_term: int | None = field(default=None, init=False)
+    """The Raft term of the last indexed entry, by which `follow` notices that it was
+    overwritten."""
 
     def __attrs_post_init__(self) -> None:
         check_index(self.history, self.history.last)
@@ -145,6 +168,8 @@ class Indexer:
         is_same = self._last_term is None or terms == [self._last_term]
         if not is_same or history.first > index + 1 or set(history.skips) - self._skips:
             return False
+        # The index begins before a time whose data the replica is to forget, and the replica has
+        # now dropped that part of its log. So the index has to be built again without it.
         is_expired = self._start_ns <= self.machine.state.forgetting.expired.time_ns
         if is_expired and history.kept_from > max(1, self._start):
             return False
@@ -165,6 +190,7 @@ class Indexer:
     def _index_runs(self, entry: EntryHeader, body: memoryview) -> None:
         """Replay an entry that runs handlers, and record its steps and their changes."""
         batch, rows = self._batch, self._rows
+        # Note where each list ends now, to find what this entry adds to it.
         commands, others = len(batch.commands.ordinal), len(batch.others)
         touches, changes = len(rows.touches), len(rows.changes)
         self._changes.first_step = first = self.step + 1
@@ -200,6 +226,8 @@ class Indexer:
         before, build, self._changes.first_step = machine.state, machine.build, None
         migrations = self._steps.of(entry, body, machine.replay(entry, body))
         is_quarantine = entry.kind == EntryKind.QUARANTINE
+        # An upgrade replaces the state object. If the state is the same but the build is not, the
+        # entry becomes a step only if a field turns out to have changed.
         is_step = is_quarantine or machine.state is not before
         if not is_step and machine.build == build:
             return
@@ -224,6 +252,7 @@ class Indexer:
             return
         app, commands = self.machine.app, batch.commands
         steps = range(self.step + 1 - len(batch), self.step + 1)
+        # For each step of the batch, 1 if it has touched any actor, and else 0.
         touches = list(map(dict.fromkeys(self._rows.touches[::2], 1).get, steps, repeat(0)))
         columns: list[Sequence[Any] | Constant] = [
             commands.log_index,
@@ -268,6 +297,7 @@ class Indexer:
         steps = [(step,) for step in self.checkpoints.pids]
         database.executemany("insert into checkpoints values (?)", steps)
         database.commit()
+        # Publish if the number of steps has doubled, or UNPUBLISHED_STEPS_MAX are waiting.
         if self.step - self._published >= min(self._published, UNPUBLISHED_STEPS_MAX):
             self._publish()
 
@@ -322,7 +352,7 @@ class Indexer:
 
 
 def _row(entry: EntryHeader, step: Step) -> tuple[object, ...]:
-    """The columns of `steps` from `entry` to `result`."""
+    """Return a step's values for the columns of the table `steps`, from `entry` to `result`."""
     name = step.name or (f"message {step.message_id}" if step.message_id else "unknown command")
     outcome = step.reason if step.reply is None else bytearray(step.reply[1])
     if step.rejection is not None:
@@ -393,6 +423,9 @@ def _wait_while_starting(directory: Path) -> None:
 def _index_forever(
     directory: Path, work: Path, app: str | None, since: int, *, as_json: bool
 ) -> int:
+    """Wait for the log to have an entry, then index it and poll for more. Return only if the log
+    was rewritten, so that the server starts a new indexer.
+    """
     while (directory / FRESH_NAME).exists() and not _journal_signature(directory):
         time.sleep(POLL_S)  # The replica has just been created.
     while (history := open_history(directory, since)).last < 1:

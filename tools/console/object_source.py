@@ -10,6 +10,11 @@ since `==` cannot compare such objects.
 
 An actor with many objects, or with one that no statement can create, is saved as a block of text
 instead (actors/simulation/saved_actors.py).
+
+A *node* is an object or a container in the actor's `Graph` (objects/graph.py), and its *referrers*
+are the references that lead to it. A node gets a variable if it is an object or may be shared. Any
+other container is written as a literal where it is used. A *stand-in* is an object that leftfold
+stores in place of a library's, and whose `__class__` is the library's class.
 """
 
 import re
@@ -65,6 +70,7 @@ class ObjectSource:
     """The names that the test uses, for all of its actors."""
     _graph: Graph = field(init=False)
     _names: dict[Node, str] = field(factory=dict[Node, str], init=False)
+    """The variable of each node that has one."""
 
     def __attrs_post_init__(self) -> None:
         self._graph = Graph(Values(self.app), self.actor)
@@ -139,9 +145,11 @@ class ObjectSource:
         return f"{base}.__new__({self._class(self._stored_class(node.value))})"
 
     def _filling(self, node: Node, is_late: bool) -> Iterator[str]:
-        """Yield the statements that fill an empty object or container. With `is_late`, those are
-        for its items, and for the attributes that use objects as keys. Without, they are for the
-        other attributes.
+        """Yield the statements that fill an empty object or container, in one of two passes.
+
+        The first pass sets the attributes whose values hash no object. The second pass, `is_late`,
+        sets the other attributes and adds the items. By then, the first pass has set the attributes
+        from which the hashes of the keys are computed.
         """
         name, value = self._names[node], node.value
         if self._graph.values.is_object(value):
@@ -203,6 +211,9 @@ class ObjectSource:
         return name and f"{self.source.module(module)}.{path}"
 
     def _container(self, value: Any, items: list[tuple[Any, Any]]) -> str:
+        """Return the expression for a container of the same kind as `value`, with these (key, item)
+        pairs.
+        """
         cls, text = value.__class__, self._items_text(value, items)
         if cls in (list, dict):
             return text
@@ -210,6 +221,7 @@ class ObjectSource:
             text = f"{self._expression(value.default_factory)}, {text}"
         elif cls is deque and value.maxlen is not None:
             text = f"{text}, {value.maxlen}"
+        # A named tuple takes its items as separate arguments, so the brackets are removed.
         elif hasattr(value, "_fields"):
             text = text[1:-1]
         return f"{self._class(value.__class__)}({text})"
@@ -245,6 +257,9 @@ class ObjectSource:
         )
 
     def _of_change(self, change: Change, actor_expression: str) -> list[str]:
+        """Return the assertions on one changed attribute or item. Return none if the test cannot
+        reach it from the actor.
+        """
         (node, is_attribute, key), _, new = change
         holder = self._path(node, actor_expression)
         if holder is None or self._is_stand_in(node.value):
@@ -253,6 +268,7 @@ class ObjectSource:
             return [f"assert not hasattr({holder}, {key!r})"]
         if is_attribute:
             return self._asserting(f"{holder}.{key}", new)
+        # In these cases, assert on the whole container and not on the one item.
         if isinstance(node.items, list) or is_set(node.value) or not self._is_plain(key):
             return self._asserting(holder, node.value)
         if new is ABSENT:

@@ -7,6 +7,18 @@ which is an actor with shared or undeclared objects. For those, a *checkpoint* r
 (checkpoints.py). A *path* is a list of field names and keys within an actor.
 
 One `Queries` serves one request, and sees the index as it was at one moment.
+
+The table `changes` has a row for each new value of a field. So a field's value after a step is that
+of its last row up to the step. A value, often called `body` here, has three forms:
+
+    msgpack   the field's value
+    b""       the field does not exist
+    None      the value is too large for the index
+
+Three pseudo-fields are stored in the same way. EXISTS is not empty while the actor exists, TOUCHED
+marks a step that reached the actor without changing a field, and GRAPH marks a graph.
+
+A *grid* is the page's table of actors. A *visit* is the step that a job takes for one actor.
 """
 
 import json
@@ -189,6 +201,9 @@ class Queries:
             "order by step desc",
             (id, path[0], since),
         )
+        # The field may have changed without changing the value at the path. So go back through its
+        # rows until that value differs. `since` is the earliest step known to have the present
+        # value.
         was, digest = ABSENT, values.fingerprint(value)
         for step, body in earlier:
             was = values.value_at(values.decoded(body or b""), path[1:])
@@ -224,6 +239,7 @@ class Queries:
         terms = {"actor": actor, "key": key, "caller": caller, "message": message, "error": error}
         if failed or key is not None or any(terms.values()):
             jobs_at = None
+        # Each SQL condition, with whether it applies.
         filters = {
             "via is not 'job'": jobs_at is not None,
             "step between :first and min(:last, :indexed)": True,
@@ -237,6 +253,9 @@ class Queries:
         }
         where = " and ".join(text for text, is_used in filters.items() if is_used)
         named: Row = terms | {"first": first, "last": last, "indexed": self._last_step()}
+        # A source is a FROM clause with its parameters. With a key, there is one for each field of
+        # each actor with that key, and one for the steps that were sent to the key and may have
+        # left no change. The newest steps of all sources are merged below.
         sources: list[tuple[str, Row]] = [(f"steps where {where}", named)]
         if key is not None:
             actors = self.database.execute(
@@ -276,6 +295,9 @@ class Queries:
         return _page([_step_row(row) for row in rows])
 
     def _job_rows(self, first: int, last: int, at: int) -> dict[int, Row]:
+        """Return a row for each of the newest jobs with steps from `first` to `last`, by its first
+        step in that range. The row has the progress of the job after step `at`.
+        """
         rows: dict[int, Row] = {}
         for step, id in jobs.first_steps(self.database, first, last, PAGE_ROWS + 1).items():
             job = jobs.summary_at(self.database, id, at)
@@ -315,6 +337,7 @@ class Queries:
                     shown = islice(rows, values.DIFFERENCES_MAX)
                     changes += [{"actor": actor, "key": key} | row for row in shown]
                     has_more |= next(rows, None) is not None
+        # A checkpoint supplies the rest. `TimeTravel.explain` describes these arguments.
         request: Row = {"ask": "explain", "large": large, "graphs": graphs, "owners": None}
         if summary["kind"] in ("command", "timer", "effect"):
             request["owners"] = [named for _, *named in touched]
@@ -331,7 +354,9 @@ class Queries:
         return self._ask(step, {"ask": "pytest"})
 
     def _listed(self, grid: Grid, at: int, columns: str, where: str, **more: str) -> sqlite3.Cursor:
-        """The grid's actors in the order of their keys."""
+        """Select `columns` of the grid's actors, in the order of their keys. `where` must begin or
+        include a WHERE clause, and `more` has further SQL parameters.
+        """
         direction = "desc" if grid.descending else "asc"
         return self.database.execute(
             f"""select {columns} from actors as listed {where}
@@ -380,7 +405,11 @@ class Queries:
         return bool(self._column("select 1 from changes where actor = ? and field = ?", id, GRAPH))
 
     def _last_write(self, at: int, actor: list[str], path: list[str]) -> Row:
-        """Replay the interval up to `at`. If the value has not changed there, resume before it."""
+        """Find the last change of a value in a graph, with a result as in `change`.
+
+        Replay from the last checkpoint up to step `at`. If the value has not changed there, tell
+        the page to resume at that checkpoint.
+        """
         starts = self._column("select max(step) from checkpoints where step < ?", at)
         if starts[0] is None:
             return {"step": None}
@@ -469,7 +498,9 @@ class Queries:
         return ids[0]
 
     def _field(self, id: int, name: str, at: int) -> tuple[int, bytes | None]:
-        """The step at which a field was last recorded, and what was recorded."""
+        """Return the last step up to `at` that recorded a field, and the value that it recorded.
+        Return (0, b"") if there is none.
+        """
         return self.database.execute(
             "select step, value from changes where actor = ? and field = ? and step <= ? "
             "order by step desc limit 1",

@@ -5,6 +5,15 @@ the step used into a `Scenario`, takes the step, and asserts what happened.
 
 The test is run before it is offered (trial_run.py). It gets a comment if it does not reproduce the
 step with the build that ran it, and another if it does not suit the code in the current directory.
+
+The test has four parts, in this order:
+
+1. A `Scenario` at the step's time.
+2. The `given...` calls, which set up the actors, and the timer, effect or job that the step runs.
+3. The *action*, the one call that takes the step, with an assertion on its reply or its error.
+4. Assertions on the changed actors, and on the step's events, posts, effects and timers.
+
+To *refuse* is to give up on the test, with a reason that `source` raises as an OperatorError.
 """
 
 from collections.abc import Sequence
@@ -43,6 +52,7 @@ from .trial_run import HANDLER_RAISED, failure_here, failure_in_directory
 from .values import fingerprint
 
 Actor = tuple[int, bytes]
+"""An actor's type id and its encoded key."""
 STATE_BYTES_MAX = 256 << 10
 NOT_REPRODUCED = (
     "# This test does not reproduce the step yet: it depends on more than is set up here.\n"
@@ -62,6 +72,7 @@ class AssertingText(FunctionText):
     """The text of a test, which also writes the values that the test compares with."""
 
     _is_expected: bool = field(default=False, init=False)
+    """Whether `of` is writing the expected value of an assertion."""
     _secret_numbers: dict[str, int] = field(factory=dict[str, int], init=False, repr=False)
 
     def assertion(self, expression: str, value: Any) -> str:
@@ -112,6 +123,7 @@ class Reproduction:
     """Whether an actor with objects is written as a block of text, and not as statements."""
     _source: AssertingText = field(factory=AssertingText, init=False)
     _given: list[str] = field(factory=list[str], init=False)
+    """The lines of the test that set up the scenario."""
     _timer: Timer | None = field(default=None, init=False)
     """The timer or the effect that the step concerns, which is gone afterwards."""
     _reported: Outcome | None = field(default=None, init=False)
@@ -120,6 +132,7 @@ class Reproduction:
     """The job with its counts, if the step is the method that runs when a job ends."""
     _caller: str = field(default="", init=False)
     _before: dict[Actor, bytes] = field(factory=dict[Actor, bytes], init=False)
+    """The encoded state before the step of each actor that is not in `_objects`."""
     _objects: dict[Actor, ObjectSource] = field(factory=dict[Actor, ObjectSource], init=False)
     """The actors that have shared or undeclared objects before the step."""
     _constants: list[str] = field(factory=list[str], init=False)
@@ -127,6 +140,8 @@ class Reproduction:
     _variables: set[str] = field(factory=set[str], init=False)
     _asserts: list[str] = field(factory=list[str], init=False)
     _first_timer_id: int = field(default=0, init=False)
+    """The next timer id before the step. Ids rise, so the step has started any timer from here
+    on."""
     _new_timers: list[Timer] = field(factory=list[Timer], init=False)
     """The timers and effects that the step has left."""
     _late_timer: str = field(default="", init=False)
@@ -134,6 +149,7 @@ class Reproduction:
     _uuids: list[UUID] = field(factory=list[UUID], init=False)
     """The UUIDs that the step drew. A test must not hold the key that they came from."""
     _refusal: str = field(default="", init=False)
+    """Why no test can be written; empty if one can."""
 
     def before(self) -> None:
         """Record the actors and the step."""
@@ -150,7 +166,8 @@ class Reproduction:
             fired = self.machine.fired[self.ordinal]
             self._timer = self.machine.state.timers.by_id.get(fired.id, fired)
         elif self.entry.kind == EntryKind.TIME:
-            # The step may not be the final method of a job.
+            # After its timers, a TIME entry runs the steps of jobs. `context.job` raises unless
+            # this step is the method that runs when a job ends.
             with suppress(ContextMisuse, AttributeError):
                 self._ended = self.machine.context.job
 
@@ -192,6 +209,8 @@ class Reproduction:
         source, instance = self._source, self._instance(actor)
         expression = f"scenario.actor({self._class(actor)}, {self._key(actor)})"
         objects = self._objects.get(actor)
+        # If the actor is still the same object, assert on its changes. If the step has replaced it,
+        # or has given it its first objects, assert on all of its fields.
         if objects is not None and objects.actor is instance:
             return objects.assertions(expression)
         if self._has_objects(actor):
@@ -281,6 +300,7 @@ class Reproduction:
             else:
                 events.append((app.decode(tag, body, version), decode_audience(audience)))
         effects = [decode_effect(t.body) for t in self._new_timers if t.message_id == EFFECT]
+        # The expected value of each expression. Empty lists get no assertion.
         expected: dict[str, list[Any]] = {}
         if any(to is not None for _, to in events):
             expected["[(event.message, event.to) for event in scenario.events]"] = events
@@ -350,6 +370,8 @@ class Reproduction:
             return ""
         self._caller = step.caller or ""
         caller = f", caller={source.of(self._caller)}" if self._caller else ""
+        # The cluster trusts posts, imports and wills, so the test has to bypass the method's guard
+        # too.
         is_restricted = route.guard is not None or route.method.internal
         is_trusted = is_restricted and step.via in (Via.POST, Via.IMPORT, Via.ON_LEAVE)
         ask = "ask_trusted" if is_trusted else "ask"

@@ -94,6 +94,9 @@ class ConsoleServer(ThreadingHTTPServer):
         """The path of `link_for_browser`, until it is used."""
         self.identity = load_identity(directory)
         self.kept = read_kept(directory)
+        """The description of a state that was kept from before a release, or None for the directory
+        of a replica.
+        """
         # The directory may be a state that a replica has kept from before a release. The metrics
         # then come from that replica.
         replica = self.directory.parent.parent if self.kept else self.directory
@@ -132,6 +135,8 @@ class ConsoleServer(ThreadingHTTPServer):
         self.replicas.sample()
         self._lag.sample()
         directory = self.directory if self.kept else self.replicas.source
+        # Index anew if the log no longer matches the index, or if another replica has become the
+        # source.
         if self._indexer.poll() == EXIT_LOG_REWRITTEN or directory != self.directory:
             with self._lock:
                 self._stop_indexer()
@@ -140,7 +145,8 @@ class ConsoleServer(ThreadingHTTPServer):
                 self._start_indexer()
 
     def answer(self, name: str, arguments: dict[str, Any]) -> Row:
-        """The answer of one of the ROUTES."""
+        """Answer a request to one of the ROUTES. All but "live" and "sql" are methods of
+        `Queries`."""
         local_routes: dict[str, Callable[..., Row]] = {
             "live": self.replicas.report,
             "sql": self._sql,
@@ -152,6 +158,7 @@ class ConsoleServer(ThreadingHTTPServer):
             database = sqlite3.connect(work / DATABASE, timeout=60)
             queries, lag = Queries(database, work, self._orders), self._lag
         with closing(database):
+            # One transaction lets the whole request see the index as it is at one moment.
             database.execute("begin")
             response = _call(getattr(queries, name), arguments)
         if name == "overview":

@@ -7,6 +7,12 @@ keys.
 
 Each request runs in its own fork, replays up to the position that it names, and exits. So nothing
 here has to leave the machine usable.
+
+Most requests look at the state just before and just after one step. `_advance` replays up to the
+step's entry, and `_run` applies that entry with a *watch*: a function that the machine calls with
+the ordinal of each step that it starts. The start of a later step, or the end of the entry, marks
+the end of the wanted step. A request that has to run the step twice makes its trial in a further
+fork (`in_fork`), since a step cannot be undone.
 """
 
 from collections.abc import Callable, Iterator
@@ -61,7 +67,9 @@ class TimeTravel:
     machine: Machine
     work: Path
     offset: int
+    """Where the next entry begins in the copy of the log that the indexer keeps in `work`."""
     skips: list[Position]
+    """The commands that an operator has skipped."""
     load: LoadBuild | None
     app_name: str = ""
     _strict: bool = field(default=False, init=False)
@@ -282,7 +290,9 @@ class TimeTravel:
             finish()
 
     def _used_actors(self, entry: Entry, ordinal: int) -> list[Actor]:
-        """The actors that a step of the next entry reads or changes."""
+        """Return the actors that a step of the next entry reads or changes. The step runs in a
+        fork, so the machine here stays before the entry.
+        """
 
         def run() -> Row:
             used, self._strict = set[Any](), True
@@ -318,6 +328,7 @@ class TimeTravel:
         """Apply an entry, and call `before` just before the step with this ordinal and `after` just
         after it.
         """
+        # It is empty before the step, has one item during the step, and two after it.
         captured: list[Any] = []
 
         def watch(starting: int) -> None:
@@ -334,6 +345,7 @@ class TimeTravel:
             watch(ordinal)
         egress = self.machine.apply_entry(entry.index, entry.time_ns, entry.kind, body)
         watch(ordinal)  # This call is for a command that reached no handler.
+        # This captures `after` if no later step has started.
         watch(ordinal + 1)
         header = EntryHeader(entry.index, 0, entry.time_ns, entry.kind)
         step = next(

@@ -119,6 +119,7 @@ def child(value: Any, label: str) -> Any:
     """The field or item with this label. Keys of the types that a Table takes need no search."""
     if isinstance(value, Mapping):
         mapping = cast(Mapping[Any, Any], value)
+        # A label is text, but the key may be a string, an integer or bytes. Try each.
         candidates: list[object] = [label]
         for parse in (int, bytes.fromhex):
             with suppress(ValueError):
@@ -126,6 +127,8 @@ def child(value: Any, label: str) -> Any:
         for key in candidates:
             if key in mapping:
                 return mapping[key]
+        # If the keys are of a type that was just tried, and the label cannot stand for another
+        # type, then a search through all keys would find nothing either.
         is_plain_key = type(next(iter(mapping), "")) in map(type, candidates)
         if is_plain_key and not OTHER_LABEL.fullmatch(label):
             return ABSENT
@@ -183,6 +186,9 @@ def _holds_set(value: Any) -> bool:
 
 
 def _marked(value: Any) -> bytes:
+    """Encode a set, or a container that holds one. The header of an array or a map is written by
+    hand, so that its items can be encoded separately.
+    """
     if isinstance(value, SETS):
         return encode_64_bits(msgspec.msgpack.Ext(SET_EXTENSION, _encoded([*_members(value)])))
     if isinstance(value, Mapping):
@@ -250,6 +256,7 @@ def _with_objects_as_keys(body: bytes, is_key: bool = False) -> Any:
         return tuple(items) if is_key else items
     if first >> 4 != 0x8 and first not in (0xDE, 0xDF):
         return _decode(body)
+    # The number of pairs follows in 2 or 4 bytes, or is in the low bits of the first byte.
     start = {0xDE: 3, 0xDF: 5}.get(first, 1)
     count = int.from_bytes(body[1:start]) if start > 1 else first & 0xF
     parts = [*map(bytes, _decode_parts(ARRAY_32 + (2 * count).to_bytes(4) + body[start:]))]
@@ -308,6 +315,7 @@ def listing(
     """
     items: Iterable[tuple[str, Any]] = children(value)
     if search:
+        # In a large container, an exact match comes first, so that ROWS_MAX cannot cut it off.
         exact = child(value, search)
         first = [(search, exact)] if exact is not ABSENT and size_of(value) > ROWS_MAX else []
         others = (each for each in items if search in each[0] and not (first and each[0] == search))
@@ -324,6 +332,7 @@ def rows_of(
 ) -> list[Row]:
     """Combine two listings into the page's rows: the later listing, with the differences marked."""
     missing = None, 0, b""
+    # If the later listing is full, a label that it lacks may only have been cut off.
     removed = [label for label in before if label not in after and len(after) < ROWS_MAX]
     rows: list[Row] = []
     for label in (*after, *removed):

@@ -8,6 +8,11 @@ in the file changes nothing. `apply` then sends a correction for each row, which
 if the row's places still hold what the cluster saw during planning. In the same transaction, the
 cluster records that the file is consumed up to that row (known_files.py). So wherever a run stops,
 the next run goes on from there.
+
+The file may be larger than memory, so its rows pass through two *spools*, which are temporary
+files: `_read_rows` after parsing, and `_planned_rows` after the cluster has checked them. Planning
+gives each cell an *outcome*, a `CellOutcome`. Cells that are not set, because their outcome is in
+SKIPPED or their correction fails, are saved to a file for the operator (skipped_rows.py).
 """
 
 import re
@@ -73,6 +78,7 @@ class _ReadRow(msgspec.Struct, array_like=True, gc=False):
     values: msgspec.Raw
     """The key and the cells, as `PrepareRows` has them."""
     written: msgspec.Raw
+    """The row as the file has it, in case it must be saved among the skipped rows."""
 
 
 class _PlannedRow(msgspec.Struct, array_like=True, gc=False):
@@ -112,6 +118,7 @@ class BulkCorrection:
     problems: list[str] = Factory(list[str])
     skipped: SkippedRows = Factory(lambda self: SkippedRows(self.file), takes_self=True)
     _known: KnownFile | None = None
+    """What the cluster knows of the file. None before `plan`, and if the file has no rows."""
     _type_id: int = 0
     _read_rows: Spool = Factory(Spool)
     _planned_rows: Spool = Factory(Spool)
@@ -268,6 +275,7 @@ class BulkCorrection:
         source, _, previous, _, digest, _, _ = self._progress
         commands: list[tuple[bytes, Correct | PassRows]] = []
         corrected: list[_PlannedRow] = []
+        # These count the rows since the last request.
         rows = skipped = 0
         for planned in batch:
             row = planned.row

@@ -115,6 +115,8 @@ class Columns:
     def from_header(cls, names: list[str]) -> Columns:
         """Find the columns by the names in a header row."""
         columns = cls(names)
+        # `plain` has each name without a unit in brackets, and `bare` also without a unit at its
+        # end: "Price_USD" becomes "priceusd", and then "price".
         plain = [name_without_unit(name) for name in names]
         units = {*cells.TIME_UNITS_NS, *cells.PRICE_UNITS, *DATE_ORDERS}
         bare = [
@@ -143,6 +145,7 @@ class Columns:
                 columns.order_type = index
             elif name == "date" and "timens" not in plain:
                 columns.date = index
+        # Without a column of actions, the order type takes its place.
         if "action" not in columns.indices and columns.order_type is not None:
             columns.indices["action"], columns.order_type = columns.order_type, None
         return columns
@@ -226,6 +229,7 @@ class RowReader:
     sign: DecimalSign | None = None
     date_order: DateOrder | None = None
     time_unit_ns: int | None = None
+    """The nanoseconds in the unit that the time column's name gives, or None if it gives none."""
     price_unit: int | None = None
     """What a price of 1 stands for, in 1/10,000. None if that is ambiguous, so prices fail."""
     first_price: str = ""
@@ -287,6 +291,7 @@ class RowReader:
         Plain ASCII integers take a fast path. With fewer than 19 digits, they fit into 63 bits.
         """
         indices = self.columns.indices
+        # `column` always names the column that is being parsed, for the error message.
         column = "time_ns"
         try:
             if len(row) < len(self.columns.names):
@@ -334,6 +339,7 @@ class RowReader:
         name = re.sub(r"\W+", "_", self.columns.name("time_ns")).strip("_").casefold()[:20]
         date = self.columns.date
         value = cells.time_ns(text, self.sign, self.time_unit_ns, self.date_order, name)
+        # A value of a day or more already includes its date.
         if date is None or value >= cells.DAY_NS:
             return value
         return value + cells.days(row[date], self.date_order, "date") * cells.DAY_NS

@@ -13,6 +13,10 @@ has loaded last (runtime/builds/build_loader.py).
 The log also assigns the ids of plain actors and methods (actors/protocol/assigned_ids.py), and an
 App must be *numbered* with them before it can decode entries. An id never changes, so the newest
 snapshot's table of ids is valid for all entries before it, and later builds only add to it.
+
+There are two ways to use `Builds`. A replay passes `app` and `load` to its machine, which finds the
+changes of the build in the entries that it applies. A tool that only decodes entries calls `at`,
+which needs the list of `activations` from `find_activations`.
 """
 
 import sys
@@ -48,6 +52,7 @@ from .log_reader import History, open_history
 from .start_point import snapshot_content
 
 NO_BUILD = BuildRecord("", 0)
+"""The record that stands for no build at all."""
 DECODERS_MAX = 2
 """How many numbered Apps are kept for decoding. Two suffice for a rollback, which returns to the
 previous build. Others are imported again if they are needed."""
@@ -90,7 +95,9 @@ class Builds:
     is_guessed: bool = field(default=False, init=False)
     """Whether refused_builds.py has failed to find out which of the `activations` took effect."""
     _apps: dict[str, App] = field(factory=dict[str, App], init=False)
+    """The Apps for decoding, by their builds' names, oldest first."""
     _unavailable: set[str] = field(factory=set[str], init=False)
+    """The names of the builds that could not be imported. Each is reported only once."""
 
     @property
     def app(self) -> App:
@@ -132,6 +139,8 @@ class Builds:
             try:
                 app = self.app_of(record)
                 if app.ids and self.only is None:
+                    # The snapshot's table is enough if it has every name. Finding the full table
+                    # imports builds.
                     table = self.stored_ids[1]
                     if not app.ids.keys() <= table.keys():
                         table = self.ids()
@@ -245,6 +254,8 @@ def builds_for_replay(
 ) -> Builds:
     """Select the builds as `builds_of` does, but without `find_activations`. A machine needs no
     more, since it learns of each build from the entry that activates it."""
+    # `oldest` is the build under which the log begins. `first` is the oldest record that has
+    # sources, or else the oldest record, or None if the log has no records.
     oldest, _ = _at_log_start(history)
     with_sources = (record for record in _recorded(history) if record.sources)
     first = next(chain(with_sources, _recorded(history)), None)
@@ -307,6 +318,8 @@ def _parts_before(history: History, index: int) -> bytes | None:
     neither the log nor a snapshot has all of them."""
     parts = b""
     before_log = history.first - 1  # That entry is gone, but its snapshot may exist.
+    # Collect parts backwards, until an entry of another kind shows that they are complete, or a
+    # snapshot supplies the earlier ones.
     for at in reversed(range(before_log, index)):
         entry, body = next(history.entries(at, at), (None, b""))
         if entry is not None and entry.kind != EntryKind.BUILD_PART:

@@ -64,11 +64,15 @@ class History:
     directory: Path
     identity: Identity
     log_index: LogIndex = field(factory=LogIndex, init=False)
+    """Where each entry is stored."""
     segments: dict[int, OpenFile] = field(factory=dict[int, OpenFile], init=False)
     snapshots: dict[int, OpenFile] = field(factory=dict[int, OpenFile], init=False)
     """The snapshots from which the log continues without a gap, by index, oldest first."""
     headers: dict[int, SegmentHeader] = field(factory=dict[int, SegmentHeader], init=False)
     extents: dict[int, Extent] = field(factory=dict[int, Extent], init=False)
+    """For each segment's id, what a `Reader` needs: its path, the seed of its checksums, and the
+    end of its valid records.
+    """
     build_indexes: set[int] = field(factory=set[int], init=False)
     """The indexes at which an entry of BUILD_KINDS was written. A later leader may have overwritten
     such an entry."""
@@ -319,6 +323,8 @@ def _index_segment(history: History, header: SegmentHeader, sealed: int | None) 
     """Add the valid records of one segment to the index. `sealed` is the offset at which they end
     according to the next segment, or None for the last segment."""
     file = history.segments[header.segment_id]
+    # The end of the records that are indexed so far, which a repeated scan must not add again. The
+    # first block is the segment's header.
     indexed = BLOCK_BYTES
     for attempt in range(SCANS_MAX):
         # The file is read, and not mapped into memory. The replica truncates a full segment, and an

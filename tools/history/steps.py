@@ -7,6 +7,16 @@ A command that comes straight from a client can be read from the entry, and its 
 reply. Other steps cannot. A timer is not in the entry at all, and an importer's command is wrapped
 in a system request whose reply only says that it was consumed. So `Steps` also observes the
 machine, which reports these steps and the outcomes of their handlers.
+
+There are thus two sources, which the two sections of `Steps` handle:
+
+1. While an entry is applied, the machine calls `command`, `timer`, `result` and so on. They store a
+   step under its *ordinal*, its position within the entry.
+2. Afterwards, `_commands` walks the entry's slots and their replies. For a *system request*, one of
+   leftfold's own messages, `_unwrapped` returns the app's step that ran inside it, if any.
+
+A *post* is a command that one cluster sends to another. It is *returned* if it could not be carried
+out there.
 """
 
 from collections.abc import Iterator, Sequence
@@ -158,6 +168,7 @@ class Steps(Witness):
     _refusals: dict[int, tuple[str, str]] = field(factory=dict[int, tuple[str, str]], init=False)
     """Why an importer's message reached no handler, by ordinal."""
     _callers: dict[bytes, str | None] = field(init=False)
+    """The caller of each open session, by session id, or None for an anonymous session."""
 
     def __attrs_post_init__(self) -> None:
         self.machine.report_to(self)
@@ -312,6 +323,7 @@ class Steps(Witness):
             )
             answer = reply_id, egress[reply_at + reply_bytes : reply_at + length], reply_version
             reply_at += length + 7 & ~7
+            # The slot opens or closes a session. That is no step, but it tells who the caller is.
             if kind != command_type:
                 if kind == SlotType.CLOSE:
                     callers.pop(session, None)
@@ -352,14 +364,16 @@ class Steps(Witness):
             step.reason, step.rejection = reason_in(reply[1]), describe_rejection(reply[1])
 
     def _unwrapped(self, outer: Step, ordinal: int, caller: str | None) -> Step:
-        """Return the application's step within a system request, or else the request itself as a
-        step."""
+        """Return the app's step within a system request, or else the request itself as a step.
+        `outer` is the step of the request, whose `version` tells the request's class.
+        """
         cls, request = REQUESTS.get(outer.version), None
         if cls is Denied:  # The gateway has replaced the command, so the log does not name it.
             return Step(Via.CLIENT, status=outer.status, reason=outer.reason, caller=caller)
         if cls in WRAPPERS or cls is Correct:
             with suppress(ValueError, RecursionError):
                 request = DECODERS[outer.version](outer.body)
+        # The machine has reported the wrapped command only if it tried to run it.
         step = self._seen.get(ordinal)
         if isinstance(request, Correct):
             return self._correction(request, outer)

@@ -49,6 +49,9 @@ DATES = (CellKind.DATE, CellKind.MOMENT)
 PLAIN_INTEGERS = re.compile(r"(?:(?:-?[1-9][0-9]*+|0)\n)*+")
 PLAIN_DECIMALS = re.compile(r"(?:-?(?:[1-9][0-9]*+|0)(?:\.[0-9]++)?\n)*+")
 PLAIN_DATES = re.compile(r"(?:[0-9]{4}-[0-9]{2}-[0-9]{2}\n)*+")
+"""Each of these three matches a whole column that needs no rewriting, with a newline after each
+cell.
+"""
 
 T = TypeVar("T")
 LastRow = Literal["data", "totals"]
@@ -102,9 +105,11 @@ class ColumnReader:
     refusals: dict[int, TableError] = field(factory=dict[int, TableError], init=False)
     """Why each refused column cannot be read, by position."""
     _units: dict[int, str] = field(factory=dict[int, str], init=False)
+    """The currency or "%" of each column that has shown one, by position."""
     _bare_numbers: dict[int, str] = field(factory=dict[int, str], init=False)
     """The first number other than zero that had no unit, by the position of its column."""
     _sign: DecimalSign | None = field(init=False)
+    """The file's decimal sign, or None while it is not known. The same goes for `_order`."""
     _order: DateOrder | None = field(init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -137,6 +142,8 @@ class ColumnReader:
                     if cell:
                         self.refuse(at, line, f"{quoted(cell)} is in a column with no name")
                         break
+            # All columns that need rewriting are searched for the notation before any is rewritten,
+            # so that a cell in one column can settle an ambiguous cell in another.
             changing = [at for at in self._readable() if not self._is_plain(at, columns[at])]
             for at in self._readable():
                 if at not in changing and self.kinds[at] in NUMBERS:
@@ -180,6 +187,9 @@ class ColumnReader:
             yield batch
 
     def _are_totals(self, line: int, cells: Cells) -> bool:
+        """Return whether the file's last row holds totals, which only the operator can say. Without
+        that option, raise TableError if its first cell or its key looks like a label of totals.
+        """
         if self.options.last_row is not None:
             return self.options.last_row == "totals"
         keys = () if self.key_at is None else cells[self.key_at : self.key_at + 1]
@@ -193,6 +203,7 @@ class ColumnReader:
         """Return whether these cells of a column are certain to need no rewriting."""
         kind, text = self.kinds[at], "\n".join([*filter(None, cells), ""])
         if kind is CellKind.TEXT:
+            # Text only matters if it may be a ROUNDED number, or an escaped formula.
             return "E+" not in text and "'" not in text
         if self._units.get(at) == "%":
             return False
@@ -269,6 +280,9 @@ class ColumnReader:
         return plain
 
     def _without_unit(self, at: int, cell: str, plain: str, unit: str) -> str:
+        """Check that a cell's unit suits its column, and return the value to import. `plain` is the
+        cell's number without the unit.
+        """
         first = self._units.setdefault(at, unit)
         if unit != first:
             raise CellError(f"{quoted(cell)} is not in {first}, as earlier rows are: convert it")

@@ -3,6 +3,19 @@
 The whole file is converted first, into a temporary file of JSON Lines with the same line numbers. So
 an unreadable row is refused before any is applied, and the file may be a pipe. From there on it is an
 import like any other, and a dead letter holds its row as a message that can be corrected and retried.
+
+A *dead letter* is an imported message that has failed, and that the cluster keeps for an operator.
+
+The header is read first, and gives each column to the actor's key or to an argument of the command.
+Then each batch of rows goes through three stages:
+
+1. columns.py rewrites local notations, such as a decimal comma.
+2. Each column is converted to its argument's type: in one call if its cells are ordinary scalars
+   (`_converted`), and otherwise cell by cell.
+3. The rows are encoded as messages.
+
+A column with a cell that does not fit is *refused*. No more messages are written then, but the
+other columns are still checked, so that one error can list all problems.
 """
 
 import os
@@ -88,6 +101,7 @@ class TableMessages:
     file: TextFile
     options: TableOptions
     read: MessageReader
+    """The importer's function that reads one message. It is used here only to check messages."""
     route: Route
     key_column: str
     named_columns: dict[str, str] = field(factory=dict[str, str])
@@ -100,8 +114,11 @@ class TableMessages:
     _columns: ColumnReader = field(init=False)
     _key_at: int | None = field(default=None, init=False)
     _argument_at: dict[str, int] = field(factory=dict[str, int], init=False)
+    """The position of the column of each argument that has one."""
     _missing: list[TableError] = field(factory=list[TableError], init=False)
+    """An error for each required column that the header lacks."""
     _has_unusual_cells: bool = field(default=False, init=False)
+    """Whether a column of the current batch had to be converted cell by cell."""
 
     def write(self, output: IO[bytes], advance: Callable[[int], None]) -> None:
         """Convert every row. `advance` gets the bytes read. Raises TableError."""
@@ -219,6 +236,8 @@ class TableMessages:
     def _match_arguments(self) -> dict[int, CellKind]:
         names = self._table.names
         given = {name: self._position_of(each, names) for name, each in self.named_columns.items()}
+        # The columns that an argument may take by its own name. The others are blanked, which keeps
+        # the positions.
         free = [
             "" if self.options.ignores(name) or at in given.values() else name
             for at, name in enumerate(names)
@@ -244,6 +263,9 @@ class TableMessages:
         self._missing.append(self._header_error(reason))
 
     def _position_of(self, wanted: str, names: list[str]) -> int | None:
+        """Return the position of the column with this name, or None. Case, spaces and punctuation
+        are ignored if no name matches exactly.
+        """
         found = [at for at, name in enumerate(names) if name == wanted] or [
             at for at, name in enumerate(names) if name and plain_name(name) == plain_name(wanted)
         ]
@@ -313,6 +335,8 @@ class TableMessages:
             return values
         self._has_unusual_cells = True
         members = alternatives(argument.type)
+        # An empty cell means "" if the type has that value, or else None if the type has that.
+        # Otherwise the argument is left out (UNSET), and gets its default.
         takes_text = any(map(_may_be_empty_text, members))
         takes_nothing = takes_text or any(isinstance(each, inspect.NoneType) for each in members)
 
@@ -335,6 +359,9 @@ class TableMessages:
     def _each(
         self, batch: Batch, at: int, read: Callable[[str | None], object]
     ) -> Iterator[object]:
+        """Yield what `read` makes of each cell of a column. If it raises Rejected, refuse the
+        column and stop.
+        """
         for line, cell in zip(batch.lines, batch.columns[at], strict=True):
             try:
                 yield read(cell)

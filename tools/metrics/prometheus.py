@@ -4,6 +4,11 @@ decrease while the replica runs, and histograms whose `le` is inclusive.
 Histogram bounds lie just below powers of two, where our own buckets end (shm/histogram.h), so no
 count is estimated. A metric keeps its name forever. Where another name fits the conventions better,
 both are exported: see `ALIASES`.
+
+Most metrics are the counters and histograms that a replica's four processes keep in shared memory,
+exported as `leftfold_PROCESS_NAME`. Their help texts are in the tables below. The processes pass
+messages through *rings*, which are queues in shared memory, and each process sleeps on a *doorbell*
+until a ring has work for it. `Collector.collect` lists all groups of metrics.
 """
 
 import shutil
@@ -419,6 +424,7 @@ def _oldest_copies(reading: Reading) -> Iterator[Metric]:
         "The maximum age for copies of deleted data: --forget-after, or a backup's --max-age.",
         labels=["kept_by"],
     )
+    # Each is (where the copy is kept, its date as a Unix time, the most age that it may have).
     copies: list[tuple[str, float, int]] = []
     if period_s := reading.counter(CONSENSUS, "forget_after_s"):
         keeper = Keeper(reading.counter(CONSENSUS, "oldest_copy_keeper"))
@@ -587,6 +593,7 @@ def buckets_of(histogram: HistogramSnapshot, bits: range, unit: int) -> list[tup
     """
     bounds = [(1 << bit) - 1 for bit in bits]
     cumulative = [0] * len(bounds)
+    # `last` is the largest value that falls into one of our own buckets.
     for last, count in histogram.counted():
         for at, bound in enumerate(bounds):
             if last <= bound:

@@ -33,6 +33,9 @@ class Hop:
     name: str
     process: str
     wait_histogram: str | None
+    """The histogram of how long a batch waited in the ring before this hop, or None if there is no
+    ring.
+    """
     service_histogram: str | None
     description: str
 
@@ -63,8 +66,11 @@ class Reading:
 
     directory: Path
     at_ns: int
+    """When the reading was taken, on the monotonic clock."""
     status: dict[str, Any]
+    """The contents of replica.json."""
     roles: dict[str, Snapshot]
+    """The counters and histograms of each process, by its name."""
     cpu_ns: dict[str, int] = field(factory=dict[str, int])
     """The CPU time of each process that is alive."""
     core_wait_ns: dict[str, int] = field(factory=dict[str, int])
@@ -148,6 +154,7 @@ def cpu_of(pid: int) -> int | None:
         spent = time.clock_gettime_ns(~pid << 3 | 2)
     except OSError:
         return None
+    # Z is a zombie, and X a dead process.
     return None if state in "ZX" else spent
 
 

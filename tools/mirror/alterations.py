@@ -98,6 +98,7 @@ class TableChange:
     former: dict[str, str] = field(factory=dict[str, str], init=False)
     """The stored name of each column of the layout that is already stored."""
     retyped: dict[str, Column] = field(factory=dict[str, Column], init=False)
+    """The columns whose type changes, by stored name, each with its new definition."""
     dropped: list[str] = field(factory=list[str], init=False)
     kept: dict[str, str] = field(factory=dict[str, str], init=False)
     """The columns that are no longer mirrored but stay, each with what refers to it."""
@@ -115,6 +116,8 @@ class TableChange:
         self.former = predecessors({one.name: one.labels for one in self.layout.columns}, before)
         for name in sorted(before.keys() - self.former.values()):
             self._plan_removal(name)
+        # The names that stay occupied by columns which the layout does not take over: those that
+        # users have added, and those that are `kept`.
         taken = self.types.keys() - self.former.values() - set(self.dropped)
         for column in self.layout.columns:
             if column.name in taken:
@@ -213,6 +216,8 @@ class TableChange:
         self.retyped[name] = column
         change = f"The column {self.name}.{name} becomes {column.type.name}"
         dependents = dependents_of(self.session, self.oid, name)
+        # These dependents keep PostgreSQL from changing the type. Views among them can be dropped
+        # and created again, and any `others` are an obstacle.
         rigid = [each for each in dependents if each.kind is not Kind.ATTACHED]
         if others := collect_views(self.session, rigid, views):
             raise Obstacle(

@@ -61,6 +61,7 @@ class ColumnType:
     name: str
     """The type's name, as PostgreSQL's `format_type` spells it."""
     classes: tuple[type, ...]
+    """The classes whose values the column takes. The first is the declared one."""
     text_of: Callable[[Any], str]
     """Converts a value to its text. Raises Misfit."""
     in_bulk: Callable[[Sequence[Any]], Iterable[str] | None] = lambda values: None
@@ -131,6 +132,7 @@ def _plain_integers(values: Sequence[int]) -> Iterable[str] | None:
 def _number(value: float | Decimal) -> str:
     exact = Decimal(repr(value)) if isinstance(value, float) else Decimal(value)
     exponent = exact.as_tuple().exponent
+    # The exponent of NaN and of the infinities is a letter.
     if not isinstance(exponent, int):
         return "NaN" if exact.is_nan() else str(exact)
     if exact.adjusted() >= DIGITS_MAX or -exponent > PLACES_MAX:
@@ -140,6 +142,7 @@ def _number(value: float | Decimal) -> str:
 
 def _plain_decimals(values: Sequence[Decimal]) -> Iterable[str] | None:
     texts = list(map(str, values))
+    # A letter means an exponent, NaN or an infinity, which `_number` has to check.
     has_letters = re.search("[A-Za-z]", "".join(texts))
     return None if has_letters or max(map(len, texts)) > PLACES_MAX else texts
 
@@ -227,6 +230,8 @@ def _trees(
     kind = simplified(kind)
     if not isinstance(kind, info.DataclassType) or kind.cls in outer:
         return unfolded_cells(values, kind, place_of)
+    # Each value is in one of two lists, with None in the other. Instances of the declared class are
+    # taken apart field by field. Instances of subclasses have more fields, and are unfolded whole.
     records = [None if _is_of_subclass(value, kind) else value for value in values]
     others = [
         value if record is None else None for value, record in zip(values, records, strict=True)

@@ -7,6 +7,18 @@ It says which log the tables follow, up to which entry, and the random name of t
 Guarantee: the tables only ever move forward in one log. A writer sends only the changed actors if
 the last batch in the tables is its own. Otherwise, and after a release, it alters the tables to fit
 the build and compares all rows. If a batch fails, its actors still count as changed for the next.
+
+There are two kinds of tables. `Rows` have the declared fields of actors. `ObjectRows`, the *tables
+of objects*, have the instances of classes without declarations. The columns and types of those are
+learned from the values, so a new value may *outgrow* its column, which also leads to altering the
+tables and comparing all rows.
+
+Each batch takes these steps (`_write_batch`):
+
+1. It locks the position, and checks that the tables follow this log.
+2. It writes the changed actors (`_write_changes`), or everything (`_write_all`). Calling
+   `Follower.forget_changes` is what asks for everything.
+3. It stores the new position.
 """
 
 import secrets
@@ -136,6 +148,9 @@ class Writer:
     follower: Follower
     selection: Selection
     replace: str
+    """The value of --replace. If it equals `Position.id`, the tables may be overwritten even though
+    they mirror another log.
+    """
     warnings: list[str] = field(factory=list[str], init=False)
     """What is missing from the tables after the last batch."""
     notices: list[tuple[str, str]] = field(factory=list[tuple[str, str]], init=False)
@@ -151,6 +166,7 @@ class Writer:
     _mixed: set[str] = field(factory=set[str], init=False)
     """The columns of objects that have got a value of a second type."""
     _absent_classes: list[str] = field(factory=list[str], init=False)
+    """The selected actor classes that the active build does not have."""
 
     def has_written(self, position: Position | None) -> bool:
         """Whether the last batch in the tables is this writer's."""

@@ -75,6 +75,9 @@ class Node:
     """
     parent: Place | None
     referrers: dict[Place, None] = field(factory=dict[Place, None])
+    """All places that refer to this node, as an ordered set. `parent` is one of them, or None for
+    the actor and for an orphan.
+    """
     attributes: dict[str, Any] = field(factory=dict[str, Any])
     items: Items | None = None
     namespace: dict[str, Any] | None = None
@@ -135,7 +138,11 @@ class Graph:
         return path[::-1]
 
     def update(self, writes: Mapping[int, list[Any] | None] | None) -> Update:
-        """Catch up with these writes. Without them, compare every node."""
+        """Catch up with these writes. Without them, compare every node.
+
+        All old references are removed and all new ones added before any node is given up. So an
+        object that has only moved to another place keeps its node.
+        """
         update = Update()
         for node, keys in self._written(writes).items():
             if node.cls is not node.value.__class__:
@@ -190,6 +197,7 @@ class Graph:
         """Record the references of a place that holds `value`. Append the nodes that this creates
         to `new_nodes`, without reading their parts yet.
         """
+        # The usual case, as a shortcut: the value itself is the only node that the place refers to.
         is_direct = type(place[2]) in SCALAR_CLASSES and self.values.has_identity(value)
         if not is_direct and buffers_in(value):
             self._buffers[place] = with_copied_buffers(value, {})
@@ -225,6 +233,7 @@ class Graph:
         update.changes += _mapping_changes(node, True, attributes, node.attributes)
         if keys and any(key is ... for key in keys):
             keys = _with_newest_keys(node.value, keys)
+        # If the written keys are known, compare only those. Otherwise copy and compare all items.
         if isinstance(items, dict) and keys is not None:
             update.changes += _update_keys(node, items, keys)
             return
@@ -314,6 +323,7 @@ def _differs(old: Any, new: Any) -> bool:
 
 
 def _sequence_changes(node: Node, old: list[Any], new: list[Any]) -> Iterator[Change]:
+    # Visit only the positions whose items are not identical. `compress` and `map` find them in C.
     for at in compress(count(), map(is_not, old, new)):
         if _differs(old[at], new[at]):
             yield Change((node, False, at), old[at], new[at])
@@ -332,6 +342,8 @@ def _mapping_changes(
         # The key was replaced by an equal but distinct object.
         for key in [key for key in old if new_keys.get(key, key) is not key]:
             yield Change((node, is_attribute, key), old.pop(key), ABSENT)
+    # The keys that `new` lacks, and then the keys whose values are not identical. As above, they
+    # are found without a loop in Python.
     for key in compress(old, map(is_not, map(new.__contains__, old), repeat(True))):
         yield Change((node, is_attribute, key), old[key], ABSENT)
     for key in compress(new, map(is_not, new.values(), map(old.get, new, repeat(ABSENT)))):

@@ -5,6 +5,9 @@
 
 Each replica has its own loopback address, starting at 127.0.0.2, so that replicas can be told apart
 by address. They run as child processes (`leftfold run --json`), and die with their parent.
+
+A replica is five processes: a *supervisor*, which is the child, and the four that it starts. The
+supervisor reports *events*, one JSON object on each line of its stdout.
 """
 
 import contextlib
@@ -275,6 +278,7 @@ def leader_of(layout: Layout) -> int:
     }
     newest = max((counters.get("term", 0) for counters in running.values()), default=0)
     for id, counters in running.items():
+        # The last of the ROLES is the leader.
         if counters.get("role") == len(ROLES) - 1 and counters["term"] == newest:
             return id
     return 0
@@ -289,6 +293,7 @@ class Member:
     arguments: tuple[str, ...] = ()
     process: subprocess.Popen[bytes] | None = field(default=None, init=False)
     buffer: bytes = field(default=b"", init=False)
+    """The start of a line of the replica's output whose end has not been read yet."""
     ready: bool = field(default=False, init=False)
     failure: str = field(default="", init=False)
     """The reason that the replica reported for exiting."""

@@ -5,6 +5,10 @@ line of its output becomes an event: a JSON object with the key "event" is that 
 line (an error message, something the app printed) is the event "output" with the field "line".
 
 A child that runs its event loop under `with_heartbeat` is killed if that loop hangs.
+
+Up to three threads take part. The owner's thread calls the public methods. The thread `_supervise`
+starts the child, reads its output and restarts it. The thread `_kill_if_hung` starts with a child's
+first heartbeat.
 """
 
 from __future__ import annotations
@@ -71,13 +75,19 @@ class Sidecar:
     _process: subprocess.Popen[str] | Fork | None = field(default=None, init=False)
     _thread: threading.Thread | None = field(default=None, init=False)
     _spawning: threading.Lock = field(factory=threading.Lock, init=False)
+    """The lock that is held while a child is started, so that a request to stop or restart cannot
+    miss that child.
+    """
     _stopping: threading.Event = field(factory=threading.Event, init=False)
     _kill_at_s: float = field(default=0.0, init=False)
+    """The monotonic time at which a child that was asked to stop is killed; 0 before that
+    request."""
     _ready_or_exited: threading.Event = field(factory=threading.Event, init=False)
     _missed_heartbeats: int | None = field(default=None, init=False)
     """How many heartbeats the child has missed, or None until it has sent one."""
     _restart_reason: str = field(default="", init=False)
     _ready: dict[str, Any] | None = field(default=None, init=False)
+    """The fields of the last "ready" event, or None if no child has sent one."""
     _output: deque[str] = field(factory=lambda: deque[str](maxlen=OUTPUT_LINES_MAX), init=False)
 
     def __enter__(self) -> Self:

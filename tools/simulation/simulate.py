@@ -4,6 +4,17 @@ A *history* is a sequence of steps, such as commands and the passing of time. ac
 generates and runs the histories. This module has the loop around that: it has other processes
 replay each history to find nondeterminism (replayers.py), shrinks a history that fails
 (findings.py), and writes it out as a test and as a data directory.
+
+For each history, the loop in `simulate`:
+
+1. Generates and runs the history, and then the generator's variations of it.
+2. Ends the search early if no number of histories was given, and the budget of steps is spent.
+3. Adds the history to `batch`. A full batch goes to the replaying processes, and becomes
+   `submitted`. Its result is collected only when the next batch is full, so both kinds of work
+   overlap.
+
+`simulate` does nothing if MARKER is in the environment. It is then inside a replaying process,
+which may import a module that calls `simulate`.
 """
 
 import gc

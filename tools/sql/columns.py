@@ -109,7 +109,11 @@ statement, and a field of type None becomes JSON.
 
 @define
 class Converter:
-    """Makes the arrays that a statement needs, and collects what the user should know about them."""
+    """Makes the arrays that a statement needs, and collects what the user should know about them.
+
+    `column`, `of_field` and `of_items` work on copies of the converter that have other settings.
+    All copies share the lists `notes`, `padded` and `flaws`.
+    """
 
     needs: Needs = EVERYTHING
     notes: list[str] = field(factory=list[str])

@@ -7,6 +7,10 @@ number that no SQL type holds exactly can be passed as text (columns.py).
 
 The analysis works on DuckDB's syntax tree, as JSON, in which a `Node` is one object. It errs on the
 safe side: when in doubt, a column counts as read and as computed with.
+
+For example, `select price from Trade where cents > 5 order by fee::double` reads three columns. It
+only lists `price`, and computes with `cents` and `fee`. Of those two, only `cents` is *uncast*:
+`fee` could be passed as text, since the statement casts it to a number itself.
 """
 
 import json
@@ -55,6 +59,9 @@ class Needs:
     sorted: frozenset[str] = frozenset()
     """The columns and fields that it sorts by, or takes the extremes of, without a cast."""
     words: frozenset[str] = frozenset()
+    """Every word in the statement's text. It includes the names of all tables and columns that the
+    statement names, and so stands in for them where the tree does not tell more.
+    """
     spellings: frozenset[str] = frozenset()
     """The names of the statement's tables, columns and fields, in the case in which it writes
     them."""
@@ -182,6 +189,8 @@ def _computed(query: Node) -> frozenset[str] | None:
     """
     if query["type"] != "SELECT_NODE" or query["from_table"]["type"] != "BASE_TABLE":
         return None
+    # `listed` has the items of the select list that merely show columns. `rest` has all other nodes
+    # of the query, and the listed items by which it sorts. Any column in `rest` is computed with.
     listed = [
         item
         for item in query["select_list"]
@@ -201,6 +210,7 @@ def _computed(query: Node) -> frozenset[str] | None:
     if any(node["column_names"][-1].lower() in whole_rows for node in references):
         return None
     names = _lower(_column_names(rest))
+    # A listed column is computed with too if the rest of the query uses its alias.
     aliased = [item for item in listed if item["alias"].lower() in names]
     return names | _lower(_column_names(aliased))
 

@@ -6,6 +6,16 @@ extensions and Python's variables is turned off, and its settings are locked.
 A *flaw* is a reason why the result may be wrong, and fails the statement unless the user accepts
 inexact results. A *note* is only a hint. A job without a statement asks for the *listing* of all
 tables and columns.
+
+`execute` goes through these phases:
+
+1. Find out which tables and columns the statement reads (statement.py).
+2. Replay the log up to the requested position, and make Arrow tables of the state (`Loader`).
+3. Plan the statement, and fail if there are flaws.
+4. Fetch the rows, and write them in the requested format.
+
+A DECIMAL column has one number of places, so its values may be *padded* with zeros. For JSON and
+CSV, such tables are loaded a second time, with each value's own places (stored_copies.py).
 """
 
 import gc
@@ -142,6 +152,7 @@ def execute(job: Job) -> Result:
     is_parquet = job.format == "parquet"
     relation = parquet.storable(relation) if is_parquet else formats.as_strings(relation, columns)
     if job.rows_max is not None:
+        # One more row shows whether the result was cut off.
         relation = relation.limit(job.rows_max + 1)
     fetched: Any = relation.to_arrow_table()  # pyright: ignore[reportUnknownMemberType, reportUnknownVariableType]
     table = fetched.slice(0, job.rows_max)
@@ -200,6 +211,7 @@ class Loader:
     def find_position(self) -> None:
         """Find the position to read at. On a running replica, only committed entries count."""
         history, at, progress = self.history, self.job.at, self.job.progress
+        # --at names an entry, and not a time. `progress` is None unless the replica is running.
         is_named = at is not None and POSITION.fullmatch(at) is not None
         wanted = position_at(history, at)[0]
         committed = None

@@ -31,7 +31,9 @@ LEDGER = "load"
 """The key of the actor that holds the accounts."""
 ACCOUNTS = 1000
 WINDOW = 1024
+"""The most commands that one session has in flight."""
 SCATTER = 7
+"""How far apart the source accounts of a session's successive transfers are."""
 OPENING_CENTS = 10**9
 BUFFER_BYTES = 512 * 1024
 

@@ -240,6 +240,7 @@ class Probed:
         self.source += "\n"  # With the same size and time, Python would use the old bytecode.
         Path("grown_app.py").write_text(self.source)
         self.until(lambda: leader_of(self.layout))
+        # False sorts before True, which puts the leader last.
         for id in sorted(self.layout.replicas, key=leader_of(self.layout).__eq__):
             stopped = self.members.members[id]
             stopped.process.terminate()
@@ -248,6 +249,7 @@ class Probed:
             began_s, started = time.monotonic(), self.members.start(id)
             self.until(lambda started=started: started.ready)
             self.waits_ms.setdefault("restart", round(1e3 * (time.monotonic() - began_s)))
+            # Let the replica catch up with the leader before the next one stops.
             goal = consensus_counters(self.layout.replicas[leader_of(self.layout) or id])
             replica = self.layout.replicas[id]
             self.until(
@@ -305,6 +307,7 @@ def main(accounts: int, names: list[str]) -> None:
         run.start_probing()
         for name, action in run.steps():
             if name in names:
+                # Make a release to roll back first, outside of the measurement.
                 if name == "rollback":
                     run.release([("idle: int = 0", 'idle: int = 0\n    note: str = ""')])
                 run.measure(name, action)

@@ -2,6 +2,11 @@
 whether the release can be rolled back.
 
 `leftfold dev` shows parts of it, from the check's JSON.
+
+The check makes two comparisons, and the wording depends on both. `result.replay` compares the
+active build, run here, with what clients received, which reveals a change of Python or a library.
+`result.answers` and `result.state` compare the new code with the active build, both run here.
+history/comparing/upgrade_check.py describes the check and its terms.
 """
 
 from typing import Any
@@ -121,6 +126,7 @@ def _print_comparison(console: Console, result: UpgradeCheck, report: dict[str, 
             "This compares two replays, by the active build and by the new code. For a command "
             'from before the active build, "was" may not be what its client got.'
         )
+    # Whether the check fails only because answers or states differ, which may be intended.
     only_differs = result.replay.passes and not any(finding.breaks for finding in result.findings)
     only_differs = only_differs and not result.conversion.queries.failures
     if only_differs and result.is_safe and not result.passes:

@@ -18,6 +18,14 @@ replay      once its stdin is closed, the result of replay_check.py. It runs onl
 unmigrated  once it is sent the chosen actors' keys, those actors before and after the upcasters
 
 There is one channel for each, in this order (worker.py).
+
+APP is the new code, also called the *local* app. To *activate* a build is to apply the entry that
+makes it the active one. An *upcaster* converts an actor to a later version of its class, and a
+*migration* is a method that runs once after the upcasters. The *chosen* actors are those of the
+changed actors that will be described in full.
+
+The functions that the forks run are generators. So `_activation(...)` does nothing where it is
+called, and runs only in the fork that writes its result.
 """
 
 import gc
@@ -90,6 +98,7 @@ class _Starts:
     history: History
     builds: Builds
     _loaded: dict[int, Replay] = field(factory=dict[int, Replay], init=False)
+    """The machines, by the index of the snapshot that each was loaded for."""
 
     def load(self, index: int) -> int:
         """Load the machine that `take(index)` will return, and return the index of its state."""
@@ -155,6 +164,7 @@ def _fork_all(forker: Forker, starts: _Starts, first: int, last: int) -> None:
         advance_to(before, history, first - 1)
     has_later_snapshot = starts.snapshot_for(last) >= first
     has_later_build = any(index >= first for index, _ in builds.activations)
+    # These two forks need the state at `last`. With None, they start from the later snapshot.
     start = None if has_later_snapshot else before
     forker.fork(UNMIGRATED, _unmigrated(starts, start, last))
     reading, writing = os.pipe()
@@ -188,6 +198,10 @@ def _activation(
 
     Before that, write the active build and the table of ids to `pipe`, if there is one. If a
     `comparer` is given, it is the one that advances `machine`.
+
+    The order matters. The active build is examined first, since the activation replaces its modules
+    and its state. The new build is examined next. The rollback is tried last, since it replaces the
+    state again.
     """
     replay = comparer and comparer.finish()
     machine, builds = _at(starts, machine, last), starts.builds
@@ -267,7 +281,9 @@ def _preview(machine: Machine, builds: Builds) -> _Preview:
 def _add_way_back(
     result: Conversion, machine: Machine, old_schema: Schema, before: StoredValues | None
 ) -> None:
-    """Roll the release back, and compare the values with those from `before`, if they are given."""
+    """Roll the release back, and record whether and how that is possible. If the values from
+    `before` the release are given, record those that the rollback does not restore.
+    """
     new_schema = full_schema(machine.app)
     conditions = result.rollback_conditions = rollback_conditions(old_schema, new_schema)
     result.way_back = summary(conditions, old_schema, new_schema)
@@ -309,6 +325,8 @@ def _activate(machine: Machine, builds: Builds) -> Conversion:
     old_types, old = machine.app.actor_types, never_freed(machine.state)
     active = machine.build or builds.start
     result = Conversion(is_tried=True, active=active.name, rules=active.rules)
+    # The state between the upcasters and the migrations, and the CPU time at that point. `began_s`
+    # stays 0 if no migration runs.
     unmigrated, began_s = Encodings(), 0.0
 
     def before_migrations(_: object) -> None:
@@ -341,6 +359,7 @@ def _activate(machine: Machine, builds: Builds) -> Conversion:
         result.migration_seconds = round(time.process_time() - began_s, 3)
         result.migrations = machine.migrated
         result.migrated = survey(unmigrated, encodings_of(machine.state, types), app)
+    # The types whose version the release raises. Only these have been through upcasters.
     raised = [id for id, new in types.items() if old_types.get(id, new).version != new.version]
     upcast = (
         {id: unmigrated[id] for id in raised} if began_s else encodings_of(machine.state, raised)
@@ -384,6 +403,7 @@ def _unmigrated(starts: _Starts, machine: Machine | None, last: int) -> Iterator
 
 
 def _at(starts: _Starts, machine: Machine | None, last: int) -> Machine:
+    """Advance `machine`, or else one from a snapshot, to the entry `last`, and return it."""
     machine = machine or starts.take(last)
     advance_to(machine, starts.history, last)
     return machine

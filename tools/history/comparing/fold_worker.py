@@ -29,6 +29,22 @@ first writes a line with their digests (actor_digests.py), and reads from stdin 
 `baseline`, `upgraded` and `unmigrated` run in forks of check_worker.py.
 
 APP replays all entries; without one (`-`) the builds that the log names do (builds.py).
+
+To *fold* a log is to replay it into a state. *Later work* is the timers and effects that a command
+starts or cancels. The *local* app is the new code of an upgrade check. To *take over* is to
+continue a state with another app, after converting the state for it.
+
+Each operation is a generator of the bytes to write, and an empty item flushes the output
+(worker.py). A side always flushes before it waits for its stdin.
+
+States are compared in three rounds, so that few actors have to be described:
+
+1. `_narrowed`: each side names the actors that it has changed, and learns those of both sides.
+2. `_wanted_actors`: each side writes the digests of those actors, and learns which ones differ.
+3. `actors_of`: each side describes the actors that differ.
+
+In `changed` and `only`, which hold the actors of the first round, None means that any actor may
+differ.
 """
 
 import json
@@ -192,6 +208,7 @@ def _compared_answers(
     must_report = True
     for entry, body, egress in _applied(outcomes.machine, history, first, last):
         if must_report or entry.index % PROGRESS_ENTRIES == 0:
+            # The empty answer. Its ordinal, -1, sorts before every command of the entry.
             yield b"%d -1\t{}\t[]\n" % entry.index
             yield b""
         must_report = not agreement.holds_for(egress + outcomes.unanswered(entry.index))
@@ -328,6 +345,7 @@ def _compared_actors(
     the sides first compare one digest of their whole states."""
     if only is None:
         digest = digest_of_all(machine)
+        # Call `holds_for` even without a digest, because the other side waits for this exchange.
         if agreement.holds_for(digest or b"") and digest:
             only = ()
     return _wanted_actors(machine, only=only)
@@ -359,6 +377,7 @@ def _with_only(machine: Machine, actors: set[Actor]) -> Machine:
 
 
 def _packed(value: object) -> bytes:
+    """Encode a value as one line: msgpack in base64."""
     return b64encode(msgspec.msgpack.encode(value)) + b"\n"
 
 

@@ -14,6 +14,18 @@ That comparison hides what upcasters and migrations do, because both sides go th
 side before the commands, and the old side after them. So their effect on the current state is
 listed separately. Queries are tried before and after the activation (query_trial.py), and backfills
 and invariants last (release_trial.py).
+
+The phases, in the order in which `check_upgrade` goes through them:
+
+1. Warnings that need only the new code.
+2. `_check_activation` picks the commands and starts the forks of check_worker.py. `_run` reads the
+   verdict from one fork, and `_compare` the differences from the others. If a side cannot load the
+   state before those commands, this phase is repeated with fewer commands.
+3. Warnings that compare the new code with the old schema.
+4. The trial of backfills and invariants, if the build is accepted.
+
+An *upcaster* converts an actor to a later version of its class. A *migration* runs once, in the
+entry that activates the build, and a *backfill* is a job that visits the actors afterwards.
 """
 
 import json
@@ -114,6 +126,7 @@ class UpgradeCheck:
     new: str
     """The name of the new build."""
     first: int
+    """The first entry that both sides replay. They stop after the entry `last`."""
     last: int
     commands: int
     """How many commands both sides replayed."""
@@ -184,6 +197,7 @@ class UpgradeCheck:
     """How the active build, run here, differs from what the replicas recorded."""
     changes_values: bool = False
     needs_trial: bool = False
+    """Whether the release starts backfills, or either build has invariants."""
     trial: ReleaseTrial = field(factory=ReleaseTrial)
     not_kept: str = ""
     """Why this replica could not keep the state from before a release that changes values."""
@@ -320,6 +334,9 @@ def check_upgrade(
 
 
 def _out_of_order(app: App, saved: Schema | None, conversion: Conversion) -> list[Incompatibility]:
+    """Return the findings about conversions that would run in another order than the `saved` schema
+    implies.
+    """
     if not conversion.old_schema:
         return []
     new = app.numbered(conversion.ids)
@@ -352,6 +369,8 @@ def _check_activation(side: Side, app: App, last: int, builds: Builds | None) ->
         _run(side, start, result)
         return result
 
+    # Here `last` is a number of commands. With `after=history.last`, none is replayed, and both
+    # sides begin at the current state.
     if not last:
         return check(last, after=history.last)
     result = check(last, after=history.earliest or 0)
@@ -402,6 +421,7 @@ def last_commands(history: History, count: int, *, after: int) -> tuple[int, int
 
 def _is_compared(kind: int, message_id: int, slot: memoryview) -> bool:
     """Whether a slot is a command that counts, and not one of the ROUTINE requests."""
+    # Field 7 of COMMAND is the version, which for a system request holds the number of its class.
     is_command = kind == SlotType.COMMAND
     return is_command and not (
         message_id == requests.SYSTEM and COMMAND.unpack_from(slot)[7] in ROUTINE
@@ -420,6 +440,7 @@ def _run(side: Side, start: StartForks, result: UpgradeCheck) -> None:
                     "accepted"  # Without sources in the log, this is all that is known.
                 )
         except OperatorError as error:
+            # Once the activation has accepted the build, a failure only spoils the comparison.
             if result.verdict == "accepted":
                 result.not_compared = str(error)
             else:
@@ -459,6 +480,13 @@ def _add_verdict(conversion: Conversion, result: UpgradeCheck) -> None:
 
 
 def _compare(outputs: list[WorkerOutput], conversion: Conversion, result: UpgradeCheck) -> None:
+    """Read the forks' outputs, and fill in the differences.
+
+    Both sides write the same sections in the same order: a line about the build, the answers up to
+    an empty line, a line of the attributes that constructors have set, and the actors. Before its
+    actors, the new side also has a line with the module variables that it has changed. Below,
+    `lines[0]` is the new side and `lines[1]` the old one.
+    """
     first, last = result.first, result.last
     old, new, activation, replay, unmigrated = outputs
     lines = new.lines(), old.lines()
@@ -511,6 +539,8 @@ def _unsettled(result: UpgradeCheck, old: Line, new: Line) -> Iterator[Incompati
     """
     for finding in result.findings:
         table, id = f"{finding.kind}s", str(finding.id)
+        # For a message, "taken" describes the method that takes it. Clients cannot send the message
+        # of a timer or of an internal method, so like an actor it is only stored.
         taken = old[table].get(id, {}).get("taken")
         is_only_stored = finding.kind == "actor" or (
             taken and (taken["kind"] == "on_timer" or taken["internal"])
@@ -546,6 +576,9 @@ def _added_classes(old: Line, new: Line) -> list[str]:
 def _add_conversion(
     conversion: Conversion, after: WorkerOutput, before: WorkerOutput, result: UpgradeCheck
 ) -> None:
+    """Describe what the upcasters and the migrations have changed. `after` is the output of the
+    fork that has run the migrations, and `before` that of the fork that has not.
+    """
     chosen = conversion.upcast.chosen, conversion.migrated.chosen
     result.migrations, result.migration_seconds = (
         conversion.migrations,
@@ -556,6 +589,7 @@ def _add_conversion(
         before.ask_for(chosen)
         lines = before.lines()
     upcast = map(decode, takewhile(b"\n".__ne__, lines))
+    # Each actor has two lines in a row, so zipping the iterator with itself pairs them.
     for old_line, new_line in zip(upcast, upcast, strict=True):
         if any(actor_differences(old_line, new_line)):
             result.upcast.add(old_line, new_line)

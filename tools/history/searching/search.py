@@ -4,6 +4,10 @@ The search watches the machine from inside an entry: the machine reports each co
 it, so at that moment all earlier commands are finished, and the expression sees their state.
 Commands that reach no handler (session openings, retries, refusals) are checked too. Every timer is
 checked as the command of its ordinal, without a message or a reply.
+
+The condition is a Python expression (condition.py). It *scans* if it looks through many actors,
+which is too slow to do after every command. A position is (index of the entry, ordinal of the
+command in it).
 """
 
 from collections.abc import Callable, Iterator
@@ -32,6 +36,7 @@ from .narrowing import narrow
 
 Position = tuple[int, int]
 NO_VALUES: dict[str, Any] = dict.fromkeys(MESSAGE_NAMES | REPLY_NAMES)
+"""None for each name that describes a command. It clears the previous command's values."""
 
 
 class Found(Exception):
@@ -70,6 +75,7 @@ def find_first(
     search = Search(condition, first)
     start_index = _search(search, history, app, index, ordinal, load)
     if search.found is None:
+        # A condition that has raised every time is a mistake, and not a search without a match.
         is_unusable = condition.failed and condition.failed == condition.evaluated
         raise (OperatorError if is_unusable else NoMatch)(
             _no_match_message(condition, max(first, (start_index + 1, 0)), index, ordinal)
@@ -185,10 +191,14 @@ class Search:
     machine: Machine = field(init=False)
     _state: State = field(init=False)
     names: dict[str, Any] = field(factory=dict[str, Any], init=False)
+    """The variables that the condition sees."""
     entry: EntryHeader = field(init=False)
     slots: list[tuple[int, int, memoryview]] = field(
         factory=list[tuple[int, int, memoryview]], init=False
     )
+    """The (type, tag, bytes) of each slot of the entry, by ordinal. It is empty unless the entry
+    holds commands.
+    """
     _next: int = field(default=0, init=False)
     """The ordinal that is evaluated next."""
     _timer: int | None = field(default=None, init=False)
