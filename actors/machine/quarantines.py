@@ -22,6 +22,18 @@ with the next snapshot.
 A record without an actor covers a divergence that only the digest still shows. Like the first kind,
 it resets the output digest, so that later divergences are detected.
 
+So `apply` meets five kinds of `QuarantineRecord`, which differ in the fields that are set:
+
+    a `quarantine` alone             begins a quarantine (step 1)
+    `dropped`                        one page of the leader's dropped items (step 2)
+    a `quarantine` and a `state`     the leader's state and timers (the end of step 2)
+    a `quarantine` with LOST_STATE   has the actor read back from its own bytes
+    none of these                    only resets the output digest
+
+The code of a quarantine shows how far the steps have come. It is DIFFERENT_STATES while each
+replica has its own state of the actor, and DIFFERENT once all have the leader's. The actor is then
+*settled*.
+
 When another build of the application takes effect, quarantined actors accept messages again, with
 their current state. The exceptions are actors whose state was lost: no snapshot could hold it, or
 the replicas have not agreed on one. An operator releases these actors

@@ -8,6 +8,12 @@
  * output and to restore the counter of ids. Usually the output is a record in the transaction's buffer, and no
  * Python object is made for it.
  *
+ * Such an output is *buffered*. It is *unbuffered*, which turns it into an object in the list `outputs`, when Python
+ * has to see it. That is always so while timers are *witnessed*, as when a release's judge inspects the timers that a
+ * migration sets. Buffered outputs come before those in the list, so once the list has one, later ones go there too.
+ *
+ * The file has three parts: the calls of a handler, the commit of their outputs, and the firing of due timers.
+ *
  * A timer's *cause* is the caller or the request on whose behalf its handler will run. C sets only timers that need
  * none of their own. As in context_calls.c, everything else goes to context.py, execution.py and due_timers.py,
  * which define the behavior and every error. Most helpers here return a negative number, or NULL without an
@@ -220,6 +226,7 @@ static int can_surely_cancel(const struct transaction *self, int64_t id, PyObjec
     if (!id || !self->fails_lost_calls)
         return 1;
     const struct timer *timer = timer_with_id((struct timer_table *)self->timers.by_id, &(struct timer_id){.low = (uint64_t)id});
+    /* Unless it is a job's, an unknown id of an earlier command counts as a timer that has fired or was cancelled. */
     if (!timer)
         return id < first_timer_id(self) && !may_be_job(self, id_object);
     PyObject *key = *context_slot(self, self->key_at);
@@ -408,7 +415,7 @@ static PyObject *run_timer(struct transaction *self, const struct route *route, 
 }
 
 /* Return the route of a due timer whose handler C may run, and set its decoded message. Returns NULL to leave it to
- * Python. */
+ * Python: if the timer recurs, if C cannot decode its message, or if any actor is quarantined. */
 static const struct route *plain_route(struct transaction *self, PyObject *routes, PyObject *fired, const struct timer *timer,
                                        PyObject **new_message)
 {
@@ -427,6 +434,7 @@ static const struct route *plain_route(struct transaction *self, PyObject *route
 static PyObject *fire_timer(struct transaction *self, const struct route *route, struct timer *timer, PyObject *fired,
                             PyObject *new_message, Py_ssize_t ordinal, PyObject *commit)
 {
+    /* The machine's position is three words: the entry's index, the ordinal in that entry, and the message id. */
     uint64_t *position = self->timers.position.buf;
     position[1] = (uint64_t)ordinal;
     position[2] = timer->message_id;
@@ -440,7 +448,10 @@ static PyObject *fire_timer(struct transaction *self, const struct route *route,
 
 /* Fire due timers until one needs Python, one fails, or the entry's budget is used up. Each is appended to the list
  * `fired`, and takes its size from `room`. A timer that was set in this entry for this very moment waits for the
- * next one. Returns (the room that is left, the exception of the last timer or None). */
+ * next one. Returns (the room that is left, the exception of the last timer or None).
+ *
+ * The budget has two parts: `count_max` timers, and `room`. `sizes` says by message id how much room a timer takes, and
+ * any other takes `unlisted_size`. Timers with ids from `first_new_id` on were set in this entry. */
 PyObject *fire_timers_in_order(PyObject *object, PyObject *arguments)
 {
     struct transaction *self = (struct transaction *)object;

@@ -4,6 +4,23 @@
 *_calls.c), which leaves all but the common case to the methods here. transaction.c also calls this
 class whenever it needs Python. So the context must not refer to the executor: that would be a
 reference cycle, and a machine that is replaced would be freed only by a garbage collection.
+
+The class has three parts: the calls that a handler makes, the lookups behind plain actors (`at`,
+`find` and the like), and the checks and warnings that transaction.c calls. A name such as `_emit`
+or `_delete` is the Python version to which the C method of that name falls back.
+
+These attributes describe what is running:
+
+- `_actor` and `_key`: the actor whose method runs.
+- `_position`: the entry's index, the command's ordinal in the entry, and its message id.
+- `_asking`: the caller of a client's query, or None while an entry of the log is applied.
+- `_mode`: "query" while nothing may be changed, which includes a query that a handler has called.
+- `_checks_queries`: whether the guards (`allow=`) of nested queries apply.
+- `_rules`: the behaviors of the active cluster version. An old log has to replay as it first ran,
+  so a test of a rule keeps the old behavior in its other branch.
+
+Context attributes are not in the undo log. A method that must have one rolled back registers that
+with `_native.on_rollback`.
 """
 # pyright: reportPrivateUsage=false
 
@@ -195,6 +212,7 @@ class TransactionContext(Context):
         instance = state.actors[actor.id].get(key)
         if instance is None:
             return
+        # Refuse if this very command has started an effect of the actor.
         if self._starts_position == (self._index, self._position[1]) and any(
             (output.actor_type, output.key, output.message_id) == (actor.id, key, EFFECT)
             for output in self._outputs
@@ -431,6 +449,7 @@ class TransactionContext(Context):
     def _lookup(self, cls: type) -> Lookup | CombinedLookup:
         """Return what finds the actors of a class by their fields. For a base class, it combines
         the lookups of the subclasses."""
+        # Try the cache. It is passed over if the read has to be noted in `_reads`.
         known = None
         if self._live_reads is not None:
             known = self._tracked_lookups.get(cls)
@@ -523,7 +542,12 @@ class TransactionContext(Context):
 
     def _check_actors(self, touched: Touched, growth: int, has_wrong_write: bool) -> None:
         """Check whole actors: all of them after a wrong write, and otherwise any that may have
-        become too deep."""
+        become too deep.
+
+        A *wrong write* has stored a value that does not fit its declared type or constraint. It
+        fails the command only if the value is still in an actor, which this check finds out. Of
+        the constraints, the first pass tests only the one that was violated.
+        """
         violated, StateCheck.violated = StateCheck.violated, None
         with StateCheck.searching(lambda constraint: constraint is violated):
             self._check_whole(touched, growth, has_wrong_write)
@@ -548,6 +572,7 @@ class TransactionContext(Context):
             name, is_recursive = (actor.id, key), shapes.is_recursive(actor.cls)
             if self._state.actors[actor.id].get(key) is not instance:
                 continue  # The actor was deleted, or its creation was rolled back.
+            # An actor without an entry gets a bound of -1, so that it is measured now.
             depth, due = depths.get(name, (0, -1))
             depth += growth
             if has_wrong_write or (is_recursive and depth > due):

@@ -1,5 +1,11 @@
 """Jobs: a stored command, the keys of the actors that have yet to get it, and counts.
 
+`context.for_each(Account.deposit(5), then=Branch.report())` starts a job. To run its command on one
+actor is a *visit*, and a visit that is rejected or fails is a *miss*. After the last visit comes
+the *final method*, which `then=` names. Each visit, and that call, is one *step*. An operator can
+*retry* an ended job, which visits the missed actors again, or *resume* a cancelled one, which
+visits the rest.
+
 The keys are fixed when the job starts. So each actor is visited once, whatever happens meanwhile to
 its fields, to the indexes or to the build, and a job ends even if its command creates actors.
 An actor that is deleted before its visit is not visited, and neither is a new one with its key.
@@ -13,6 +19,9 @@ an operator completes or discards it. Other ended jobs expire.
 
 The running jobs that one schedule has started form a *queue*, in the order of its runs. Only the
 jobs of the earliest run may take steps.
+
+So "run" has two meanings here: one firing of a schedule (`run_ns`), and a chunk of encoded keys
+(RUN_KEYS, `read_run`).
 """
 
 from bisect import bisect_left, insort
@@ -418,6 +427,7 @@ class Jobs:
 
     def was_deleted_during(self, job: StoredJob, name: Name) -> bool:
         """Whether the actor that had this key at the start of a running job is gone."""
+        # Ids rise with time, so a job with a higher id has started after the deletion.
         return bool(self.deleted) and self.deleted.get(pack_name(name), 0) >= job.id
 
     def _forget_old_deletions(self) -> None:

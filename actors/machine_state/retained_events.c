@@ -110,7 +110,7 @@ static inline void drop_first(struct retained_events *events)
 }
 
 /* Drop events while a limit is exceeded. If there is a hold, the events after it stay, and so do up to
- * `kept_bytes_max` before it. */
+ * `kept_bytes_max` before it. NO_HOLD is so large that the last test is then always true. */
 static void drop_oldest(struct retained_events *events)
 {
     while ((events->count > events->kept_max || kept_bytes(events) > events->kept_bytes_max) &&
@@ -187,6 +187,7 @@ PyObject *put_event_from_python(PyObject *module, PyObject *arguments)
     long long time_ns;
     const char *key, *body;
     Py_ssize_t key_length, body_length;
+    /* `version` packs two numbers: the message's version in the low 16 bits, and the audience's length above them. */
     if (!PyArg_ParseTuple(arguments, "O!O!(KII)Hy#HILy#", slots_type, &slots, retained_events_type, &events, &index,
                           &ordinal, &number, &actor_type, &key, &key_length, &id, &version, &time_ns, &body,
                           &body_length))
@@ -265,7 +266,10 @@ static PyObject *owned_key(PyObject *owned_keys, uint16_t actor_type, uint16_t i
 }
 
 /* Return whether a public event has to be kept from this subscriber, because its actor belongs to another caller.
- * Returns -1 with an exception. */
+ * Returns -1 with an exception.
+ *
+ * `owned_keys` has an item for a whole class under the message id 0, which an item for the event's own id overrides.
+ * True or a missing item lets all such events through, a key only those of that actor, and anything else none. */
 static int is_withheld(PyObject *owned_keys, const struct event *event, const uint8_t *key)
 {
     if (event->audience_length || !PyDict_Check(owned_keys))
@@ -281,6 +285,8 @@ static int is_withheld(PyObject *owned_keys, const struct event *event, const ui
            memcmp(PyBytes_AsString(owned), key, event->key_length) != 0;
 }
 
+/* Return whether an event passes the filter, apart from `owned_keys`. `key` points into the event's slot. A private
+ * event has an *audience*, the list of callers who may see it, in the last `audience_length` bytes of that slot. */
 static int is_wanted(const struct wanted *wanted, const struct event *event, const uint8_t *key)
 {
     if (wanted->actor_type && event->actor_type != wanted->actor_type)
@@ -465,6 +471,7 @@ static int64_t oldest_time_ns(const struct retained_events *events)
 
 static PyObject *events_expire(PyObject *self, PyObject *value)
 {
+    /* The events from `hold_offset` on are held, and stay whatever their age. */
     struct retained_events *events = as_events(self);
     int64_t time_ns = PyLong_AsLongLong(value);
     if (time_ns == -1 && PyErr_Occurred())

@@ -1,5 +1,9 @@
 /* Implements the Python object for the table of sessions (sessions.h), which sessions.py wraps.
  *
+ * A *session* numbers a client's requests, and keeps the replies that the client may not have received, so that a
+ * request which is sent again is answered without running twice. A session *expires* after a time of silence. One that
+ * is marked *evictable* may also be removed earlier, when the table is full.
+ *
  * It opens, closes, expires and evicts sessions, and lists and restores them for a snapshot. The hot path does not
  * come here: machine/command_loop.c and machine/execution.c admit requests and keep replies in the table directly.
  *
@@ -148,7 +152,9 @@ static struct large_replies find_large_replies(const struct sessions *table)
     return found;
 }
 
-/* `large_replies_bytes` is only an upper bound, and differs between replicas. So it only decides when to count
+/* Count a large reply of this length, and erase the oldest large replies while all together exceed `bytes_max`.
+ *
+ * `large_replies_bytes` is only an upper bound, and differs between replicas. So it only decides when to count
  * exactly. What is erased follows from that count, and so from the state alone. */
 int count_large_reply(struct sessions_object *sessions, size_t length, uint64_t bytes_max)
 {

@@ -8,6 +8,13 @@
  * Each request also says how many of the client's requests are unanswered, including itself. The client has the
  * replies to all earlier ones, so `floor` rises to there, and those replies are dropped.
  *
+ * Sessions are found in a hash table with linear probing. Each is also in up to three doubly linked lists:
+ *
+ *     order              ends               links            purpose
+ *     of opening         first, newest      before, after    snapshots
+ *     of last activity   oldest, youngest   older, younger   expiry
+ *     of last activity   idlest, busiest    idler, busier    eviction; only sessions whose `opened_index` is not 0
+ *
  * Invariant: a request is applied only if it is number `last + 1`, so none is applied twice. `replies` has exactly
  * one slot for each number above `floor` up to `last`.
  */
@@ -231,6 +238,7 @@ void sessions_expire(struct sessions *sessions, int64_t timeout_ns, int64_t cloc
     struct session *oldest;
     for (int left = REMOVED_AT_ONCE; (oldest = sessions_oldest(sessions)) && session_expiry_ns(oldest, timeout_ns) <= clock_ns; left--) {
         if (!left) {
+            /* The rest stay in memory for now, but `has_expired` treats them as gone. */
             sessions->expired_before_ns = clock_ns - timeout_ns + 1;
             return;
         }

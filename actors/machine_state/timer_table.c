@@ -7,6 +7,13 @@
  * - the count of its *kind*, which is its message id and actor type, so that a release can tell which kinds exist
  * - one of the queues, most of which are heaps by deadline
  *
+ * `heap_for` chooses the heap. The app's timers, leftfold's own, those that end an effect's lease or backoff, and the
+ * two kinds of *tick* (a timer that recurs soon, ticks.py) each have one. The queue HELD_TIMERS is no heap. A *held*
+ * timer is not due until `wake`, as when it has been handed out to fire, or waits for its quarantined actor.
+ *
+ * A ring is a circular list. `by_actor` points to its oldest timer, whose `previous` is the newest. In all three hash
+ * tables, the records from `first` to `end` are in the order of insertion, and a removed one has the value 0.
+ *
  * Invariant: a timer is in all four or in none. `add_timer` undoes its earlier steps if it runs out of memory, and
  * `table_fault` checks all of this.
  */
@@ -141,6 +148,7 @@ static void release_timer(struct timer_table *self, struct timer *timer)
 int may_have_effect(const struct timer_table *self, long actor_type, PyObject *key)
 {
     const uint8_t *name = (const uint8_t *)PyBytes_AsString(key);
+    /* `find_actor` takes a timer, so make a temporary one with only this actor's name. */
     struct timer *named = allocate_timer(actor_type, name, (size_t)Py_SIZE(key), name, 0);
     if (!named) {
         PyErr_Clear();

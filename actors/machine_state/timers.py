@@ -8,6 +8,11 @@ their positions. It also writes one ahead of the requests that would overtake a 
 A timer whose method has failed is *parked*: it stays in the table, but is not due until an operator
 or a new build retries it. One whose method has rejected it is *dropped*, into a dead-letter queue.
 
+A pending effect is stored as a timer too, with the message id EFFECT and a `PendingEffect` as its
+body. So its result can be parked or dropped in the same way. An effect whose retries have ended is
+*given up*. There are dead-letter queues for dropped timers, for dropped results, and for the
+given-up effects of each class. An item in them is an *orphan* once its actor has been deleted.
+
 A timer gets its id when a handler sets it, so the order is deterministic. The id packs the index
 and the ordinal of that command with a counter. Timers are kept in a table that never pauses
 (timer_table.h), and that holds nothing of the app's code, so it passes from one build to the next
@@ -269,6 +274,7 @@ class Timers:
     def drop(self, item: Dropped, rules: Rules) -> None:
         """Keep a timer, a result or an effect, which was taken out."""
         queue = self.add_dead_letter(item)
+        # Only older cluster versions limit the queues.
         if rules.owed_work_kept:
             return
         if len(queue) > (GIVEN_UP_MAX if item.is_given_up else DROPPED_MAX):

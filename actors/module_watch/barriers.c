@@ -11,6 +11,15 @@
  * records, a library keeps what it has computed. So this file looks at the functions on the stack, and tells these
  * apart (`is_bookkeeping`, `is_run_by_machine`, `is_fill`). That is done in C because a dict watcher should run no
  * Python code.
+ *
+ * So a write has one of three fates:
+ *
+ * - It is ignored, and stays. That is bookkeeping, and whatever the machine has not run, such as a test's own write.
+ * - It is saved as *listed*: it is undone, and the section passes. That is a write that App(scratch=...) allows, or
+ *   a library's fill.
+ * - It is saved as unlisted: it is undone, and fails the section if it has left a change.
+ *
+ * Each watched object has an *entry* in the watch. The entry's `number` holds flags such as IS_LISTED.
  */
 #include "module_watch.h"
 
@@ -171,7 +180,10 @@ static int is_fill(const struct module_watch *watch, PyObject *subject, int was_
 
 /* Return whether the machine is running the code that writes, and not a test, the import of a build, or a logger that
  * only some replicas have. This also stores in `write` the nearest line outside of leftfold and the standard
- * library. */
+ * library.
+ *
+ * It walks the stack from the inside out, and the first telling frame decides. The machine's means yes. An observer's
+ * means no, and so does an import outside of a section. With no such frame, the answer is whether a section is open. */
 static int is_run_by_machine(const struct module_watch *watch, struct module_write *write)
 {
     int result = watch->is_open;
@@ -200,7 +212,8 @@ static int is_run_by_machine(const struct module_watch *watch, struct module_wri
 /* Writes */
 
 /* Return whether a write has to be saved. If it is a fill, this also marks it as listed, so that it does not fail the
- * section. Within a section, a write to a listed object is saved without a look at the stack. */
+ * section. Within a section, a write to a listed object is saved without a look at the stack. Any other write
+ * is saved only if the machine runs it, and no `unchecked` block has paused the watch. */
 static int counts(struct module_watch *watch, struct module_write *write, int was_empty)
 {
     if (!(write->is_listed && watch->is_open) && (watch->pauses || !is_run_by_machine(watch, write)))
@@ -291,6 +304,7 @@ static int note_dict_event(struct module_watch *watch, PyDict_WatchEvent event, 
     if (PyODict_Check(dict) && event != PyDict_EVENT_MODIFIED)
         return 1;
     int has_name = key && PyUnicode_CheckExact(key);
+    /* The whole dict may be listed, or only this name: the entry's `value` is the set of the listed names. */
     int is_listed = number & IS_LISTED || (has_name && entry->value && PySet_Contains(entry->value, key) == 1);
     if (number & IS_NAMESPACE && is_bookkeeping(dict, key, value))
         return 1;

@@ -11,6 +11,10 @@
  * Some objects can have no barrier that reports their writes, such as a bytearray or the cell of a closure. These are
  * *compared*: the watch keeps a copy of their memory, and restores an object whose memory differs after a section.
  *
+ * An object is *listed* if App(scratch=...) allows writes to it. Those are undone too, but fail nothing. An
+ * `unchecked` block of the app *pauses* the watch, so that the block's writes stay. The results that cached functions
+ * hold are watched as well, in the separate map `cached`, since a cache may drop them at any time.
+ *
  * Invariant: each section begins with the modules as their import left them, apart from cached results, and from what a
  * test or an `unchecked` block has changed.
  *
@@ -240,6 +244,7 @@ static int mark_memoized(struct module_watch *watch, struct module_write write)
 static PyObject *describe_write(const struct module_write *write)
 {
     PyObject *new_key = write->kind == SAVED_SLOT ? PyLong_FromSize_t(write->offset) : Py_NewRef(write->key ? write->key : Py_None);
+    /* A value is wrapped in a tuple of one, so that an empty tuple can say that there is no value. */
     PyObject *new_old = write->old ? PyTuple_Pack(1, write->old) : PyTuple_New(0);
     PyObject *now = write->kind == SAVED_SLOT ? *(PyObject **)((char *)write->subject + write->offset) : NULL;
     PyObject *new_now = now ? PyTuple_Pack(1, now) : PyTuple_New(0);
@@ -520,6 +525,8 @@ static PyObject *mark_named(PyObject *Py_UNUSED(module), PyObject *arguments)
     Py_RETURN_NONE;
 }
 
+/* pause_watch(begins): begin or end an `unchecked` block, and such blocks may nest. When the outermost begins, note
+ * which compared objects the handler has already changed. When it ends, accept the changes to the others. */
 static PyObject *pause_watch(PyObject *Py_UNUSED(module), PyObject *begins)
 {
     struct module_watch *watch = current_watch;

@@ -8,7 +8,13 @@ the app runs. walk.c enters the containers and the plain objects.
 Each object gets the name of the first module member that leads to it, its *origin*. A member is
 *listed* if `App(scratch=...)` allows changes to it. Listed members are walked first, so that an
 object which they share with others counts as listed. An object's `number` has the index of its
-origin, and the flags below. A *barrier* is the hook that reports the writes to an object.
+origin, and the flags below. A *barrier* is the hook that reports the writes to an object. An object
+that can have none is *compared* with a copy after each *section*, which is one run of the app's
+code, such as a transaction.
+
+Python and C take turns. `_take_members` gives one member to C (`add_values`), which follows all
+that it can, and returns the objects that it cannot take apart. `_enter` handles each of those, and
+their parts go back to C. A module or a class is not entered at once: its members join the queues.
 """
 
 # pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
@@ -287,6 +293,7 @@ class Walk:
             return ()
         self._enter_globals(function.__globals__)
         for inner in _codes_in(code):
+            # Every second byte is an opcode. STORE_DEREF assigns to a cell, which has no barrier.
             instructions = inner.co_code[::2]
             if cells and STORE_DEREF in instructions:
                 self._compare(cells, number)

@@ -7,6 +7,10 @@
  * An undo restores everything that a program can see, including the order of a dict or a set. Otherwise a replica
  * that has served a query would differ from the others. A key that is deleted and put back would move to the end of
  * its dict, so the first deletion also saves the order of all keys.
+ *
+ * The *subject* of a write is the object that it changes. A write is *listed* if it may happen without failing the
+ * section, as App(scratch=...) allows. A result that a cached function stores is logged too, as SAVED_RESULT, but
+ * usually outlasts the section (`save_result`). A *fleeting* result never does (caches.c).
  */
 #include "module_watch.h"
 
@@ -173,6 +177,7 @@ static int has_returned(PyObject *new_result)
  * would miss it. But it is usually the newest key, which `popitem` removes without a hash. */
 static int remove_added_key(PyObject *dict, PyObject *key)
 {
+    /* `kind_of` is not 0 for a plain value such as a str, whose hash cannot have changed. */
     if (!kind_of(key) && PyDict_GET_SIZE(dict)) {
         PyObject *new_item = PyObject_CallMethod((PyObject *)&PyDict_Type, "popitem", "(O)", dict);
         if (!new_item)
@@ -288,6 +293,7 @@ int undo_listed_writes(struct module_watch *watch, size_t kept)
         if (write->kind != SAVED_ORDER) /* a later deletion that is not listed relies on the saved order too */
             release_write(write);
     }
+    /* Close the gaps in the log: a released write has no subject. */
     for (size_t at = kept; at < watch->count; at++)
         if (watch->writes[at].subject)
             watch->writes[kept++] = watch->writes[at];

@@ -78,6 +78,14 @@ class ActorClass(ABCMeta):
         indexes: Iterable[Index] = (),
         removed: str | Iterable[str] = (),
     ) -> ActorClass:
+        """Make an actor class from its `class` statement.
+
+        Two classes are made. `written` is the class as the author wrote it. From it, attrs makes
+        `defined`, the copy with slots that is returned. `defined` then gets its methods, its
+        options, and last its `Declaration`, which the App reads.
+
+        A tuple or enum key is stored as text. `text_key` then describes it, and `key` is str.
+        """
         # Two classes need none of the work below: `Actor` itself, and the copy with slots that
         # attrs makes of each actor class.
         if "__attrs_attrs__" in namespace or _native.ActorBase in bases:
@@ -199,19 +207,25 @@ def _key_type(cls: type) -> type | None:
 
 def _key_hint(written: Any) -> Any:
     """Return the type argument that a class, or a base such as `Base[int]`, passes on to
-    `Actor[...]`."""
+    `Actor[...]`. The result is a TypeVar if none of them has named the type."""
     cls: type[Any] = get_origin(written) or written
     bases: tuple[Any, ...] = vars(cls).get("__orig_bases__", cls.__bases__)
     key: Any = K
     for base in bases:
         if isinstance(key, TypeVar) and isinstance(get_origin(base) or base, ActorClass):
             key = _key_hint(base)
+    # If the key is one of the class's own parameters, substitute the argument given for it.
     return dict(zip(cls.__parameters__, get_args(written), strict=False)).get(key, key)
 
 
 def _methods(cls: type, names: tuple[str, ...], key: type | None) -> Iterable[Method]:
     """Collect the methods of an actor class. An inherited method gets a message of this class, and
-    an override inherits the decorator."""
+    an override inherits the decorator.
+
+    A `Mark` is what a decorator such as `@command` has noted on a function. The first loop goes
+    from the farthest base to the class itself, and keeps the nearest function and the nearest mark
+    of each name, which may come from different classes. The second loop makes the methods.
+    """
     functions: dict[str, FunctionType] = {}
     marks: dict[str, Mark] = {}
     marks_by_base: dict[str, dict[type, Mark]] = {}
@@ -224,6 +238,7 @@ def _methods(cls: type, names: tuple[str, ...], key: type | None) -> Iterable[Me
                         f"{base.__name__}.{name} overrides a method that has `allow=`, and its "
                         "decorator has none: repeat the option, or remove the decorator to inherit it"
                     )
+                # An explicit id belongs to the base's message, so an inherited mark loses it.
                 marks[name] = mark if base is cls else attrs.evolve(mark, id=None)
                 marks_by_base.setdefault(name, {})[base] = mark
     for name, mark in marks.items():
@@ -253,6 +268,8 @@ def _check_no_restriction_is_hidden(cls: type, name: str, marks: dict[type, Mark
 
     `marks` has the method's decorator in each base, with the nearest base last.
     """
+    # Inherited copies share their mark, so the first base with a mark is the one that wrote it.
+    # `overrider` is the last base to bring a mark of its own.
     origins: dict[int, type] = {}
     for base, mark in marks.items():
         origins.setdefault(id(mark), base)
@@ -278,6 +295,7 @@ def _may_admit_more(mark: Mark, other: Mark) -> bool:
 def _takes_message(function: FunctionType) -> bool:
     """Return whether a query takes a message class, as in `(self, query: SomeCommand)`, and not
     ordinary arguments."""
+    # `second` holds the name of the parameter after `self`, or is empty.
     second = function.__code__.co_varnames[1 : function.__code__.co_argcount][:1]
     parameter = signature_of(function).parameters.get("".join(second))
     hint = parameter and parameter.annotation

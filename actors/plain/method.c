@@ -52,10 +52,18 @@ static PyObject *build_message(struct method *self, PyObject *const *arguments, 
     return new_message;
 }
 
-/* Call the method if the first argument is an actor, and otherwise build its message. */
+/* Call the method if the first argument is an actor, and otherwise build its message.
+ *
+ * A call within a transaction first passes three checks: a command's actor must still be in the state, a method that
+ * creates its actor must not get an existing one, and a nested query may have to pass its guard. The *route* describes
+ * the method to the transaction.
+ *
+ * `has_just_called` notes that a command has returned None. That reveals a call that was passed where its message was
+ * meant, as in `for_each(..., then=self.finish())`. */
 static PyObject *call_method(PyObject *object, PyObject *const *arguments, size_t flagged_count, PyObject *names)
 {
     struct method *self = (struct method *)object;
+    /* The top bit is PY_VECTORCALL_ARGUMENTS_OFFSET. Below, `kind_of` quickly rules out an int, a str and the like. */
     size_t count = flagged_count & (SIZE_MAX >> 1);
     if (!count || kind_of(arguments[0]) || !PyObject_TypeCheck(arguments[0], actor_base_type))
         return build_message(self, arguments, count, names);
@@ -170,7 +178,7 @@ struct unpacking {
     PyTypeObject *message, *box;               /* box: the class whose one field carries the reply, or NULL */
     struct message_class *box_class;
     size_t box_offset, count, offsets[ARGUMENTS_MAX];
-    unsigned int holds;           /* the replies that need no check */
+    unsigned int holds;           /* the replies that need no check, as bits that `kind_of` returns */
     const struct shape *declared; /* of the box's field; NULL if only `box_reply` can check it */
     int takes_actor, takes_context;
 };

@@ -5,6 +5,13 @@
 
 Its arguments become the fields of a message class that is named after it, `Account.deposit`. On the
 class, the method builds that message. On an actor it is a call, under a savepoint (method.c).
+
+A method gets there in three steps:
+
+1. The decorator only notes its options on the function, as a `Mark`.
+2. `make_method` makes the message class. The metaclass of `Actor` calls it once the class exists.
+   For a function outside of a class, the decorator calls it at once.
+3. `as_handler` makes the function that turns a received message back into a call.
 """
 
 import inspect
@@ -266,6 +273,7 @@ def _decorator(function: Any, mark: Mark) -> Any:
                 at=function,
             )
         function.__leftfold__ = mark  # pyright: ignore[reportFunctionMemberAccess]
+        # A method is returned as it is, since its class does not exist yet (actor_class.py).
         scope = function.__qualname__.rpartition(".")[0]
         in_class = bool(scope) and not scope.endswith("<locals>")
         if in_class or function.__code__.co_varnames[: function.__code__.co_argcount][:1] == (
@@ -299,7 +307,11 @@ def make_method(
 ) -> _native.Method:
     """Create the message class of a method, or of a function if `cls` is None, and wrap the
     function so that it builds such messages. `owners` has the names that the class has had, the
-    current one first."""
+    current one first. `key` is the type of the actor's keys, or None if that is not known yet.
+
+    The message's names are all combinations of the class's names and the method's, so that the log
+    finds its id after either has been renamed.
+    """
     names = [f"{owner}.{method_name}" for owner in owners for method_name in (name, *mark.was)] or [
         name,
         *mark.was,
@@ -404,6 +416,7 @@ def _with_constraints(
     with suppress(NameError, AttributeError, ImportError, TypeError):
         if checker(message, True) is None:
             return function
+    # `skipped` is 1 if the first parameter is `self` or the context, which are no fields.
     skipped = len(signature.parameters) - len(field_names(message))
     names = [*signature.parameters][skipped:]
     parameters = signature.parameters.values()

@@ -16,6 +16,11 @@ A *rollback* is an operator's return to the previous build, and takes the same s
 change of build is a *rollout*. A build that was refused or rolled back is *withdrawn*: it is not
 tried again until an operator asks.
 
+The work is shared by three objects. The judge gives the verdict. The `Transfer` holds the judge,
+and carries out its plan for the timers and the other stored messages. The `Takeover` is the
+converted state. Each build names a cluster version, whose *rules* are named behaviors such as
+`values_kept`. An old log has to replay as it first ran, so the tests of rules keep the old ways.
+
 `Activation.run` lists the steps, whose order is replicated. They guarantee:
 
 - The outcome depends only on the entry, the state and the code of the two builds, so it is the same
@@ -302,7 +307,15 @@ class Activation:
 
     def _take_over(self, app: App) -> None:
         """Judge the new App, convert the state, and give both to the machine. Raise ActorsError to
-        refuse the build."""
+        refuse the build.
+
+        In order, it makes the checks that need no conversion, stops there if the App stays the
+        same, runs the inverses of migrations for a rollback, has the judge examine the state,
+        converts the state, and notes which migrations have to run.
+
+        `app.written` is the App as its author defined it. `numbered` is the same App with the ids
+        that this log gives to its names.
+        """
         machine = self.machine
         request = self.request
         if self.old_record is not None:
@@ -472,7 +485,12 @@ class Activation:
 
     def _note_data_release(self, switch: Switch) -> None:
         """Record a release that changes only data files, so that a rollback to the previous code
-        stays possible."""
+        stays possible.
+
+        `previous_build` is the target of the next rollback. While that has the same code as the
+        active build, `previous_code` remembers the last build with other code. So a first rollback
+        returns to the old data files, and a second to the old code.
+        """
         state = switch.state
         previous = BuildRecord.read(state.previous_build)
         has_other_code = previous is not None and previous.name != self.request.record.name

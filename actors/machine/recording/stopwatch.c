@@ -1,4 +1,9 @@
-/* Measures where the machine's thread spends its time. stopwatch.h defines rows, laps and bursts.
+/* Measures where the machine's thread spends its time. stopwatch.h gives the overview.
+ *
+ * Each method of the app, and each other *activity* such as being idle, has a *row* of totals for the metrics. A *lap*
+ * is the time between two readings of the precise clock, and counts for one row. Up to LAP_CALLS_MAX calls of one
+ * quick method share a lap, to save readings. A lap is *slow* if it takes `slow_ns` or more, and a `slow_ns` of 0 turns
+ * that test off. A *burst* is a series of laps that are not slow, with little idle time between them.
  *
  * `next_lap` is the heart of it: it reads the precise clock, adds the lap that has ended to its row, and starts the
  * next lap. If slow calls are wanted, `judge_lap` then sorts the lap into one of three cases. An idle lap may end the
@@ -65,6 +70,9 @@ static void report_ongoing_burst(struct stopwatch *self)
     self->burst.report_ns *= BURST_REPORT_FACTOR;
 }
 
+/* Add the lap that has just ended to the burst, and to its row's share of the burst. A share with another burst's
+ * number is stale, so ending a burst need not clear the shares. Work adds to `pause_left_ns`, and idle laps use that
+ * up: the burst ends when none is left. */
 static void add_to_burst(struct stopwatch *self, uint64_t took_ns)
 {
     struct burst *burst = &self->burst;

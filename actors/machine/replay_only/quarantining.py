@@ -49,8 +49,12 @@ class QuarantiningExecutor(Executor):
         # The actors to which the running command has sent, and the method that runs, for a failure.
         self._touched: list[tuple[ActorType, bytes]] = []
         self._method = ""
+        # Gets (actor type id, key) of each actor that a command reaches; None if nobody observes.
         self._changed: set[Any] | None = None
+        # The actors as they were before the running command, or None if it cannot be undone. They
+        # are saved only while the limit on timers or on holds is reached.
         self._saved: SavedActors | None = None
+        # Whether a command that cannot be undone may exceed those limits by a reserve.
         self._has_reserve = self._rules.shared_limits_refused
         posts = any(route.method.kind == "on_returned" for route in self._app.results.values())
         if posts and self._has_reserve:
@@ -223,10 +227,11 @@ class QuarantiningExecutor(Executor):
     def _end(
         self, error: BaseException, target: Target, key: bytes, created: bool, before: bytes
     ) -> Answer:
-        """The answer to a command that raised."""
+        """Return the answer to a command that raised. `created` says that its actor was created for
+        it. In strict mode, `before` is the actor's encoding from before the handler."""
         if not isinstance(error, Rejected):
             return self._fail(error, target, key, None)
-        if self._method:
+        if self._method:  # It is set only once the delivery of the sends has begun.
             return self._fail(error, target, key, Code.REJECTED_INSIDE)
         if self.outputs:
             return self._fail(error, target, key, Code.REJECTED_LATE)

@@ -10,6 +10,20 @@ caller of the command that emitted the event.
 A *verdict* is True, False, or None for undecided. It is None if an @audience method depends on a
 sender who is unknown, who has left, or whose audience may have changed, as after a move to another
 team.
+
+`judge_readers` takes one of three routes for an event:
+
+1. The event has stored its sender. The @audience method runs for that sender (`_judge_by_sender`).
+2. There are several readers, and the function turns out not to read `context.caller`. One run then
+   decides for all of them (`_named_at_once`).
+3. Otherwise the function runs once for each reader (`_may_read`).
+
+The executor runs such a function only as a guard, which yields a yes or a no for one caller. To get
+all the names, `_named_by` and `_audience_of` wrap the function in a guard that collects them.
+
+The time is hidden from these functions while the leader cannot bring log time up to date. The
+`refusals` below count how often a function has asked for the time in vain. Its result is then not
+to be trusted.
 """
 # pyright: reportPrivateUsage=false
 
@@ -182,7 +196,11 @@ def _admitted(verdicts: Verdicts) -> list[str]:
 def verdict(
     app: App, executor: Executor, body: bytes, caller: str, reads: set[tuple[int, bytes | None]]
 ) -> Answer:
-    """Answer the `FindActor` in `body` with OK or FORBIDDEN, and add its actor to `reads`."""
+    """Answer the `FindActor` in `body` with OK or FORBIDDEN, and add its actor to `reads`.
+
+    If its message id is 0, or is that of an event with its own guard, the question is whether the
+    caller may receive events. Any other id asks whether the caller may send that message.
+    """
     try:
         request = _decode(body)
         actor, id, key = app.actor_types[request.actor_type], request.message_id, request.key
@@ -191,6 +209,7 @@ def verdict(
         return Status.BAD_REQUEST, 0, b"this is not the key of an actor"
     reads.add((actor.id, key))
     if id and id not in actor.event_audiences:
+        # `check_query_access` returns the refusal, if there is one.
         is_allowed = id not in executor.guarded or not executor.check_query_access(id, key, caller)
     else:
         is_allowed = _may_read(executor, actor, actor.audience_of(id), key, caller)
@@ -243,6 +262,8 @@ def _may_read(
         return True
     if not rule.has_sender:
         return _lists(executor, guard, actor, key, caller)
+    # The reader stands in for the unknown sender. If the method then leaves the reader out, that is
+    # a sure refusal only if it has not looked at the sender.
     with _noting_caller(executor.context) as has_read:
         is_listed = _lists(executor, guard, actor, key, caller)
     if is_listed or not has_read.caller:

@@ -1,11 +1,23 @@
 """What happens to an effect between its start and its result.
 
+An *effect* is work outside the cluster, such as an HTTP call, that a handler has started. A
+*worker* process does the work. Each try is an *attempt*, for which the worker holds a *lease*: for
+that long, no other worker gets the effect.
+
     ready ──lease──► running ──result──► the actor's @on_result method
       ▲                 │ an error, or the end of the lease
       └──── backoff ◄───┘
 
 A pending effect is stored as a timer of its actor. The timer's deadline is the end of the current
 phase: the lease, the backoff, or for a ready effect the retry period.
+
+The effect has a second time, `give_up_ns`, which is the end of its retry period. To give an effect
+up early, the code moves that time to the present, and the timer does the rest when it next fires.
+The special value CANCELLED_NS lies in the past, and says that the actor has cancelled the effect.
+
+`last_error` doubles as a record of dying workers. The first lease that ends without a report sets
+it to LEASE_ENDED, and a second in a row to LEASES_ENDED. A worker may then lease the effect alone
+(TRIED_ALONE). If that lease ends too, the effect itself is the likely cause (DIED_ALONE).
 
 The result and the removal of the effect are one step of the log, so the actor gets one result. A
 result for an effect that is gone changes nothing. Delays, leases and deadlines use log time. A
@@ -190,7 +202,15 @@ class Effects:
         return Done(True)
 
     def fail(self, request: requests.FailEffect) -> Done:
-        """Start the backoff, unless another attempt has started meanwhile."""
+        """Take a worker's report that an attempt has failed.
+
+        If that attempt still has the lease, the backoff starts. Otherwise the report is late. A
+        permanent error then still ends the retries, at once or when the running attempt ends. Any
+        other error at most replaces the text that said that the lease had ended.
+
+        In every case, `request.others` may name a scope of similar effects to pause: the class, the
+        group, or the receiver.
+        """
         pending = self._find(request.key)
         if pending is None:
             return Done(False)
@@ -224,6 +244,7 @@ class Effects:
         if pending is None:
             return Done(False)
         timer, effect = pending
+        # If the effect is about to be given up, restore its original retry period.
         if effect.give_up_ns <= self.state.time_ns and self.executor.rules.retries_undo_giving_up:
             effect.give_up_ns = self._end_of_retries_ns(effect)
             if effect.phase is RUNNING:  # A second attempt would overlap with this one.
@@ -250,6 +271,7 @@ class Effects:
         pending, now_ns = self._find(request.key), self.state.time_ns
         if pending is not None:
             timer, effect = pending
+            # A running attempt keeps its lease, and a cancelled effect stays cancelled.
             deadline_ns = timer.deadline_ns if effect.phase is Phase.RUNNING else now_ns
             give_up_ns = CANCELLED_NS if effect.give_up_ns == CANCELLED_NS else now_ns
             self._store(timer, evolve(effect, give_up_ns=give_up_ns), deadline_ns)
@@ -285,7 +307,16 @@ class Effects:
 
     def fire(self, timer: Timer, *, results_wait: bool) -> None:
         """Handle an effect's timer that is due. `results_wait` says that the leader holds results
-        back until timers have fired. This effect's result may be among them."""
+        back until timers have fired. This effect's result may be among them.
+
+        The first of these cases that applies is taken:
+
+        1. A worker may still report, so the deadline moves.
+        2. A lease has ended, so the backoff starts.
+        3. A result has been waiting, and is delivered.
+        4. The retries have ended, so the actor gets `GaveUp` or `Cancelled` as the result.
+        5. A backoff has ended, so the effect becomes ready.
+        """
         effect = decode_effect(timer.body)
         if (timer.actor_type, timer.key) in self.state.quarantined:
             # An earlier timer of this entry has quarantined the actor. This timer is woken with it.

@@ -3,6 +3,13 @@
 A *source* is a stream or a file that is being imported. A *post* is a message that an actor of
 another cluster has sent. A *dead letter* is a message that has failed, and is kept for an operator.
 
+A source's dead letters are numbered from 1. If the importer stores them, the source is *tracked*,
+and three counts divide them, with `retried <= stored <= set_aside`:
+
+    up to `tracking.retried`   retried or discarded by an operator
+    up to `tracking.stored`    safe in the importer's file
+    up to `source.set_aside`   all that there have been
+
 A message is accepted only after the one that the importer names as its predecessor, and the
 source's position moves in the same step. So any number of importers may send the same messages, at
 any time. A message that fails counts as consumed, or it would block all later ones. If it is a
@@ -111,7 +118,8 @@ class Imports:
         return Done(before != request.name)
 
     def take(self, request: ImportMessage) -> Done:
-        """Consume one message."""
+        """Consume one message. The reply is false if the message is not the next one, or if too
+        many dead letters have yet to be stored."""
         sources = self.state.streams.sources
         source = sources.get(request.source)
         if source is None:
@@ -189,7 +197,13 @@ class Imports:
         return request.source, request.position, request.checksum, self.state.streams.forgotten
 
     def _execute(self, request: ImportMessage | RetryDeadLetter, source: Source) -> str | None:
-        """Run a message, and return the reason to dead-letter it, or None."""
+        """Run a message, and return the reason to dead-letter it, or None.
+
+        A message that is no post just runs its command. A post is validated, and is skipped if it
+        is a repeat. Then, if it has a `failure`, it is one of this cluster's own posts that has
+        come back, and goes to the actor that posted it. Otherwise its command runs, and if that
+        fails, the post is sent back.
+        """
         streams = self.state.streams
         post = request.post
         if post is None:
@@ -199,6 +213,7 @@ class Imports:
             return self._run(request.command, self._cause_of(request))
         if not CLUSTER_NAME.fullmatch(request.sender):
             return CLUSTER_NAME_RULE
+        # Remove the fields that the active cluster version does not know.
         has_lifetimes = self.executor.context._rules.transactions  # pyright: ignore[reportPrivateUsage]
         if not has_lifetimes:
             post = evolve(post, posted=UNSET)
@@ -275,7 +290,13 @@ class Imports:
         return failure
 
     def _return_post(self, post: Post, cause: object) -> str | None:
-        """Return a failed post to its sender. Returns the reason if that is impossible."""
+        """Return a failed post to its sender. Returns the reason if that is impossible.
+
+        The post is wrapped as a finished effect, so that it takes the same path as an effect's
+        result. Usually the sender's @on_returned method runs at once. In three cases the post is
+        kept as a timer instead: the sender was deleted (the post is an *orphan*), the sender is
+        quarantined, or the method has failed.
+        """
         state, command = self.state, by_id(post.command, self.state.ids)
         sender = post.sender_type, post.sender_key
         route = self.app.results.get((post.sender_type, command.message_id))

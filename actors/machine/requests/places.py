@@ -2,7 +2,14 @@
 inside it, with its declared type.
 
 A path holds the name of each field and the encoding of each key or index (operator_requests.py).
-Following one runs no code of the application, except to decode a key.
+Following one runs no code of the application, except to decode a key. Operators use paths to
+*correct* an actor, that is, to change its state by hand.
+
+Types are msgspec's descriptions (`inspect.Type`), and are called `info` here. A `hint` is the
+annotation that such a description stands for. A place is *open* if its type is undeclared, so that
+only its value tells what parts it has (open_places.py). `OPEN` is the type of those parts.
+
+Keys and values are encoded as lists of one item, which is why `[value]` and `(value,)` recur.
 """
 
 from collections.abc import Callable, Sequence

@@ -81,7 +81,11 @@ class Refusal:
 def answer(
     app: App, state: State, executor: Executor, number: int, body: bytes, *, is_query: bool = False
 ) -> Answer:
-    """Execute the request with this number."""
+    """Execute the request with this number, and return (status, the reply's message id, body).
+
+    All system requests and replies share the message id SYSTEM. A request's number travels in
+    place of a message's version.
+    """
     handler = (QUERIES if is_query else COMMANDS).get(requests.REQUESTS.get(number, object))
     version = executor.context._rules.version  # pyright: ignore[reportPrivateUsage]
     if number == SET_PURPOSE and state.restore is None:
@@ -155,7 +159,11 @@ class Holds:
     executor: Executor
 
     def keep(self, request: requests.KeepHold) -> requests.HoldPosition:
-        """Create, move or renew a hold."""
+        """Create, move or renew a hold, and return its position.
+
+        The events up to `events.floor` are gone. If the requested position is before that, the hold
+        begins at the floor if the exporter accepts the gap. Otherwise the position is None.
+        """
         state = self.state
         check_name(request.name)
         if not state.streams.has_room_for(request.name):
@@ -174,6 +182,7 @@ class Holds:
             request.age_max_ns,
             state.clock_ns,
         )
+        # Posts to another cluster must not be lost, so their hold gets no limits.
         is_owed = is_hold_of_posts(request.name) and self.executor.rules.owed_work_kept
         state.streams.holds[request.name] = hold.unlimited() if is_owed else hold
         state.streams.protect(state.events)
@@ -219,6 +228,8 @@ def _fence(_: State, request: requests.Fence) -> Refusal:
 
 
 def _read_ids(state: State, request: requests.ReadIds) -> requests.Ids:
+    """Return the ids that the log has given to these names. For the other names, return the ids
+    that the next build would give them, without storing those."""
     unknown = sorted(set(request.names) - state.ids.keys())
     table = (
         assign(state.ids, (Claim((name,), None, name.startswith(ACTOR), name) for name in unknown))

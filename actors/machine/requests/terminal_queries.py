@@ -3,6 +3,17 @@
 These are queries, so nothing here is replicated, and a release may read or word things otherwise.
 Values are JSON as `leftfold state` prints it, and a string needs no quotes. `leftfold call` builds
 pydantic's classes in its own process, with `with_arguments`.
+
+`TerminalQueries` answers the requests, and three groups of helpers follow it:
+
+- Values. Typed text is ambiguous: `5` may be a number or a string. Each possible meaning is a
+  *reading*, and the first reading that fits the declared type wins.
+- Calls. Words such as `Account alice deposit cents=5` become an encoded command.
+- Corrections, which change an actor's state by hand. `holds["h1"].cents=5` is split into *labels*
+  (the parts of the path as typed), which become *steps* (field names, and encoded keys or indexes),
+  which lead to *places* (places.py). Each change carries a digest of the value that it replaces.
+
+Nothing is run or changed here. The terminal gets the prepared command or correction, and sends it.
 """
 
 import difflib
@@ -534,6 +545,8 @@ class Edits:
                 f"{places.path_text(whole)} cannot change, and holds shared or undeclared objects: use a command"
             )
         if depth < len(path):
+            # Values are encoded as lists of one item. The 0 steps into the outer value's list, and
+            # `[1:]` strips the one-byte header from the new value's list.
             inside = [0, *(place.label for place in found[depth:])]
             encoded = _spliced(before or encode([outer.value]), inside, encode([value])[1:])
         else:
@@ -564,6 +577,7 @@ class Edits:
         and those with the highest index first, since each shifts the items after it."""
         removal_order = partial(_removal_order, self.instance)
         changes = self.changes.values()
+        # `put` may have widened a change to a whole immutable value, which now encloses another.
         for path in self.changes:
             if outer := next(
                 (path[:at] for at in range(len(path)) if path[:at] in self.changes), ()

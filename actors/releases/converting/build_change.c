@@ -7,6 +7,10 @@
  *
  * The rest of the file serves preparation.py, which converts a few actors at a time while commands go on. It lists
  * the next keys, estimates the size of an actor, and marks the actors that commits have changed since.
+ *
+ * A *shape* describes a declared type to C (declared/shape.h). Its `parts` are the fields of a class, the item of a
+ * list, or the key and the value of a dict. `kind_of` is not 0 for a plain value such as an int or a str, which both
+ * builds can share.
  */
 #include "graph.h"
 #include "table.h"
@@ -61,6 +65,9 @@ static int find_field(struct part *field, PyObject *owner, PyObject *name)
     return 0;
 }
 
+/* Read one plan of kept_types.py. That of an enum is a dict of its members. Any other is (new class, old owner, new
+ * owner, fields), where the owners are as in `find_field`. A field is (name, is_plain), and has its value as a third
+ * item if the old class lacks it. */
 static int read_plan(struct class_plan *plan, PyObject *described)
 {
     PyObject *old_owner, *owner, *fields, *name;
@@ -346,6 +353,8 @@ static int is_first_visit(const struct transaction *self, const struct visit *vi
     return 1;
 }
 
+/* Add each actor that the transaction has touched to one of its type's two tables, which are (changed, deleted). An
+ * actor that was deleted and created again counts as deleted, since its place in the order of creation has changed. */
 int mark_touched(struct transaction *self)
 {
     for (size_t at = 0; at < self->touched.count; at++) {

@@ -129,6 +129,15 @@ def take_over(
     entries of the old indexes are then moved into the new ones.
 
     Without `compares_types`, the caller has made sure that each stored value keeps its meaning.
+
+    The steps are:
+
+    1. Check that the new classes fit the stored ones.
+    2. Collect the `moved` actors, which need no encoding: they were `prepared`, or can be copied.
+    3. Take the rest of the state through a snapshot.
+    4. If the time zone files have changed, renew the actors whose datetimes that affects.
+    5. Build the indexes. This happens even without `old_indexes`, since it checks the unique ones.
+    6. Track the containers.
     """
     ids = ids_with(new, old, state)
     new = new.numbered(ids)
@@ -264,6 +273,7 @@ def still_valid(
     """Return those of the old class's indexes that the new class would fill in the same way under
     `rules`, given that the fields keep their values."""
     former = rules_of(state.build)
+    # No index stays valid if only one of the two sides orders the actors' keys by their parts.
     if (order_of(old, former).parts is None) != (order_of(new, rules).parts is None):
         return {}
     before = indexes.kept(old, former)

@@ -141,6 +141,8 @@ class FormerState:
                     "the actor, or first activate a release that has the upcaster and not the "
                     "migration"
                 )
+            # Only a field that the release converts or removes is sure to have its old value in
+            # `stored` on every replica.
             is_kept = old.version == new.version and name in new.versions.fields
             is_converted = not is_kept or judge.loses_within(new.id, name)
             if self._is_strict and not is_converted:
@@ -260,6 +262,7 @@ class FormerState:
                         "the migration's module, and convert its members by name"
                     )
             return value
+        # `right` is the new member with the same name, and `holder` the one with the same value.
         right, holder = namesake(member, heir), holder_of(value, heir)
         if right is not None and self._by_name:
             return right
@@ -292,7 +295,11 @@ class FormerState:
 
     def _record_copier(self, cls: type, heir: type | None) -> Callable[[Any], object]:
         """Make the copier for a record. The copy is an instance of the heir if that can hold all of
-        it, and otherwise a namespace."""
+        it, and otherwise a namespace.
+
+        The heir is filled by decoding the old record's bytes. If those would be misread only
+        because enum members or NamedTuple fields have moved, the fields are copied by name first.
+        """
         is_hashable = cast(object, cls.__hash__) is not None
         namespace = type(cls.__name__, (FormerKey,), {}) if is_hashable else SimpleNamespace
 

@@ -14,6 +14,15 @@ convert those again. The copy shares nothing mutable with the state.
 A *huge* actor would make clients wait in any slice, so it is left for the switch, where its
 unchanged fields are moved and not copied. The undeclared objects of a huge actor can be copied a
 few at a time (undeclared/converting/early_copy.py).
+
+`Copy` holds the converted actors of one type, and `Preparation` drives all copies. A slice has a
+*budget*, which counts ordinary actors, so that a large one costs several. The *backlog* is the work
+that is left. The *judge* decides whether the new build would lose or misread stored values, and its
+checks examine each actor on the way.
+
+A slice takes one of two routes. With `reasons`, it goes on past a type that fails, so that the
+refusal can list every problem (`_advance_past_errors`). Otherwise the first error ends the slice,
+and a *survey* may come first, which only examines the actors (the rest of `_advance`).
 """
 
 import decimal
@@ -279,6 +288,8 @@ class Copy:
         return Table((key, self.instances[key]) for key in keys if key in self.instances)
 
     def _index(self, batch: Instances) -> list[tuple[bytes, bytes]]:
+        """Enter actors into the indexes, and return the pairs of keys that collide in a unique
+        one."""
         return [pair for index in self.indexes.values() for pair in index.update(batch, True)]
 
     def _unindex(self, keys: list[bytes]) -> None:
@@ -308,6 +319,7 @@ class Copy:
         finally:
             self.new.graph_codec.early_copies.clear()
             self.early_copies.clear()
+        # `_put` has taken these keys out of `huge`, but `result` must report them as untracked.
         self.huge.update(keys)
 
     def result(self) -> Actors:
@@ -472,6 +484,8 @@ class Preparation:
                 self._errors[id] = error
         if any(self.copies[id].uncopied for id in ids - self._errors.keys()):
             return
+        # Each remaining actor has been examined at least once. Refuse if a type has failed, or if
+        # no backlog is left and the judge objects.
         if hopeless or self._errors or not (self.backlog or self._passes(self.judge)):
             self._refuse(reasons)
 
@@ -495,6 +509,7 @@ class Preparation:
     def _check_indexes(self, id: int) -> None:
         copy = self.copies[id]
         if not copy.backlog and (duplicates := copy.duplicates()):
+            # Building the index of only these actors raises the error that the switch would.
             indexes.build(copy.new, self._with_only(id, duplicates), self._rules, checks=True)
 
     def _check_code(self) -> None:

@@ -46,6 +46,7 @@ class Item(NamedTuple):
     """One thing in a part of the state, such as a timer or a job, with the messages in it."""
 
     thing: Any
+    """What the functions for rewriting and giving up take, such as a `Timer` or a job's id."""
     messages: list[Message]
 
 

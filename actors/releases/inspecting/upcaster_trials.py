@@ -14,7 +14,9 @@ The results depend only on the code of the two builds and on replicated state, s
 agree.
 
 Throughout, `was` is the old schema's description of a class, `now` has the new build's upcasters
-for that class, and `table` is "actors" or "messages".
+for that class, and `table` is "actors" or "messages". A *step* is the upcaster from one version to
+the next: `now.steps[version]` is its name and its function, and `now.lift_once` runs it. A schema
+tells classes of the same name apart by a suffix, as in "Line~2", which `partition("~")` removes.
 """
 
 from collections.abc import Callable, Collection, Iterable, Iterator
@@ -218,6 +220,12 @@ def invented_fields(
 def _invention(
     old: Schema, was: Schema, new: Schema, record: Schema, now: Versions, allowed: Collection[str]
 ) -> str:
+    """Describe the first field that a class's upcasters invent, or return "". `record` describes
+    the new class.
+
+    A key of the result is invented if the new class lacks it, an upcaster's code has it as a string
+    (`written`), and the old data did not have it already (`stored`, or `nested` for inner classes).
+    """
     steps = range(was["version"], now.current)
     written = {
         text for step in steps for text in strings_in(cast(Any, now.steps[step][1]).__code__)
@@ -339,6 +347,7 @@ def _comparing_step(
     for variant in variants:
         fields = _record(schema, was, variant, 0)
         for step in range(was["version"], now.current):
+            # The fields that `@upcast(types=...)` names arrive with their real types.
             typed = getattr(now.steps[step][1], "__converts__", ())
             watched = {n: each if n in typed else _watched(each) for n, each in fields.items()}
             try:

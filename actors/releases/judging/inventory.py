@@ -74,7 +74,7 @@ class Stake(Enum):
 
 @frozen(kw_only=True)
 class Part:
-    """A part of the state that holds messages."""
+    """A part of the state that holds messages. A *thing* is one of its items, such as a timer."""
 
     noun: str
     fields: str

@@ -7,6 +7,10 @@ check first finds the *suspects*: the message classes that have changed in a way
 that part, or whose hooks could change a value. Only if there are any does it go through the part's
 items. It then decodes each suspect message with the new build, and class_change.py says what that
 loses.
+
+`builds.compares_values` holds from cluster version 11 on. The check then also looks for values that
+load without an error but come out changed (load_check.py). "Now", as in `_as_read_now`, means the
+active build.
 """
 
 from collections.abc import Callable, Iterator
@@ -80,6 +84,9 @@ class MessageCheck:
         return MessageInverses(self.builds, self.state)
 
     def _search(self, part: Part, harms: frozenset[Harm]) -> Iterator[Harmed]:
+        """Yield the things in a part that would suffer one of these harms. The first half finds the
+        suspect classes, and the second examines their messages. It skips a thing that has already
+        been given up, which has UNREADABLE_VERSION."""
         builds = self.builds
         changed = builds.changed["message"]
         compares = builds.compares_values and Harm.CHANGED in harms
@@ -163,7 +170,13 @@ class MessageCheck:
         return self._changes[id]
 
     def _problems_of(self, part: Part, message: Message) -> set[Problem]:
-        """Decode one message with the new build, and return its problems."""
+        """Decode one message with the new build, and return its problems.
+
+        `stored` is the message's fields as the active build reads them, and `results` is what the
+        new upcasters make of them. After an exception, the one that is still None shows which step
+        has failed. Without an exception, the decoder has accepted the message, so only losses and
+        changes of meaning are left to find.
+        """
         builds = self.builds
         change = self._change_of(message.id)
         if change is None:

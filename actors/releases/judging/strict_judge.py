@@ -13,6 +13,17 @@ A *fault*, such as a changed type of key, always refuses the build. An *obstacle
 stored values that the build has not declared, and an operator's consent lifts those that only drop
 something. From cluster version 11 on, a refusal lists all faults and obstacles together.
 
+Some names recur:
+
+- `may_drop` is the operator's consent.
+- A `Problem` is one harmful change of one field. It `is_named` if the build has declared it, and
+  its `declaration` is the code that would do so, or "" if nothing can. Its *holders* are the actors
+  that have a harmed value.
+- A `Part` is one kind of stored message, such as the pending timers, and a *thing* is one item of
+  it (inventory.py). To *give up* a thing is to make sure that nothing decodes it again.
+- A class's *heir* is the new build's class with the same id.
+- `compares_values` is the rule that begins with cluster version 11.
+
 The invariant: the verdict depends only on the two builds' declarations and on the stored values, so
 every replica and every replay reaches the same one.
 """
@@ -160,7 +171,12 @@ class StrictJudge:
         self, prepared: Mapping[int, Findings], broken_indexes: list[str] | None = None
     ) -> Verdict:
         """Return the verdict, or raise BuildRefused. `broken_indexes` has the faults of the unique
-        indexes, if a preparation has found them."""
+        indexes, if a preparation has found them.
+
+        It collects the faults that the classes show, then examines the actors of each type that
+        `prepared` does not cover, then the stored messages, and decides at the end. If migrations
+        are pending, the timers that they may take over are judged later, by `judge_migrations`.
+        """
         dropped = list(self._operators_drops())
         faults = self._faults()
         if not self._builds.compares_values:

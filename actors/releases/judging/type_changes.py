@@ -22,6 +22,17 @@ field and the Harm, and says whether the build has declared it.
 
 Bounds, validators and hooks are left to the new class's decoder. It refuses a value loudly, or else
 load_check.py notices if it changes one.
+
+The tree is built by three functions that call each other. `_compare_fields` pairs the fields of a
+class with their heirs. `_compare_types` pairs each alternative of a field's type with the new type
+that would read it, its *reader*. `_compare_alternative` compares one such pair, and goes on into
+its items or fields. If an upcaster runs, it may put a value anywhere, so `_compare_reshaped` and
+`_compare_moved` compare the value with the places where it could end up.
+
+`was` and `now` describe a field in the old and the new schema. `split_type` splits a type into its
+kind, such as "list", its arguments (`inner`), and its limits, which include the names in a
+NamedTuple. For the new type, the code calls the first two `other` and `others`. A suffix as in
+"Line~2" tells classes of the same name apart. As a test, `bool` harms all but empty or zero values.
 """
 
 from collections.abc import Callable, Iterator
@@ -219,6 +230,9 @@ class TypeChanges:
             record.required.append(self._risk(problem))
 
     def _kept_field(self, was: Schema, now: Schema, where: Place) -> Field:
+        """Compare a field with its heir. The heir may not read the name under which values are
+        stored. That is a risk in a message or under an upcaster. In any other actor it is recorded
+        in `renames`."""
         stored_name = names_of(was)[-1] if self._old.is_message else was["name"]
         change = f"is stored as {stored_name!r}, {UNLISTED}"
         field = Field(where, where.problem(change, Harm.MISREAD), names_of(now))
@@ -515,6 +529,7 @@ class TypeChanges:
         return self._records[key]
 
     def _is_risky(self, field: Field, seen: set[Record]) -> bool:
+        """Return whether a field, or anything inside it, has a risk."""
         waiting = list(field.choices)
         while waiting:
             choice = waiting.pop()
