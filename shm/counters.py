@@ -1,5 +1,7 @@
 """The metrics file of a replica: counters and histograms in one file that its processes map.
 
+A *role* is one of those processes, such as the journal, and a *word* is an unsigned 64-bit integer.
+
 The file describes its own layout. So a tool can read it while the replica runs, after the replica
 has died, and if another build wrote it:
 
@@ -280,6 +282,10 @@ class Counters:
 
 
 def _lay_out(schema: Mapping[str, Schema]) -> tuple[dict[str, Any], int]:
+    """Assign each metric its words. Return the layout, and the number of words in whole pages.
+
+    Here and elsewhere in this file, `-(-n // size) * size` rounds `n` up to a multiple of `size`.
+    """
     roles: dict[str, Any] = {}
     words = 0
     for role, declared in schema.items():
@@ -346,6 +352,7 @@ def _read_words(words: CData, count: int) -> tuple[int, ...]:
 def _read_histogram(words: CData) -> HistogramSnapshot:
     values = _read_words(words, HISTOGRAM_WORDS)
     buckets = values[lib.HISTOGRAM_HEADER_WORDS :]
+    # A histogram's first word is its maximum, and its second the sum of its values.
     return HistogramSnapshot(sum(buckets), values[1], values[0], buckets)
 
 

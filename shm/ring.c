@@ -9,6 +9,12 @@
  * a flag; the other end sets that flag and then loads the position. Release and acquire do not
  * order a store before a later load, and neither does x86. tests/support/models/doorbell.pml models
  * this.
+ *
+ * The producer's position is the *tail*, and the consumer's the *head*. A *slot* is one message,
+ * and a *run* is slots that are contiguous in memory. To *ring* is to wake the other process,
+ * through its doorbell. The file has four parts, in order: setting up an end; metrics (stamps and
+ * the trail); the producer (write, or claim and then commit); and the consumer (peek and then
+ * release). The checks for sleeping and waking come last.
  */
 #include "ring.h"
 
@@ -50,7 +56,7 @@ struct ring_shared {
     uint8_t pad_2[LINE_BYTES - 24];
     _Atomic uint32_t producer_waits;
     uint32_t unused;
-    _Atomic uint64_t stamped;
+    _Atomic uint64_t stamped; /* the stamps written so far; `taken` counts those read */
     uint8_t pad_3[LINE_BYTES - 16];
     struct stamp stamps[STAMPS];
     uint8_t data[];
@@ -255,6 +261,7 @@ static void stamp(struct ring_end *end) {
     /* Acquire: pairs with the release in record_waits(), before which the consumer read them. */
     uint64_t waiting = end->stamps - atomic_load_explicit(&end->shared->taken, memory_order_acquire);
     end->runs++;
+    /* A stamp is due after 2^(waiting / STAMPS_PER_DOUBLING) runs, if the queue has room. */
     if (waiting >= STAMPS || end->runs < 1u << waiting / STAMPS_PER_DOUBLING) return;
     end->shared->stamps[end->stamps++ % STAMPS] =
         (struct stamp){(uint32_t)(end->position + end->padding), end->runs, now()};
@@ -271,6 +278,8 @@ static uint64_t record_waits(struct ring_end *end, uint64_t size, uint64_t taken
     uint64_t first_ns = 0;
     for (int left = STAMPS; left && end->stamps != stamped; left--, end->stamps++) {
         struct stamp next = end->shared->stamps[end->stamps % STAMPS];
+        /* Stop at the first stamp whose run begins after these bytes. The signed difference is
+         * right even if the low bits have wrapped. */
         if ((int32_t)((uint32_t)(end->position + size) - next.position) <= 0) break;
         uint64_t wait_ns = taken_ns > next.at_ns ? taken_ns - next.at_ns : 0;
         if (end->metrics.wait_ns) histogram_record_n(end->metrics.wait_ns, wait_ns, next.runs);
@@ -476,6 +485,8 @@ static uint64_t bytes_available(struct ring_end *end, uint64_t maximum) {
     return end->other - end->position;
 }
 
+/* A peek returns the run's offset in the upper 32 bits, and its length in the lower. For an error,
+ * the upper bits hold the code, and the lower are all ones. */
 static uint64_t peek_error(int error) { return (uint64_t)error << 32 | UINT32_MAX; }
 
 /* Add up whole slots from `position` on. Returns their bytes, or 0 at a padding slot, whose size

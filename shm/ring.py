@@ -248,6 +248,8 @@ class Consumer(_End):
         self._run = run
         if not run:
             return EMPTY
+        # `run` has the offset in its upper 32 bits, and the length in the lower. A length of all
+        # ones means that the upper bits are an error code.
         length = run & LENGTH_MASK
         if length == LENGTH_MASK:
             self._run = 0

@@ -2,6 +2,9 @@
 type checkers read for `leftfold`. reference.py writes both.
 
 Signatures come from the source, where annotations read as they were written on any Python.
+
+The page is a list of *blocks*, pieces of Markdown that are joined by blank lines. `api_page` walks
+the sections, `_name_blocks` describes one name, and `_member_blocks` the members of a class.
 """
 
 import ast
@@ -127,6 +130,7 @@ def _section_blocks(module: str, names: list[str]) -> Iterator[str]:
     is_root = module == "leftfold"
     prefix = "" if is_root or module == "leftfold.testing" else f"{module.rpartition('.')[2]}."
     for name, value in values.items():
+        # What `leftfold` itself exports is described only there.
         if is_root or value not in _root_values():
             yield f"### {prefix}{name}"
             yield from _name_blocks(name, value)
@@ -183,6 +187,8 @@ def _bases(cls: type) -> str:
 
 
 def _constructor(cls: type) -> str:
+    """Return a class's constructor as it is called. Parameters and defaults come from the class
+    itself, and the annotations from its fields in the source."""
     signature = inspect.signature(cls)
     fields = _members(_definitions(cls)[-1])
     parameters = list[str]()
@@ -230,6 +236,7 @@ def _client_error_blocks(errors: dict[str, Any]) -> Iterator[str]:
 def _member_blocks(cls: type) -> dict[str, str]:
     """The description of each public member, by name."""
     members: dict[str, tuple[str, str]] = {}
+    # Go from the bases to the class, so that an override replaces what it overrides.
     for base in (*reversed(cls.__mro__), *_own_metaclass(cls)):
         is_listed_elsewhere = base is not cls and base in _root_values()
         is_in_c = "._" in base.__module__

@@ -9,6 +9,10 @@
  * `writable`, which stay set until the kernel returns EAGAIN or moves fewer bytes than asked. So
  * when a ring is full and clients are not read, that takes no system call, and epoll_wait still
  * sleeps.
+ *
+ * The gateway's loop uses three functions. `gateway_wait` notes epoll's events, `gateway_receive`
+ * gives each ready connection one turn, and `gateway_flush` sends the output of the dirty ones, and
+ * closes those that are done.
  */
 #define _GNU_SOURCE /* accept4 */
 #include "connections.h"
@@ -268,6 +272,9 @@ static void discard_input(struct gateway *gateway, struct connection *connection
         connection_make_ready(gateway, connection);
 }
 
+/* Give a connection its turn: put its leftover and its new input together in the scratch buffer,
+ * and let its protocol take them. A stalled connection reads nothing new, and only offers its
+ * leftover again. */
 static void receive_one(struct gateway *gateway, struct connection *connection,
                         struct destination *to)
 {
@@ -361,6 +368,8 @@ void connection_flush(struct gateway *gateway, struct connection *connection)
     }
 }
 
+/* Send a connection's output, or free the connection if it is done. A closing connection shuts down
+ * its sending side once all output has left. */
 static void flush_one(struct gateway *gateway, struct connection *connection)
 {
     if (connection->forget) {

@@ -9,6 +9,9 @@
  * Memory is bounded: about one chunk waits to be decrypted, and one to be sent.
  *
  * cffi has released the GIL, so each function of `struct tls` takes it.
+ *
+ * Results follow recv and send: a count, or -1 with errno. EPROTO means that TLS has failed, and
+ * EINTR that there was progress but no data yet, so that the caller should call again.
  */
 #include <Python.h>
 
@@ -159,6 +162,8 @@ static int64_t feed(struct tls_stream *stream, uint64_t limit)
     return got;
 }
 
+/* Advance the handshake by one read. Returns 1 once it is complete, 0 if the other side has closed,
+ * and else -1 with errno. */
 static int64_t step_handshake(struct tls_stream *stream)
 {
     if (send_unsent(stream) < 0 && errno != EAGAIN)
@@ -224,6 +229,8 @@ static uint64_t feed_limit(uint64_t room)
     return Py_MIN(room - TLS_RECORD_BYTES, CHUNK_BYTES);
 }
 
+/* Receive and decrypt, after any step of the handshake. The socket is read only if the engine holds
+ * nothing more. `*is_drained` says that another call would find nothing. */
 static int64_t receive_data(struct tls_stream *stream, uint8_t *to, uint64_t room, int *is_drained)
 {
     int is_socket_empty = 0;

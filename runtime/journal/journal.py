@@ -38,6 +38,17 @@ The log must be consistent with the newest snapshot:
 
 A failed write or sync is never retried: it raises JournalFailed, and the replica stops. The caller
 decides what entries mean, who may vote, and when old segments can go (`release_before`).
+
+Three small files beside the segments can outlast damage to the log:
+
+    the note     The log has lost entries to damage, and the peers have yet to replace them. The
+                 note keeps the term and vote, and how far the log once reached (salvage.py).
+    the doubt    Recovery has dropped an end of the log that the replica may have acknowledged
+                 (dropped_batch.py).
+    the copy     A second copy of term and vote (vote_copy.py).
+
+A *run* is a series of messages, or *slots*, as consensus has sent them. To *roll* is to end the
+current segment and begin the next. To *fold* a record is to add it to the index (log_index.py).
 """
 
 import os
@@ -133,6 +144,7 @@ class Journal:
     _has_peers: Callable[[bytes], bool] = field(default=lambda members: False, init=False)
     _acknowledged: Acknowledged = field(factory=Acknowledged, init=False)
     _first_entry_ns: int = field(default=0, init=False)
+    """The log time of the first entry, once `begin_ns` has had to read it; else 0."""
     _unsynced: bool = field(default=False, init=False)
     """Whether a batch has been written and not yet synced."""
     _marked: bool = field(default=True, init=False)
@@ -252,7 +264,8 @@ class Journal:
         self._marked = False
 
     def sync(self) -> None:
-        """Make the last batch durable (I4). Do not call this again after it has failed."""
+        """Make the last batch durable (invariant I4 in ARCHITECTURE.md). Do not call this again
+        after it has failed."""
         if self._unsynced:
             self.current.sync()
             self._unsynced = False
@@ -294,6 +307,7 @@ class Journal:
 
     def prepare(self) -> bool:
         """Do one piece of the work that makes later writes fast. Return False if none is left."""
+        # A short log needs no more zeros yet, so the spare is only allocated.
         if self._is_nearly_empty:
             return self.mark() or (self.spare.file < 0 and self.spare.fill())
         return self.mark() or self.current.fill() or self.spare.fill()
@@ -316,7 +330,10 @@ class Journal:
 
     @property
     def ahead_at(self) -> int:
-        """The offset in the current segment at which `keep_ahead` next has work."""
+        """The offset in the current segment at which `keep_ahead` next has work.
+
+        An offset beyond the segment's end means that no work is left.
+        """
         current, spare = self.current, self.spare
         # The zeros in the current segment should stay twice as far ahead as the writes. Once it is
         # full of them, the spare is filled while the segment's second half is written.
@@ -372,6 +389,7 @@ class Journal:
         for segment_id, closed in sorted(self.closed.items()):
             following = self.closed.get(segment_id + 1)
             header = following.header if following else self.current.header
+            # A segment's entries end where those of the following segment begin.
             if header.first > index:
                 break
             self.reader.close()
@@ -402,6 +420,8 @@ class Journal:
         """A log time before which the segments hold no entry; 0 if they never held one."""
         oldest = self.closed[min(self.closed)].header if self.closed else self.current.header
         first = self.log_index.first
+        # A header has the time of the entry before its segment. If no entry came before the oldest
+        # segment, that time is 0, and the first entry has to be read instead.
         if not (oldest.last_time_ns or self._first_entry_ns) and first <= self.log_index.last:
             entry = slots.unpack_entry(memoryview(self.read(first, first, 0)))
             self._first_entry_ns = entry.time_ns
@@ -433,10 +453,12 @@ class Journal:
             self.directory / SPARE_NAME, self.segment_bytes, self.disk, self._is_displaced
         )
         self.reader = Reader(self.log_index, self._extent_of)
+        # A segment without a file stands in until the log is open, so that `abandon` always works.
         placeholder = SegmentHeader(bytes(16), 0, 0, 0, 0, 0, 0, bytes(SALT_BYTES))
         self.current = Segment(self.directory, -1, placeholder, 0, self.disk)
 
     def _is_displaced(self) -> bool:
+        """Return whether the current segment's path no longer leads to the open file."""
         return self.current.file >= 0 and has_lost_name(self.current.file, self.current.path)
 
     def _index(self, run: Sequence[Buffer], header: SegmentHeader, seed: int, offset: int) -> bytes:
@@ -517,7 +539,15 @@ class Journal:
         self._start_segment(1, 0, [])
 
     def _open(self, covered: SnapshotHeader | None, *, founding: bool) -> None:
-        """Recover the log from its segments, or begin an empty log if there are none."""
+        """Recover the log from its segments, or begin an empty log if there are none.
+
+        The steps, in order:
+
+            1  Read the segments' headers, and the note, the doubt and the copy.
+            2  Fold all records into the index. If there is damage, keep the log up to it, or raise.
+            3  Make the log continue the snapshot.
+            4  Write term and vote to the log again, if the note or the copy has newer ones.
+        """
         segments = list_segments(self.directory)
         if not segments:
             if covered is not None:
@@ -569,7 +599,11 @@ class Journal:
         covered: SnapshotHeader | None,
     ) -> None:
         """Keep the log up to the damage, if there are peers that have the rest. Otherwise raise
-        `damage`."""
+        `damage`.
+
+        The segments after the damaged one are removed, and a new segment ends the damaged one after
+        its last good record. The note is written first, so that a crash cannot hide the loss.
+        """
         log_index = LogIndex()
         first = segments[0][1]
         log_index.begin(first.first, first.last_term, first.last_time_ns)
@@ -618,6 +652,7 @@ class Journal:
             log_index.term, log_index.voted_for = note.term, voted_for
             self.write(log_index.hard_state_slot())
             self.sync()
+        # If the snapshot includes the last entry that was lost, nothing is left to repair.
         if covered is not None and note.last_term and covered.index >= note.last:
             self.bypassed = note
             self.repaired()
@@ -693,6 +728,8 @@ class Journal:
         """Make sure that the log continues the snapshot, whose entries are all committed."""
         log_index = self.log_index
         term = log_index.term_at(covered.index) if covered.index <= log_index.last else 0
+        # If the terms differ, the log ends before the snapshot, or has another entry there. That is
+        # expected only if the snapshot came from a peer, or if the log is known to be damaged.
         if term != covered.term:
             if not covered.origin and self.note is None:
                 raise CorruptJournal(
@@ -720,7 +757,12 @@ class Journal:
         self, path: Path, header: SegmentHeader, covered: SnapshotHeader | None
     ) -> None:
         """Read the last segment. Continue in it, or write its last batch again if it has no
-        mark."""
+        mark.
+
+        `rest` holds the batch that nothing shows to be durable, if there is one. First come three
+        checks that the log has not lost its end: against this replica's own snapshot, against other
+        files, and against the segment's length.
+        """
         scan, rest = self._scan(path, header, None)
         last = rest[-1].last if rest else self.log_index.last
         # A snapshot's `origin` is 0 if this replica took it. Its entries were then in this log.
@@ -780,6 +822,9 @@ class Journal:
         """Add the records that are known to be durable to the index.
 
         Return the scan, and the remaining records, which are one batch at most.
+
+        `sealed` is the segment's length according to the next segment's header, or None for the
+        last segment.
         """
         if header.first != self.log_index.last + 1 or header.last_term != self.log_index.last_term:
             raise CorruptJournal(

@@ -69,6 +69,7 @@ class LogIndex:
     place_indexes: array[int] = field(factory=_indexes)
     place_segments: array[int] = field(factory=_indexes)
     place_offsets: array[int] = field(factory=_indexes)
+    """The places, as three columns of equal length, in the order of the log."""
     truncations: int = 0
     """How often the log was truncated. After each, positions that a reader remembers are
     invalid."""
@@ -151,6 +152,7 @@ class LogIndex:
                     self._truncate(index)
             else:
                 raise Inconsistent(f"a slot of type {kind}, which no journal holds")
+            # Slots are padded to a multiple of 8 bytes.
             at += (length + 7) & ~7
         return first_index
 
@@ -257,6 +259,7 @@ class LogIndex:
         count = bisect_right(self.place_segments, segment - 1)
         for column in (self.place_indexes, self.place_segments, self.place_offsets):
             del column[:count]
+        # The term of the new first entry may have begun earlier. Its boundary moves up to `first`.
         boundaries = [pair for pair in self.boundaries if pair[0] > first]
         if self.last >= first:
             boundaries.insert(0, (first, self.term_at(first)))

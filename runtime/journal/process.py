@@ -20,6 +20,18 @@ thread does the slow work of writing snapshots and removing segments (snapshot_w
 Two chores wait for idle time, so that they rarely delay a client's next command. The journal writes
 a *mark*, which records that the last batch was complete, only after 5 ms without a batch
 (QUIET_NS). It prepares the files for future batches only after 100 ms (IDLE_NS), or when it must.
+
+A batch is written by one of three routes:
+
+    1  The loop sleeps in C, which writes ordinary batches as they arrive (`run_fast_path`).
+    2  `work` finds a batch in the ring, and has C write that one (`_take_batch`).
+    3  Python writes what C has left, such as a batch with requests in it (`_execute`).
+
+Two kinds of snapshot arrive here. The replica's own comes from a child of logic, through the socket
+`packets`. The leader's comes in chunks on `persist`. The thread checks both kinds, and
+`_settle_snapshot` reports the outcome.
+
+A message in a ring is a *slot*. No slot may exceed an eighth of its ring, hence `capacity // 8`.
 """
 
 import socket
@@ -105,6 +117,8 @@ class Restoring:
     piece_bytes: int
     _rest: memoryview = field(default=memoryview(b""), init=False)
     _following: memoryview | None = field(init=False)
+    """The chunk after the one that `_rest` is left of. It is read ahead, because the last piece
+    must say that it is the last."""
 
     def __attrs_post_init__(self) -> None:
         self._following = self._take()
@@ -184,6 +198,7 @@ class JournalProcess:
     _wrote_ns: int = field(default=0, init=False)
     """When the last batch was handled."""
     _space_check_ns: int = field(default=0, init=False)
+    """When the next check of the disk space is due."""
     _unchecked_bytes: int = field(default=0, init=False)
     """The bytes written since the last check of the disk space."""
 
@@ -246,6 +261,7 @@ class JournalProcess:
                 self.journal.keep_ahead()
                 self.more = bool(self._requests or self._restores or self._reports)
                 return done
+            # There was nothing to do, so the time goes to the chores of an idle journal.
             self.more = True
             now_ns = self.clock.monotonic_ns()
             self._check_space(now_ns)
@@ -275,6 +291,7 @@ class JournalProcess:
             taken = self._batch_writer.wait(
                 self._persist_bytes, bytes_max, until_ns, spin_ns, timeout_ns
             )
+            # `taken` is the number of bytes that C has written, or -1 if C could not even wait.
             if taken > 0:
                 self._on_durable(
                     taken, self._batch_writer.synced_at_ns, sent=self._batch_writer.sent
@@ -330,7 +347,10 @@ class JournalProcess:
         return 1
 
     def _on_durable(self, size: int, wrote_ns: int, *, sent: bool) -> None:
-        """Report and count `size` bytes of `persist` that are now durable."""
+        """Report and count `size` bytes of `persist` that are now durable.
+
+        `sent` says that C has already sent the PERSISTED slot.
+        """
         self._persist_bytes, self._wrote_ns = self._persist_bytes + size, wrote_ns
         if not sent:
             log = self.journal.log_index
@@ -352,6 +372,7 @@ class JournalProcess:
         parts: list[memoryview] = []
         chunks: list[StoreChunk] = []
         written = False
+        # `at` is the offset of the current slot, and `start` that of the part being collected.
         start = at = 0
         for kind, tag, slot in slots.slots_of(run):
             following = at + slots.padded(len(slot))
@@ -364,6 +385,7 @@ class JournalProcess:
                 elif kind == slots.STORE_CHUNK:
                     chunks.append(self._store(slot))
                 else:
+                    # A RESTART may drop the log, so the slots before it are written first.
                     self._write(parts)
                     parts = []
                     self._restart(slot)
@@ -396,6 +418,8 @@ class JournalProcess:
     # A snapshot from the leader
 
     def _store(self, slot: memoryview) -> StoreChunk:
+        """Write one chunk of the leader's snapshot. Return the chunk without its data, which is a
+        view into the ring."""
         chunk = unpack_store_chunk(slot)
         assert isinstance(chunk.data, memoryview)
         reason = self.snapshot_receiver.take(chunk)
@@ -436,7 +460,10 @@ class JournalProcess:
         self._report(pack_received(received))
 
     def _restart(self, slot: memoryview) -> None:
-        """Drop the log and continue it after a snapshot that was received and is valid."""
+        """Drop the log and continue it after a snapshot that was received and is valid.
+
+        With `keep_suffix`, a log that reaches the snapshot's index stays as it is.
+        """
         index, term, keep_suffix = unpack_restart(slot)
         self.snapshot_sender.release_before(index + 1)
         log = self.journal.log_index
@@ -472,6 +499,7 @@ class JournalProcess:
             self.journal.start_segment()
             self.snapshot_receiver.abandon_if_obsolete()
         else:
+            # The only kind left is DISCARD.
             self._discard = max(self._discard, slots.unpack_discard(slot))
             self.snapshot_sender.release_before(self._discard)
             self._release()

@@ -143,6 +143,10 @@ def encode_record_header(
     """Return the header, of 56 bytes, for a record at `offset` of the segment.
 
     `body` is the record's body, in one or more parts.
+
+    `first` is the index of its first entry, or 0 if it has none. `last` and `last_term` describe
+    the end of the log after this record. `synced` is the offset up to which the segment was durable
+    when the record was written.
     """
     body_bytes = body_crc = 0
     for part in body:
@@ -162,7 +166,8 @@ RECORD_MAGIC = encode_record_header(0, 0, [], 0, 0, 0, 0)[:8]
 
 @frozen
 class RecordHeader:
-    """A valid record header. The body is checked separately."""
+    """A valid record header, with the fields that `encode_record_header` describes. The body is
+    checked separately."""
 
     body_crc: int
     body_bytes: int

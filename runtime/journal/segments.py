@@ -271,6 +271,7 @@ class Spare:
     is_displaced: Callable[[], bool] = lambda: False
     """Whether the journal's directory has been moved, so that `path` may lead into another copy."""
     file: int = field(default=-1, init=False)
+    """The descriptor, or -1 while the file is not open."""
     filled: int = field(default=0, init=False)
     refused: bool = field(default=False, init=False)
     """Whether there was no space on disk for the spare. That becomes an error only when a new
@@ -396,6 +397,8 @@ def read_segment(path: Path, disk: Disk) -> tuple[memoryview, OSError | None]:
     """Return a segment's content, and the error of its first unreadable block, if there is one.
 
     Such blocks appear garbled, so that recovery treats them like any other damage.
+
+    The file is read in large steps until a read fails, and block by block from there on.
     """
     # Page faults on small pages would take as long as reading the disk.
     content = huge_pages(path.stat().st_size)

@@ -200,6 +200,7 @@ class SnapshotStore:
         with as_snapshot_failure("name", path):
             self.disk.rename_file(temporary, path)
             self._sync_directory()
+        # A snapshot that replaces a regular one of the same index stays regular.
         if is_interim and all(snapshot.index != index for snapshot in self.regular):
             kept = evolve(kept, is_interim=True)
         others = [snapshot for snapshot in self.kept if snapshot.index != index]
@@ -280,6 +281,8 @@ class SnapshotStore:
         if historic := [snapshot.path for snapshot in old if not snapshot.is_interim]:
             self.before_removal(historic)
         obsolete = [snapshot.path for snapshot in old]
+        # A damaged file is removed once it is older than all valid snapshots, of which two are
+        # regular. The names sort as the indexes do.
         if len(regular) == SNAPSHOTS_KEPT:
             oldest = self.kept[0].path.name
             obsolete += [

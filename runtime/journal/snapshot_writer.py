@@ -55,6 +55,7 @@ from .snapshot_store import SnapshotStore, StoredSnapshot, as_snapshot_failure
 
 SYNC_EVERY_BYTES = 1024 * 1024
 PAUSE_SHARE = 2
+"""A pause lasts this many times as long as the sync or the check before it."""
 PAUSE_NS_MAX = 50_000_000
 
 
@@ -187,9 +188,11 @@ class SnapshotWriter:
     _requests: queue.SimpleQueue[_Request] = field(init=False)
     _outcomes: queue.SimpleQueue[Outcome] = field(init=False)
     _wake: int = field(init=False)
+    """An eventfd, by which the main loop wakes the thread for a request."""
     _thread: threading.Thread = field(init=False)
     _failure: BaseException | None = field(default=None, init=False)
     _receiving: TemporaryFile | None = field(default=None, init=False)
+    """The snapshot that is being received, from `begin` until its outcome is reported."""
     _child: int = field(default=0, init=False)
     """The index of the child that is running, or 0. Its packets are read even if the snapshot has
     already failed."""
@@ -244,6 +247,7 @@ class SnapshotWriter:
         kept = self.store.kept
         size_bytes = max((snapshot.file_bytes for snapshot in kept), default=0)
         has_interim = any(snapshot.is_interim for snapshot in kept)
+        # One more regular snapshot must fit, and the interim one unless it is already on disk.
         needed_bytes = (1 if has_interim else 2) * size_bytes - self.written_bytes
         has_room = not space.missing_bytes(max(0, needed_bytes), 0)
         if has_interim and not has_room:
@@ -289,6 +293,7 @@ class SnapshotWriter:
         poll.register(self._wake, select.POLLIN)
         timeout_ms = None
         pause_ns = self._paused_until_ns - self.clock.monotonic_ns()
+        # Watch the socket only while a child's packets are expected, and not during a pause.
         if self._child and not self._ahead and not self._silent:
             if pause_ns <= 0:
                 poll.register(self.packets, select.POLLIN)
@@ -301,6 +306,8 @@ class SnapshotWriter:
             self._ahead = False
         elif not ready:
             return False
+        # Without `_receiving`, this child's snapshot is already finished or dropped, so a new
+        # header is taken to be the next child's.
         elif self._sent_by(self._child, has_begun=self._receiving is None):
             self._take_packet()
         else:

@@ -70,6 +70,8 @@ KEY_BYTES_MAX = 1024
 """The longest key that a gateway accepts. A gateway with small frames accepts only a quarter of its
 longest frame."""
 
+# Each layout begins with the header, "IHH": length, type and tag. So `[3:]` of an unpacked frame
+# gives its own fields.
 HELLO = Struct("<IHH16s8s")
 WELCOME = Struct("<IHH16sIIQ")
 PING = Struct("<IHHQ")
@@ -450,6 +452,7 @@ def decode(frame: bytes) -> Frame:
             return Pong(PING.unpack_from(frame)[3])
 
 
+# The types of frame that `decode` accepts, each with its least size.
 FIXED_BYTES: dict[int, int] = {
     SlotType.WELCOME: WELCOME.size,
     SlotType.REPLY: REPLY.size,

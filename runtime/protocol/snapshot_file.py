@@ -106,6 +106,8 @@ class SnapshotHeader:
         return self._block(_LENGTH.pack(len(names)) + names)
 
     def _block(self, names: bytes = b"") -> bytes:
+        """Return the header block. `names` is the third string with its length, and is left out if
+        it does not fit."""
         build = Build.read(self.build).first_text().encode()
         assert len(self.cluster_id) == 16 and self.index > 0
         assert len(build) + len(self.membership) <= _STRINGS_BYTES_MAX, (
@@ -157,6 +159,8 @@ class SnapshotHeader:
                 raise CorruptSnapshot(path, at, "a string in the header is longer than the header")
             strings.append(block[at : at + length])
             at += length
+        # The third string is optional. Without it, its length reads as 0: from the block's zeros,
+        # or from the padding here if the block is full.
         (length,) = _LENGTH.unpack_from(block.ljust(at + _LENGTH.size, b"\0"), at)
         names = block[at + _LENGTH.size : at + _LENGTH.size + length]
         if len(names) < length:

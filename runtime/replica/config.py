@@ -66,6 +66,7 @@ class TransportLimits:
     entry_bytes_max: int = FRAME_BYTES_MAX + 4 * KIB
     """The size limit of an entry, and also of a batch of entries. A peer closes its link at a
     message above 512 KiB."""
+    # The capacity of each ring, by its name in topology.py, down to `restore_bytes`.
     ingress_bytes: int = 4 * MIB
     egress_bytes: int = 8 * MIB
     receive_bytes: int = 4 * MIB

@@ -139,6 +139,9 @@ def member_identity(
     """Create the identity of a member of a cluster with several replicas.
 
     The hash seed and the limits must be the same for all members.
+
+    Without a `hash_seed`, the seed is derived from the cluster's id, so that the members agree on
+    it without talking to each other.
     """
     derived = int.from_bytes(hashlib.blake2b(cluster_id, digest_size=4).digest(), "little")
     return Identity(
@@ -211,7 +214,7 @@ def replace_identity(directory: Path, identity: Identity) -> None:
 
     Raises OperatorError, including if the replica is running.
     """
-    os.close(lock_directory(directory))
+    os.close(lock_directory(directory))  # This only checks that no replica is running.
     try:
         replace(directory / IDENTITY_NAME, identity.to_json())
     except OSError as error:

@@ -57,6 +57,17 @@ for that. Next to a program that uses both cores fully, the median of one comman
 short slices and 3.9 ms without.
 
 Placement affects speed only. If the kernel refuses to move a process, it stays where it is.
+
+Only `shared` moves processes while they run. Each poll with traffic takes four steps:
+
+    1  Measure what was handled since the last poll (`_traffic`), and the use of the cores.
+    2  Choose the `Arrangement` that suits the recent polls (`_arrangement_for`).
+    3  Put off a return to the shared core, if the last return did not last (`Backoff`).
+    4  Turn the arrangement into cores for each process (`_cores_in`), and move the processes.
+
+A *local* replica is one that is alone and listens only on loopback. Logic is *loaded* from
+LOADED_SHARE of a core, *busy* from BUSY_SHARE, and *saturated* if it reaches BUSY_SHARE when its
+waits for a core count too.
 """
 
 import contextlib
@@ -248,9 +259,13 @@ class Backoff:
     """Keeps the processes from moving back and forth under a load that is close to a threshold."""
 
     _hold_polls: int = 0
+    """For how many polls the processes will stay away, the next time that they leave the core."""
     _polls_left: int = 0
+    """For how many more polls they stay away now."""
     _polls_together: int = 0
+    """For how many polls they have shared the core since they last moved there."""
     _load_bytes: int = 0
+    """The load that last made them leave."""
 
     def allows_sharing(self, traffic: Traffic, *, together: bool) -> bool:
         """Return whether the processes may move onto one core. Call this once for each poll with
@@ -296,6 +311,7 @@ class Placement:
     _is_logic_saturated: bool = field(default=False, init=False)
     """Whether logic would keep a core busy, if it had one to itself."""
     _seen: tuple[int, ...] = field(default=(0, 0, 0, 0), init=False)
+    """The totals of the four counters of `Traffic` at the last poll."""
     _last: Traffic = field(factory=Traffic, init=False)
     _quiet: int = field(default=0, init=False)
     """For how many polls in a row the batches have been small."""
@@ -439,12 +455,14 @@ class Placement:
             vacated = self._core(1)
             logic = cores if self._is_logic_saturated else vacated
             return dict.fromkeys(PROCESSES, cores - vacated) | {LOGIC: logic}
+        # The arrangement is TOGETHER from here on.
         if self.local_peers and not self._last.is_concurrent and (by_role := self._by_role()):
             logic, others = by_role
             return dict.fromkeys(PROCESSES, others) | {LOGIC: logic}
         own = self._core(0)
         gateway = own if self.local else cores - own
         logic = cores if self._is_logic_saturated else own
+        # Consensus and journal always share the replica's own core.
         return dict.fromkeys(PROCESSES, own) | {GATEWAY: gateway, LOGIC: logic}
 
     def _by_role(self) -> tuple[frozenset[int], frozenset[int]] | None:
@@ -466,6 +484,8 @@ class Placement:
         if is_leader:
             return first_core, first_core
         self._least_lag_entries = min(self._least_lag_entries, lag_entries)
+        # A follower's logic gets all cores if the job has made its lag grow. Lag from before the
+        # job does not count.
         if lag_entries > self._least_lag_entries + LAG_ENTRIES_MAX:
             return cores, first_core
         return cores - first_core, first_core

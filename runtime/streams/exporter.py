@@ -15,6 +15,14 @@ the hold says.
 The exporter exits with the reason, and an operator decides where to resume, in three cases: events
 are missing, even at the first start; a table or a file has been emptied; or the sink ends with an
 event that this cluster never emitted.
+
+On each connection to the sink, `_resume` finds the position to continue from, and `_export` then
+reads, converts and writes batches. `SinkMoved` says that the sink has another end than expected,
+and makes the export start over from `_resume`. Three positions are in play:
+
+    _end             the last record that the sink has
+    position         how far the sink is complete, counting the events that were left out
+    _hold_position   where the cluster's hold is; it follows `position` about once a second
 """
 
 import asyncio
@@ -126,6 +134,8 @@ class Exporter:
                     overview = await self.cluster.query(ReadOverview())
                     hold = overview.holds.get(self.hold_name)
                     has_backlog = bool(overview.held_bytes.get(self.hold_name))
+                    # Renew only a hold that has not moved since the last look, although events
+                    # wait.
                     if hold is not None and hold == before and has_backlog and not hold.dropped:
                         await self._keep_hold(hold.position, hold.sink_end)
                     before = hold
@@ -140,6 +150,8 @@ class Exporter:
             outage.end()
             is_done = self.once and not has_written
             is_due = time.monotonic() >= renew_s or self._unreleased_bytes >= RENEW_BYTES
+            # Check the sink's end and move the hold: before exiting, when that is due, and after
+            # the first write to an empty sink.
             if is_done or is_due or (was_empty and self._end is not None):
                 renew_s, self._unreleased_bytes = time.monotonic() + RENEW_S, 0
                 if not _is_same(await self._watched(self.sink.end()), self._end):
@@ -180,6 +192,7 @@ class Exporter:
     async def _read_ahead(self, wait_s: float) -> None:
         events = await self._read(self.position, wait_s)
         if events.floor > self.position:
+            # The next events are gone. That is no gap if another exporter has written them.
             raise SinkMoved if not _is_same(await self.sink.end(), self._end) else await self._gap()
         self._ahead.fill(events.run)
         self._unreleased_bytes += len(events.run)
@@ -250,6 +263,7 @@ class Exporter:
         overview = await self.cluster.query(ReadOverview())
         hold = overview.holds.get(self.hold_name)
         known = [end for end in (self._end, hold and hold.sink_end) if end is not None]
+        # The latest end that this process or the hold remembers.
         former_end = max(known, key=lambda end: end.position, default=None)
         self._end = await self._find_end(former_end)
         # A *post* is a command for another cluster. The first post creates the hold of its export.
@@ -293,7 +307,16 @@ class Exporter:
     async def _position_of(self, hold: Hold | None) -> Position:
         """Return the position up to which the sink is complete, given its end and the export's
         hold. Raises OperatorError if that is unknown, or if the sink's last event is not this
-        cluster's."""
+        cluster's.
+
+        The cases, in order:
+
+            1  The sink ends where the hold says. The hold's position applies.
+            2  The sink is empty. The export begins where the hold began, or with the first event.
+            3  The sink's last message has expired, which shows as an end at BEFORE_ALL. The
+               position is counted from the hold, or else the operator must name it.
+            4  The sink ends elsewhere. Its end applies, unless the cluster's events contradict it.
+        """
         end = self._end
         if hold is not None and _is_same(end, hold.sink_end):
             self._end = hold.sink_end
@@ -314,6 +337,7 @@ class Exporter:
                     f"unknown.{known} Name the last event that it received with --after."
                 )
             return self.after
+        # Read from just before the sink's last event, to compare that event with the cluster's.
         index, ordinal, number = end.position
         events = await self.cluster.query(
             ReadEvents((index, ordinal, max(0, number - 1)), private=True)

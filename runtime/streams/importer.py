@@ -12,6 +12,11 @@ If a source has lost its newest messages, which were already consumed, the impor
 has them again. If it then has a different message at the last position, the importer exits with the
 reason. If it has lost messages that were not consumed yet, a *gap*, the importer consumes
 everything before them and then exits.
+
+A *position* is a string that names a message within its source; the empty one comes before all
+messages. Each request names the position before its own, by which the cluster recognizes the next
+message. A dead letter is *unstored* while the cluster has recorded it, and the file of dead letters
+does not have it yet.
 """
 
 import asyncio
@@ -72,10 +77,13 @@ class Importer:
     _is_claimed: bool = field(default=False, init=False)
     _has_checked_app: bool = field(default=False, init=False)
     _state: SourceState = field(factory=lambda: SourceState(SourceProgress(), 0), init=False)
+    """The cluster's record of this source, as it was last read."""
     _window: int = field(default=BATCH_MAX, init=False)
     """How many messages to send at once."""
     _warning: str = field(default="", init=False)
+    """The last warning about the source's retention, which a new connection does not repeat."""
     _lost_end: str = field(default="", init=False)
+    """The source's `lost_end` at the last check, so that each such gap is handled once."""
 
     @property
     def pending_dead_letters(self) -> int:
@@ -90,6 +98,12 @@ class Importer:
         await keep_open(self.source, outage, lambda: self._import(outage), writing=False)
 
     async def _import(self, outage: Outage) -> None:
+        """Import over one connection to the source.
+
+        Each round sends one batch, up to any gap, and reads the next batch meanwhile. `position` is
+        where the cluster should be once it has taken what was sent. If the cluster is elsewhere,
+        the batch that was read ahead is dropped, and reading resumes at the cluster's position.
+        """
         warning = await self.source.check_retention(accept_gap=self.accept_gap)
         if warning and warning != self._warning:
             self.cluster.report("warning", warning)
@@ -160,6 +174,8 @@ class Importer:
             self.cluster.report("info", f"{done} To apply it again, {remedy}.")
 
     async def _read(self, previous: str) -> tuple[list[Message], list[ImportMessage]]:
+        """Read the next messages, and make the request for each. `previous` is the position before
+        the first of them."""
         messages = await self.source.read(to_end=self.once)
         requests: list[ImportMessage] = []
         for start in range(0, len(messages), MESSAGES_PER_TURN):
@@ -255,6 +271,7 @@ class Importer:
         return gaps[0] if gaps and not self.accept_gap else len(messages)
 
     def _check_end(self, position: str) -> None:
+        """Handle a gap at the source's end, where no later message can reveal it."""
         end = self.source.lost_end
         if end and end != self._lost_end:
             problem = (
@@ -295,6 +312,7 @@ class Importer:
             await dead_letters.check_app(self.cluster, self.read, self.name)
             self._has_checked_app = True
         data = {message.position: message.data for message in messages}
+        # For each position that the cluster may report, the request to continue with.
         starts = {request.previous: at for at, request in enumerate(requests)}
         at = 0 if requests else None
         while at is not None:

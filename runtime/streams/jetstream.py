@@ -50,9 +50,12 @@ WRONG_LAST_SEQUENCE = (10071, 10164)
 """JetStream's error codes for a stream that does not end with the expected sequence."""
 CLOSE_S = 0.5
 END_CHECK_S, CATCH_UP_S = 1.0, 0.002
+"""How often an idle reader asks where the stream ends, and its pause while the consumer catches
+up."""
 HEADER_BYTES_MAX = 256
 """An upper bound on what the headers of a record add to its size."""
 NO_PEERS, NO_MESSAGE, SEALED = 10005, 10037, 10109
+"""More of JetStream's error codes."""
 LIMITS = (
     "max_age",
     "max_msgs",
@@ -228,6 +231,7 @@ class JetStream:
             return None
         last = await self._message(sequence)
         if last is None:
+            # The last message has expired, so only its sequence is known.
             return SinkEnd(BEFORE_ALL, 0, sequence)
         headers = cast(dict[str, str], last.headers or {})
         try:
@@ -249,6 +253,8 @@ class JetStream:
         return records[-1].as_end(sequence + len(records))
 
     async def _publish(self, records: Sequence[Record], sequence: int) -> None:
+        """Send the records as one atomic batch. Only the first and the last message wait for an
+        answer: the first opens the batch, and the last commits it."""
         batch, client = os.urandom(8).hex(), self._client
         for number, record in enumerate(records, 1):
             subject = f"{self._stream}.{record.actor}.{record.message}"
@@ -285,6 +291,7 @@ class JetStream:
                 "its source."
             )
         limits = [name for name in LIMITS if (getattr(config, name, 0) or 0) > 0]
+        # Such a stream refuses new messages when it is full, and removes no old ones for room.
         if config.discard == api.DiscardPolicy.NEW:
             limits = [name for name in limits if name not in ("max_msgs", "max_bytes")]
         limits += ["interest retention"] * (retention == "interest")
@@ -314,10 +321,12 @@ class JetStream:
                 await self._while_open(self._reader.check())
                 await asyncio.sleep(CATCH_UP_S)
                 pulled = await self._while_open(self._reader.pull())
+            # If the stream's sequence is ahead and nothing can be read, those messages are gone.
             self.lost_end = str(last) if 0 < self._sequence < last and not pulled else ""
         messages: list[Message] = []
         previous = self._sequence
         for sequence, data in pulled:
+            # A jump in the sequence is a gap, unless this is the first message of the import.
             messages.append(Message(str(sequence), data, 0 < previous < sequence - 1))
             previous = sequence
         if messages:
@@ -329,6 +338,7 @@ class JetStream:
         await self._while_open(self._reader.wait(seconds))
 
     async def _has_next(self) -> bool:
+        """Return whether the stream still has any message after the last one that was read."""
         query = json.dumps({"seq": self._sequence + 1, "next_by_subj": ">"}).encode()
         subject = f"{api.DEFAULT_PREFIX}.STREAM.MSG.GET.{self._stream}"
         reply = await self._while_open(self._client.request(subject, query, TIMEOUT_S))

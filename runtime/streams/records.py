@@ -179,6 +179,8 @@ class EventRecords:
         raise _ClassMissing
 
     def _fields_json(self, id: int, version: int, body: bytes) -> bytes:
+        """Return an event's fields as JSON, in the current version and under their current names.
+        The event is decoded into its class only if it cannot be read without."""
         app = self.ids.app
         if version != app.versions.get(id, 0):
             body = app.lift(id, version, body)
@@ -192,6 +194,12 @@ class EventRecords:
             return encode_for_clients(as_declared(app.decode(id, body), cls), cls)
 
     def _record(self, event: RawEvent) -> Record | None:
+        """Make the record of an event, or return None if the user's format leaves it out.
+
+        The record's `value` comes from one of three places: the stored body, if the App cannot read
+        the event; the body converted to the App's current version, if there is no format; or the
+        format.
+        """
         position, time_ns, actor_type, _, id, version, body, audience = event
         app = self.ids.app
         payload = None
@@ -345,6 +353,7 @@ class MessageReader:
             else:
                 content = self._command(*parsed)
             command = content.command
+            # Encode the whole content to measure it only if it is a post, or close to the limit.
             is_small = command and len(command.key) + len(command.body) < bytes_max
             if not is_small and len(encode_body(content)) > bytes_max + POST_ENVELOPE_BYTES:
                 raise ValueError(f"a command has at most {bytes_max} bytes: split it")
@@ -382,6 +391,8 @@ class MessageReader:
     def _command(
         self, key: Key | None, command: object, given: Container[str] | None = None
     ) -> Content:
+        """Encode a command for the actor with this key. `given` names the fields that the message
+        has spelled out, if that is known."""
         route = self.app.route_for(type(command))
         key_type = route.actor.key
         if route.actor.is_keyless and key not in (None, NO_KEY):

@@ -330,6 +330,7 @@ def _peers(
 
 
 def _run_consensus(context: ProcessContext) -> int:
+    """Run consensus in two phases: its startup, and then the main loop with the fast path in C."""
     config = context.config
     attachment, counters = _attach(context, CONSENSUS)
     startup = start_consensus(_wiring(context, attachment, counters), context.running_command())
@@ -357,6 +358,8 @@ def _run_journal(context: ProcessContext) -> int:
 
 
 def _run_logic(context: ProcessContext) -> int:
+    """Run logic: load the app and check the interpreter, set up signals and the process, decide
+    which of the handlers' output is shown, and enter the main loop."""
     config = context.config
     directory = config.directory
     if INSTRUMENTED in os.environ:
@@ -395,6 +398,7 @@ def _run_logic(context: ProcessContext) -> int:
     process.slow_calls.slow_ms = recording.slow_ms_of(config)
     # A forked child must not write to the metrics, since each shared word has only one writer.
     os.register_at_fork(after_in_child=lambda: process.machine.stopwatch.detach())
+    # Logic learns whether this replica leads from a counter of consensus.
     role = Counters.attach(directory / "counters", CONSENSUS, protected=True).counters["role"]
     leader = list(Role).index(Role.LEADER)
     process.reports.failures.is_leader = lambda: role.value == leader

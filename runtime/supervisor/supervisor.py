@@ -21,6 +21,9 @@ A graceful shutdown first stops the servers beside the replica, whose last reque
 *drains* the replica, which answers the commands that it has accepted, takes a snapshot so that the
 next start replays nothing, and has the journal mark its end. A second signal or a timeout skips the
 remaining steps. Nothing is lost then, since the log has all commands.
+
+There are two loops. `_run_generations` starts each generation and decides what follows its end, and
+`_watch` handles the events of one generation until it ends.
 """
 
 import contextlib
@@ -129,6 +132,7 @@ class Supervisor:
     running_command: RunningCommand = field(init=False)
     stalls: Stalls = field(init=False)
     gateway_spins: bool = field(default=False, init=False)
+    """The watchdog's finding that the gateway uses CPU time without serving, as last published."""
     code: StartedCode = field(init=False)
     restart: bool = field(default=False, init=False)
     """Whether consensus has asked for a new generation."""
@@ -161,6 +165,8 @@ class Supervisor:
         if not (directory / IDENTITY_NAME).exists():
             require_addresses(self.config)  # Check this before any file is created.
         fresh = new_identity(self.config.app, limits=attrs.asdict(Limits()))
+        # A process to fork the four from is already running, and its hash seed cannot change. So a
+        # new replica adopts that seed.
         if Template.early is not None:
             fresh = attrs.evolve(fresh, hash_seed=int(Template.early.environment["PYTHONHASHSEED"]))
         identity = open_identity(directory, self.config.app, fresh)
@@ -275,6 +281,7 @@ class Supervisor:
         """Start the four processes. `ends` are the two ends of the socket over which logic streams
         snapshots to the journal, by process."""
         specs: dict[str, dict[str, Any]] = {}
+        # The supervisor's ends of each process's two pipes: for reports, and for output.
         parent_ends: dict[str, tuple[int, int]] = {}
         child_ends: list[int] = []
         started = self.code.prepare()

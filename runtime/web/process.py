@@ -223,7 +223,11 @@ class WebServer:
 
     def _dispatch(self, received: list[tuple[int, bytes]]) -> tuple[bool, bool]:
         """Pass the frames on. Return whether there was an event or a reply, and whether a live
-        query was answered."""
+        query was answered.
+
+        A frame's session says whose it is: the feed's, the live queries', a page's, or else that of
+        an HTTP call or of the server's own request.
+        """
         has_changed = has_live_answers = False
         for kind, frame in received:
             session = frame[SESSION]
@@ -278,7 +282,12 @@ class WebServer:
 
     async def _follow_changes(self) -> None:
         """Poll the cluster until cancelled. Each answer says which actors have changed, which build
-        is active, and how much of the shared limits is used."""
+        is active, and how much of the shared limits is used.
+
+        After each answer, the live queries learn of the changes, and a new build is loaded. Only
+        then may what has waited for the build's rules go on: the feed, the gate, and withheld
+        replies. `welcome` is compared because the connection may change while the build loads.
+        """
         loop = asyncio.get_running_loop()
         while True:
             self._poll.clear()

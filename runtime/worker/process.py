@@ -9,6 +9,17 @@ effect for one worker for a limited time, and an *attempt* is one call of the ef
 While the function runs, it occupies a *slot*, one unit of the worker's concurrency (slots.py). A
 *suspect* is an effect that may have killed its workers, and its *trial* is an attempt in a second
 process (trials.py).
+
+The main loop, `_lease_effects`, waits for ready effects, takes slots for them, leases them, and
+starts a task for each attempt. An attempt is in one of these phases (attempts.py):
+
+    CALLING     its function runs in this process
+    DELEGATED   it runs in the second process, as a trial
+    OVERDUE     the function has outlived its lease; a *follower* task reports that
+    HUNG        it has lasted for HUNG_LEASES leases, and has lost its slot
+    REPORTING   the function has ended, and the outcome is on its way to the cluster
+
+To stop, the worker first ends the leasing, and then waits for the attempts that are not hung.
 """
 
 import asyncio
@@ -394,6 +405,7 @@ class Worker:
     def _take(self, ready: Keys) -> list[Slot]:
         """Occupy slots for as many of the ready effects as may begin, and return these slots."""
         slots, taken = self._slots, list[Slot]()
+        # Only one suspect is on trial at a time.
         if ready.suspects and self.trials.prepare():
             taken += islice(slots.take(ready.suspects), 1)
             self.trials.running = taken[0].key if taken else ""

@@ -94,7 +94,9 @@ class OutsideWork(Steps):
     _touched: list[str] = field(factory=list[str], init=False)
     """The keys of the effects that this entry may have changed."""
     _positions: dict[StreamName, str] = field(init=False)
+    """Where each import and export stood after the previous entry."""
     _build: BuildRecord | None = field(init=False)
+    """The build that was active after the previous entry."""
     _migrations: list[str] = field(factory=list[str], init=False)
     """The migrations that this entry has run."""
 
@@ -134,7 +136,12 @@ class OutsideWork(Steps):
 
     def lines(self, entry: EntryHeader, body: memoryview, egress: bytes) -> Iterator[WorkerLine]:
         """Yield the lines of the entry that the machine has just applied. `egress` has its
-        outputs."""
+        outputs.
+
+        The lines come in this order: a release; for each step what has arrived, the effects that it
+        has deleted or started, and the posts that it has sent; other changes to effects; the
+        streams that have moved; and EntryDone.
+        """
         yield from self._release(entry)
         steps = {step.ordinal: step for step in self.of(entry, body, egress)}
         posts: dict[int, list[Post]] = {}
@@ -295,6 +302,8 @@ def _name_of(post: Post) -> str | None:
 
 
 def _replay(directory: Path, after: int, last: int) -> Iterator[bytes]:
+    """Yield the encoded lines for the entries after `after`, up to `last`. Any earlier entries are
+    replayed only to reach that state."""
     history = open_history(directory, after + 1)
     builds = builds_of(history)
     machine = begin(history, builds.app, after, load=builds.load)

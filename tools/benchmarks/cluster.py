@@ -337,7 +337,12 @@ def calm(directory: Path, sizes: Sizes) -> dict[str, Any]:
 
 def away(directory: Path, sizes: Sizes) -> dict[str, Any]:
     """Let a follower miss commands and then rejoin under load. Compare the clients' rate while it
-    catches up with their rate before."""
+    catches up with their rate before.
+
+    Half of the highest rate is the *pace*. It is sent once to the two remaining replicas, as the
+    baseline, and then again and again until the follower has caught up. The worst of those rates
+    counts.
+    """
     with running(directory) as cluster:
         host, port = cluster.address()
         full = load.throughput(host, port, commands=min(RATE_COMMANDS, sizes.away))

@@ -2,7 +2,12 @@
  * resp_builtins.h lists them.
  *
  * Each function writes a reply in RESP, Redis's wire protocol, to `answer`. A request's `words` are the command's name
- * and its arguments. */
+ * and its arguments.
+ *
+ * A reply's first character gives its type: + a status, - an error, : an integer, $ a string with
+ * its length (a *bulk*), * an array, and % a map. Only version 3 of the protocol has maps; version
+ * 2 gets an array of twice the count. In a format string, the map's sign is written %%.
+ */
 #include "resp_builtins.h"
 #include "resp_clients.h"
 #include "authorization.h"

@@ -55,6 +55,8 @@ static int line_integer(struct resp_request *request, const uint8_t *bytes, uint
     return RESP_READY;
 }
 
+/* Parse a request in the usual form: "*COUNT\r\n", and then "$LENGTH\r\nBYTES\r\n" for each word.
+ * The words point into `bytes`. */
 static int parse_array(struct resp_request *request, const uint8_t *bytes, uint64_t available)
 {
     static const char *const LENGTH = "invalid multibulk length",
@@ -141,6 +143,8 @@ static const uint8_t *inline_word(const uint8_t *at, const uint8_t *end, uint8_t
     return quote ? NULL : at;
 }
 
+/* Parse an inline request, a line of words as a person would type it. The words are unquoted into
+ * the request's arena. */
 static int parse_inline(struct resp_request *request, const uint8_t *bytes, uint64_t available)
 {
     /* When it is packed as msgpack, a word of one letter takes three times as much. */
@@ -384,6 +388,7 @@ int unpack_unsigned(const uint8_t *at, uint64_t available, uint64_t *value, uint
     return unpack(KIND_UNSIGNED, at, available, value, head);
 }
 
+/* Write one msgpack value as a RESP reply. Returns the bytes that it has read, or -1. */
 static int64_t reply_value(struct text *text, const uint8_t *at, uint64_t available, int depth);
 
 /* Write `count` values. With `skips`, write only every second one: a map with one field becomes

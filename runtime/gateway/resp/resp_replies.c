@@ -4,6 +4,11 @@
  * A *slot* is one message in a ring, the shared-memory queue between two processes. A *part* is one piece of a client's
  * pipeline: one command of the app, or consecutive commands of the cache, the actor that implements Redis's data types.
  * Each part is sent as one request, and is sent again if the answer covers only some of it.
+ *
+ * A part is UNSENT, SENT or ANSWERED. `resp_deliver` finds the part that an answer or a refusal is
+ * for, and makes it ANSWERED, or UNSENT again. `resp_send_replies` then sends the finished replies
+ * from the front of the pipeline. Replies are made in version 2 of the protocol, and are *lifted*
+ * (converted) for a client of version 3.
  */
 #include "resp_builtins.h"
 #include "resp_status.h"
@@ -53,6 +58,8 @@ static uint32_t replies_of(const struct resp_part *part)
         if (bytes < 0)
             break;
         used += (uint64_t)bytes;
+        /* `within` counts the commands that are left of a transaction. They share the reply of the
+         * EXEC before them. */
         replies += within == 0;
         within = within ? within - 1 : transaction;
     }
@@ -170,6 +177,9 @@ static void answer_cache(struct gateway *gateway, struct connection *connection,
     static const char UNREADABLE[] = "the answer of the cache cannot be read";
     struct resp_client *client = connection->client;
     struct cache_answer answer = {.resp = body};
+    /* There are three kinds of answer. With `rest`, this one continues a long reply. With
+     * `is_piece`, it confirms a piece of a large request that is not the last. Any other must cover
+     * at least one command, if the part has any. */
     uint64_t rest = part->rest;
     int is_piece = part->large && !rest && part->sent + part->piece < part->payload.length;
     if (unpack_replies(body, bytes, &answer) != 0 || answer.done > part->count ||

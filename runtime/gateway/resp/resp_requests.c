@@ -3,7 +3,13 @@
  * A *slot* is one message in a ring, the shared-memory queue between two processes. The clients speak RESP, the wire
  * protocol of Redis. `take` gathers what a client has sent into a *batch* of *parts*. A part is one command of the app,
  * consecutive commands of the *cache* (the actor that implements Redis's data types), or replies that the gateway gives
- * itself. */
+ * itself.
+ *
+ * A request passes three steps. `next_request` parses it, `take_one` checks it and adds it to a
+ * part, and `resp_ask` sends the batch's parts. A client has one batch in flight at a time. A batch
+ * ends early where the next request could otherwise run out of order: for example, a write may not
+ * follow a query, and an app's command may not follow the cache's.
+ */
 #include "resp_builtins.h"
 #include "authorization.h"
 #include <ctype.h>
@@ -540,6 +546,9 @@ static int next_request(struct resp_client *client, const uint8_t *at, uint64_t 
     return state;
 }
 
+/* Process the `bytes` of input in the gateway's scratch buffer, and return how many were used. The
+ * outer loop makes one batch in each turn, and the inner one adds one request. A further batch
+ * follows only if the last has left nothing in flight. */
 static uint64_t take(struct gateway *gateway, struct connection *connection, uint64_t bytes,
                      struct destination *to)
 {

@@ -2,7 +2,15 @@
  * statistics. See resp_status.h.
  *
  * The leader appears as Redis's master, and the followers as its slaves. The replies have Redis's formats, with
- * constants for the fields that mean nothing here. */
+ * constants for the fields that mean nothing here.
+ *
+ * Each of these commands first sends the replica a query (resp_requests.c). An answer shows that
+ * this replica leads, and a refusal may name the leader. Until then, the request's words wait in
+ * the `reply` of its *part*, which is its place in the client's pipeline.
+ *
+ * A peer has two addresses: `serves` for leftfold's own clients, which is the one that a refusal
+ * names, and `resp` for Redis clients.
+ */
 #include "resp_status.h"
 #include "connections.h"
 #include "resp_builtins.h"
@@ -281,6 +289,8 @@ static void write_master(const struct resp_client *client, const struct status *
     }
 }
 
+/* Answer SENTINEL. In `words`, the subcommand (`about`) and the master's name follow the
+ * command. */
 static void write_sentinel(const struct resp_client *client, const struct text *words,
                            const struct status *status, struct text *answer)
 {

@@ -12,6 +12,16 @@ once for an HTTP call, and at intervals for a page or a stream, which is closed 
 
 Whatever depends on the actors' state is left to the replicas, which run the guards. CONTRIBUTING.md says
 where a new check goes.
+
+A command or a query passes these steps:
+
+    log_in    turns a token into a `Client`
+    admit     waits for a current policy, and for the lookups that the verdict needs
+    judge     returns a `Permit` or a `Refusal`, and charges the client's quota
+
+A client is *restricted* if the reserve applies to it. Its *account* is the name under which its
+quota is kept; an HTTP client without one has no quota. A *will* is a command that runs when its
+caller has left.
 """
 
 import asyncio

@@ -10,6 +10,10 @@ never uses a remembered login (login_memory.py).
 
 Guarantees: any refusal ends a login, whatever the client has sent meanwhile. Nothing that is printed
 or raised here holds a token, a header or the text of the function's exceptions.
+
+A successful check yields a *principal*: the caller's name, when the login expires, and whether the
+caller may write. `Logins.check` tests the shared tokens first, and then asks the function.
+`LoginWatch` repeats the check for one open connection.
 """
 
 import asyncio
@@ -319,6 +323,7 @@ class LoginWatch:
         if principal is None or not principal.continues(self.principal):
             self.end(EXPIRED)
             return
+        # Clear `_checking` first, or `stop` would cancel this very task.
         self.principal, self._checking = principal, None
         self.stop()
         self.start()

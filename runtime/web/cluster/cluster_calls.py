@@ -8,6 +8,16 @@ shared connection.
 
 An overloaded leader divides its time into equal shares. All requests of one HTTP user are in one
 share, and all users together have at most SHARES shares.
+
+A *session* is a numbered series of requests, by which the cluster recognizes a repeated command.
+There are three kinds of call:
+
+    query          uses one of a few fixed sessions, with a new number each time
+    command        uses a session of its own with the number 1, and waits however long it takes
+    user_command   borrows a session from the pool, and gives it back after a clean reply
+
+Once a call has been resent, a refusal no longer proves that it did not run, since the earlier copy
+may have. That is why `was_resent` decides how a call may fail.
 """
 
 import asyncio
@@ -214,6 +224,7 @@ class ClusterCalls:
         except BaseException:
             self.sessions.close(session)
             raise
+        # Reuse the session only if its next number is certain, and no second reply can follow.
         if reply.status in APPLIED and not call.was_resent:
             self.sessions.give_back(session)
             return reply
@@ -250,6 +261,8 @@ class ClusterCalls:
             raise TooLarge(f"{problem}: {REQUEST_REMEDY}.")
 
     def _send(self, call: Call) -> None:
+        """Send a call. A command's session is opened first, if it is new or the command is
+        resent."""
         session = call.session
         if session is not None and (call.number == 1 or call.was_resent):
             self.send(frames.open_session(session.id, session.caller) + call.frames)
@@ -325,12 +338,14 @@ class ClusterCalls:
             return
         cls = frames.Answer if call.session is None else frames.Reply
         response = cls(id, session, number, index, ordinal, status, frame[REPLY.size :], version)
+        # UNKNOWN_MESSAGE is the reply to the stand-in itself, so the original command never ran.
         if call.no_room is not None and response.status == Status.UNKNOWN_MESSAGE:
             call.answer.set_exception(call.no_room)
         elif number or response.status:  # A successful opening of the session is not the answer.
             call.answer.set_result(response)
 
     def _unanswered(self, session: bytes, number: int) -> Call | None:
+        """Return the pending call that a frame with this session and number is about, if any."""
         call = self._calls.get((session, 0)) or self._calls.get((session, number))
         if call is None or call.answer.done() or number not in (0, call.number):
             return None

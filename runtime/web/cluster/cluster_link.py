@@ -67,6 +67,7 @@ class _Connection(asyncio.Protocol):
         self.departure: failover.Departure | None = None
         """Why the connection ends; the first cause takes precedence."""
         self.retries = 0
+        """How many rounds of refusals there have been since the last answer."""
         self.retry_at_s = 0.0
         """Rejections before this time belong to the last retry, however many browsers get one."""
         self._loop = asyncio.get_running_loop()
@@ -231,7 +232,11 @@ class ClusterLink:
         return WITHHELD_REASON if self.is_public else reason
 
     def received(self, connection: _Connection, batch: list[tuple[int, bytes]]) -> None:
-        """Handle a connection's frames, and pass on the ones that are for the listener."""
+        """Handle a connection's frames, and pass on the ones that are for the listener.
+
+        Until the WELCOME, every frame also goes to the greeting. After it, only the frames about
+        the members do.
+        """
         now_s = asyncio.get_running_loop().time()
         self._liveness.heard(now_s)
         forwarded: list[tuple[int, bytes]] = []

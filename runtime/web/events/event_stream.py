@@ -18,6 +18,11 @@ told nothing, since they might be outsiders.
 An event is identified by its position in the log, and here by its serial number, which has no gaps.
 Its *origin* is the key of its actor, together with the caller who caused it, if the event stores
 one. A *topic* is what a reader subscribes to.
+
+The `EventStream` holds the events. Each reader has a `Cursor`, which takes the next events of its
+topic as a `Scan`, shared with all readers at that place, and filters them for its caller. A read
+that needs a check takes two calls: the first asks a replica and returns nothing, and the second,
+after the reader is woken, returns the events that have passed.
 """
 
 from bisect import bisect_right
@@ -78,6 +83,7 @@ class Scan:
     """The serial number at which to continue."""
     has_current_audience: bool = field(init=False)
     _all: tuple[bytes, int, int] = field(init=False)
+    """The result of `read` for a caller who is in every audience."""
     _callers: dict[bytes, frozenset[bytes]] = field(init=False)
     """The callers in each audience, by the audience's bytes."""
 
@@ -419,6 +425,8 @@ class Cursor:
             if gap:
                 self.serial = stream.first
             return gap
+        # The reader has named a position, which the stream may not have reached yet. Look it up
+        # anew until the stream has; from then on the serial number suffices.
         self.serial = stream.serial_after(after)
         if after <= stream.position:
             self._after = None
@@ -440,6 +448,7 @@ class Cursor:
         check, ask for it and return nothing for now."""
         stream, serial = self.stream, self.serial
         scan = stream.scan(self.topic, serial, bytes_max)
+        # *History* is the events that may have been emitted before the reader subscribed.
         is_history = serial < self._history_end or serial < self._catch_up.end
         if not self.caller or not (is_history or scan.has_current_audience):
             return scan.read(self.caller)

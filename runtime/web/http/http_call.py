@@ -9,6 +9,17 @@ and the reply (actors/machine_state/receipts.py), so any web server may get the 
 
 Guarantee: if an earlier attempt with its key has run, a command gets that reply, even if the gate or
 its arguments would refuse it now.
+
+A call takes these steps. `Gate.admit` calls the middle three, and repeats `read` and `look_up` if
+the app's build changes meanwhile:
+
+    run       waits for a turn
+    read      finds the route that the path names, and decodes the arguments
+    look_up   asks whether the idempotency key is new, if the caller has no keys left
+    send      gets the gate's verdict, and sends the request
+    _recall   looks for the stored reply, if a command with an idempotency key was refused
+
+`verb` is the path's first part, "ask" or "query", and `names` are its other parts.
 """
 
 from collections.abc import Awaitable, Callable, Container
@@ -125,6 +136,7 @@ class HttpCall(GateRequest[Awaitable[Answered]]):
         self._is_traced = tracing.is_on()
         self._has_turn = False
         self._text: bytes | None = None
+        """A command's body, once it has been decompressed and charged."""
         self._decoded: Decoded | None = None
         self._is_probe = False
         """Whether the idempotency key is new, although its caller had no keys left
@@ -221,6 +233,7 @@ class HttpCall(GateRequest[Awaitable[Answered]]):
         TooLarge and TurnedAway."""
         route, call = self.screen()
         self.calls = (call,)
+        # An earlier `read` has decoded the request for this same build.
         if self._decoded is not None and self._decoded.route is route:
             return
         if self._is_command:
@@ -403,6 +416,7 @@ class HttpCall(GateRequest[Awaitable[Answered]]):
             fingerprint = await self._in_thread(read_fingerprint, body.size_bytes)
         else:
             return None
+        # The command is empty, since this request is only to find a stored reply.
         empty = EncodedCommand(cast(Any, route.actor.key.__name__), key, 0, 0, b"")
         caller = self.client.principal.caller.encode()
         reply = await keys.recall(self._once(empty, fingerprint), caller)

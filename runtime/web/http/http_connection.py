@@ -4,6 +4,13 @@ Guarantees: requests are answered one at a time and in order, each in a task and
 That task is cancelled if the client hangs up. A client that does not read is not read either, and one
 that stalls is dropped. A server that stops answers every POST that has arrived, since a proxy cannot
 repeat one, and a browser would.
+
+A request passes `data_received`, `_advance` (which parses it and starts its task), `_answer` and
+`_respond`. Then `_end_request` turns to the next one. A handler may instead take the connection
+over, for a stream (`start_stream`) or a WebSocket (`switch_to`).
+
+Bodies above SMALL_BODY_BYTES are *large*. Those of all connections share one budget of memory,
+BODIES_BYTES_MAX, from which each connection reserves its part as the body arrives.
 """
 
 import asyncio
@@ -141,11 +148,14 @@ class HttpConnection(asyncio.Protocol):
         """Whether a malformed or oversized request was refused, and all further input is
         discarded."""
         self._is_chunked = False
+        """Whether the response is a stream in chunked encoding."""
         self._reserved_bytes = 0
         """This connection's part of BODIES_BYTES_MAX."""
         self._is_abandoned = False
         """Whether a stopping server has given up waiting for the current request."""
         self._owes_response = False
+        """Whether a request has a task and no response yet. If the connection ends then, the
+        metrics count the request as abandoned."""
         self._idle_since_s = server.loop.time()
         # What the last check has seen, unless there has been a response since.
         self._was_within_request = False
@@ -429,7 +439,11 @@ class HttpConnection(asyncio.Protocol):
 
     def _check_progress(self) -> None:
         """Drop a client that has stalled since the last check. Thanks to this periodic check,
-        single requests need no timers."""
+        single requests need no timers.
+
+        A client has stalled if it has taken none of the pending output since the last check, or if
+        two checks in a row find it within a request. An idle connection is closed after IDLE_S_MAX.
+        """
         self._check_later()
         # Running requests and a stopping server have their own time limits.
         if self._task is not None or self._server.is_stopping:

@@ -1,6 +1,10 @@
 """The OpenAPI document of the HTTP API (http_api.py), for tools that generate clients.
 
 It shows no default values, since one may come from a setting.
+
+`openapi` first describes all classes, and then adds a path for each command, query and event.
+msgspec writes the basic schemas, and `_Amendments` corrects them. The *exposure* lists what the app
+offers to the web. A *component* is a named schema that others refer to with `$ref`.
 """
 
 from collections import Counter
@@ -172,6 +176,7 @@ def _operation(route: Route, id: str, schemas: dict[type, Any]) -> dict[str, Any
 def _parameters(
     cls: type, schemas: dict[type, Any], components: dict[str, Any]
 ) -> Iterator[dict[str, Any]]:
+    """Yield a query's fields as parameters of its URL."""
     fields, forms = _resolved(schemas[cls], components), parameter_forms(cls)
     for name, schema in fields.get("properties", {}).items():
         form = forms[name]
@@ -225,7 +230,12 @@ def _json(schema: Any) -> dict[str, Any]:
 def _schema_components(
     classes: list[Any], *, is_request: bool
 ) -> tuple[dict[type, Any], dict[str, Any]]:
-    """msgspec's schemas of these classes, and of the members of the unions in them."""
+    """msgspec's schemas of these classes, and of the members of the unions in them.
+
+    Return the schema of each class, and the components. msgspec calls `union_schema` for each type
+    that it does not know. That hook may need the schema of a further class, which `schema_of` then
+    adds to `listed`. So msgspec runs repeatedly, until a pass adds and changes nothing.
+    """
     listed = list(classes)
     references: tuple[Any, ...] = ()
 
@@ -302,11 +312,14 @@ class _Amendments:
     unbounded: list[dict[str, Any]] = Factory(list[dict[str, Any]])
     """The schemas of the fields that are declared `Unbounded`."""
     _seen: set[int] = Factory(set[int])
+    """The ids of the object schemas that were amended, since a class may refer to itself."""
 
     def add(self, info: inspect.Type, schema: dict[str, Any]) -> None:
         """Amend the schema of a type, and all schemas that it refers to."""
         schema.pop("default", None)
         add_constraints(schema, members(info))
+        # msgspec's description of the type and its schema are walked side by side. Each member of a
+        # union is matched to the schema's option of its kind, and objects in their order.
         options = [_resolved(option, self.components) for option in schema.get("anyOf", [schema])]
         objects = (option for option in options if option.get("type") == "object")
         array = next(
@@ -351,6 +364,7 @@ class _Amendments:
     def _add_to_object(
         self, info: inspect.DictType | inspect.DataclassType, schema: dict[str, Any]
     ) -> None:
+        """Amend the schema of a class with fields, or else of a dict."""
         if isinstance(info, inspect.DataclassType):
             cls = class_of(info)
             constructor = cls and constructor_of(cls)

@@ -138,6 +138,13 @@ class Routes:
         return bool(names) and names[0] in self._gate.exposure.actors
 
     async def _route(self, request: Request) -> Response | None:
+        """Answer a request by its path.
+
+        A path that begins like one of the API goes there at once if the request is a POST, names an
+        actor class, or came to the API's port. Otherwise the app's files come first, and the API
+        gets the path only if there is no such file. A file also takes precedence over
+        /openapi.json.
+        """
         if request.path == self._prefix:
             return _redirect_to_directory(request)
         path = self._path_of(request)
@@ -249,6 +256,7 @@ class Routes:
         if not self._make_room():
             return None
         with suppress(TimeoutError):
+            # A timeout without a deadline, through which `_make_room` can interrupt the login.
             async with asyncio.timeout(None) as login:
                 self._newcomers[login] = partial(login.reschedule, 0)
                 try:

@@ -20,6 +20,15 @@ that began later. Otherwise a caller who has just lost access could still get th
 
 A query whose last run has changed nothing is rerun outside of any round (rechecks.py). That ends
 as soon as its page needs an index at which all of its answers agree.
+
+A result is *current* until a change that it depends on outdates it. It is *suspected* while it
+awaits a recheck. `_advance` keeps each page in one of four states:
+
+    running   its round is at the cluster (`running_count`)
+    stale     a pending watch has no current result, so the page needs a round (`_stale`)
+    held      its pending watches are all current but undelivered, so it waits for the next
+              poll (`_held`)
+    idle      nothing is pending
 """
 
 import math
@@ -108,7 +117,9 @@ class Watch:
     outcome: Outcome | None = None
     """What the result means for this caller."""
     delivered: Outcome | None = None
+    """The outcome that the page was last sent."""
     due_s: float = 0.0
+    """The earliest time at which the watch may run again."""
     is_stopped: bool = False
 
     @property
@@ -168,9 +179,11 @@ class Run:
     room_bytes: int
     """The room that the run's frame has left for further callers."""
     watches: dict[LiveQuery, list[Watch]] = field(factory=dict[LiveQuery, list[Watch]])
+    """The watches that the run answers, by each caller's query."""
     is_first: bool = False
     """Whether this run begins its batch."""
     frame: bytes = b""
+    """A tracked run's frame, which is kept for rechecks."""
 
 
 @define(eq=False)
@@ -252,6 +265,7 @@ class LiveQueries:
     _joining: dict[Watch, None] = field(factory=dict[Watch, None], init=False)
     """The new watches that may share a result after the next poll."""
     _in_flight: dict[int, Run] = field(factory=dict[int, Run], init=False)
+    """The unanswered runs, by their request numbers."""
     _costs: LiveCosts = field(factory=LiveCosts, init=False)
     _rate: Bucket = field(factory=lambda: Bucket(RUNS_PER_S_MAX / 10, RUNS_PER_S_MAX), init=False)
     _is_tracking: bool = field(default=True, init=False)
@@ -372,6 +386,8 @@ class LiveQueries:
         results = [watch.result for watch in page.watches.values() if watch.result is not None]
         if not results:
             return None
+        # Each result is valid over a range of indexes. Intersect the ranges, and never go back
+        # behind the page's last index.
         first = max(page.index, *(result.index for result in results))
         last = min(map(self.results.valid_through, results))
         return last if first <= last else None
@@ -568,6 +584,7 @@ class LiveQueries:
             for watch in watches:
                 watch.due_s = now_s + RETRY_S
                 watch.page.was_refused = True
+        # The cluster does not offer tracking. The watches stay pending, and run as plain queries.
         elif run.is_tracked and frame.status in (Status.UNKNOWN_MESSAGE, Status.FORBIDDEN):
             self._is_tracking = False
         else:
@@ -598,6 +615,8 @@ class LiveQueries:
             outcomes = dict.fromkeys(outcomes, Outcome(TOO_MANY_REQUESTS, 0, 0, NO_ROOM))
         for query in run.watches:
             query.is_personal = tracked is None or not tracked.is_shared
+        # Rechecks are for small, tracked answers that do not expire, and that told no page anything
+        # new.
         may_recheck = result.expires_s is None and len(answer.body) < BYTES_PER_REQUEST
         may_recheck = may_recheck and tracked is not None and _has_no_news(run, outcomes)
         for query, outcome in outcomes.items():
@@ -661,5 +680,6 @@ def _outcomes(run: Run, shared: Outcome, tracked: Tracked | None) -> dict[LiveQu
             outcomes[query] = refusals[query.request.caller]
         else:
             admitted.append(query)
+    # An answer that cannot be shared is the first admitted caller's. The others run again.
     answered = admitted if tracked.is_shared else admitted[:1]
     return outcomes | dict.fromkeys(answered, shared)

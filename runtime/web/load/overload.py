@@ -19,6 +19,11 @@ fewer requests wait, since they would be served too late.
 
 With cheap handlers, the web server reaches its capacity before the leader does. The excess then piles up as
 connections that it has not accepted, and it is *swamped*. That is a sustained overload too.
+
+Two clocks drive this, and both run only during an overload. A *tick*, every TICK_S, adjusts the
+limits. A *period*, of PERIOD_S, compares arrivals with ends, to decide whether the overload is
+sustained. Two bounds apply to the HTTP requests in flight: the *limit* follows the leader's pace,
+and the *ceiling* the web server's own.
 """
 
 from __future__ import annotations
@@ -107,6 +112,7 @@ class BacklogWatch:
 
     def observe(self, length: int, now_s: float) -> None:
         """Record that `length` connections still wait after a batch has been accepted."""
+        # While a backlog persists, compare its length only once in each period.
         if min(length, self._length) >= BACKLOG_MIN and now_s < self._began_s + PERIOD_S:
             return
         has_lasted = BACKLOG_MIN <= self._length <= length
@@ -269,6 +275,7 @@ class Overload:
         self._update_late_pages(now_s)
         self.http.forget_expected()
         self._adjust_ceiling(now_s)
+        # During a wait for timers, all requests go to the leader, and none is turned away here.
         if now_s < self._timers_noticed_s + PERIOD_S:
             self.http.start_all()
             self.calls.recall_older(ANSWER_S_MAX - RECALL_S)
@@ -288,7 +295,11 @@ class Overload:
 
     def _adjust_ceiling(self, now_s: float) -> None:
         """Adjust the limit on HTTP requests in flight. If the leader has time to spare, more of
-        them would only slow the event loop."""
+        them would only slow the event loop.
+
+        There is no ceiling unless the overload is sustained and the leader has sent no recent
+        notice, which leaves the web server as the bottleneck.
+        """
         if not self._is_sustained or now_s < self._noticed_s + CALM_S:
             self.http.ceiling = inf
         elif self._is_saturated:

@@ -7,6 +7,13 @@ Guarantees: a message that /leftfold.js would never send closes the connection, 
 browser that sends too fast is throttled. A browser that reads too slowly gets no more events until
 it has caught up, and is not read meanwhile; events are not queued for it (event_stream.py), and the
 cluster's window bounds its replies.
+
+`serve` greets the page, and then reads its messages until the connection ends. Output is queued,
+and `flush` sends it in this order: replies, live answers, Synced, events.
+
+A page has three ids. `session` is what the browser calls its current session, `address` is that
+session's id in the cluster, and `visitor` is the session of its Hello. A *will* is a command that
+runs once its sender has left.
 """
 
 import asyncio
@@ -128,6 +135,7 @@ class BrowserConnection:
         self.subscriptions = PageSubscriptions(self, gate, sources, self.events, self._answers)
         self._login: LoginWatch | None = None
         self._out: list[bytes] = []
+        """The frames that wait for the next flush."""
         self._sync: tuple[int, int] | None = None
         """The lowest and the highest log index that the page waits for its live queries to
         reach."""
@@ -136,6 +144,7 @@ class BrowserConnection:
         self._is_late = False
         """Whether an overload delays the page's requests."""
         self._closing: tuple[WSCloseCode, str] | None = None
+        """The code and the reason with which to close, once the connection has been refused."""
         self._reading: asyncio.Timeout | None = None
         """A timeout without a deadline, through which `refuse` interrupts the reading."""
 
@@ -358,6 +367,8 @@ class BrowserConnection:
         if len(frame) >= BYTES_PER_REQUEST:
             self.charge_answer(len(frame))
             if not self._has_room:
+                # The tag holds the refused type and the reason. Session and number are copied from
+                # the answer, which has them at the same place.
                 size, tag = frames.REFUSED.size, SlotType.QUERY << 8 | ANSWERS_UNREAD
                 frame = HEADER.pack(size, SlotType.REFUSED, tag) + frame[HEADER.size : size]
         self.send_frame(frame)

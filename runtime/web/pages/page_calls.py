@@ -3,6 +3,12 @@
 Guarantees: a frame reaches the cluster only with the gate's verdict, in a session of the page's
 principal, and with that principal as its caller, whatever the browser claims. A request that is refused
 fails without affecting others.
+
+A *page* is a browser's WebSocket, and its *principal* is who has logged in on it. The frames of one
+message form one or more `FrameBatch`es, for which the gate does all waiting. `pass_on` then judges
+each frame, checks its arguments, and builds the frame for the cluster. Under overload, a frame is
+held back until its *turn*, and is judged only then. A *will* is a command that runs once its sender
+has left; it reaches the cluster inside a SetWill.
 """
 
 import asyncio
@@ -160,11 +166,13 @@ class PageCalls:
 
     def _command(self, page: BrowserConnection, frame: Frame, permit: Permit) -> bytes:
         kind, id, number, unanswered, version, key, body = frame
+        # The other kinds set, cancel or trigger a will.
         if kind != SlotType.COMMAND:
             id, version, key = SYSTEM, message_version(SetWill), NO_KEY
             body = encode_body(self._will(page, frame, permit))
             if COMMAND.size + len(body) > self.calls.frame_bytes_max:
                 return self._refuse(page, frame, Refusal(Status.BAD_REQUEST, TOO_LARGE))
+        # The stamp (`Policy.stamps`) travels in the high bits of the count of unanswered commands.
         # A larger count would let the page choose its own stamp.
         unanswered = min(unanswered, STAMPED_UNANSWERED_MAX) | permit.stamp
         return frames.command(id, page.address, number, unanswered, key, body, version)
@@ -282,6 +290,8 @@ class FrameBatch(GateRequest[None]):
             requests.send(joined)
 
     def _needs_turn(self, frame: Frame, call: Call | None) -> bool:
+        """Return whether a frame must wait for its turn under overload. A query that the gate will
+        refuse need not. A refused command must, since an empty one is sent in its place."""
         if call is not None and frame.kind == SlotType.QUERY:
             return self._parts.gate.screen(self.client, call) is None
         return frame.kind not in SESSIONLESS

@@ -273,7 +273,11 @@ def session_of(digits: str) -> bytes:
 
 
 class Frame(NamedTuple):
-    """A valid request of the page."""
+    """A valid request of the page.
+
+    `message_id` is the header's tag, which in an OPEN holds the kind of session. `number` is the
+    request's number, and `version` that of the message's class.
+    """
 
     kind: int
     message_id: int
@@ -300,6 +304,7 @@ def frames_of(
         length, kind, tag = HEADER.unpack_from(message[at : at + HEADER.size].ljust(HEADER.size))
         frame = message[at : at + length]
         checked = frame
+        # The check in C knows only the cluster's types, so it gets a copy with the matching one.
         if kind in CHECKED_AS:
             checked = HEADER.pack(length, CHECKED_AS[kind], tag) + frame[HEADER.size :]
         is_whole = HEADER.size <= length == len(frame)
