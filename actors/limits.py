@@ -55,8 +55,8 @@ SENDERS_MAX = 1_024
 RETURNS_KEPT_MAX = 10_000
 """How many returned posts are remembered for each other cluster."""
 TERMS_KEPT_MAX = 1_000
-"""For this many Raft terms after a restore, the cluster still recognizes a returning post whose
-sending the restore has erased."""
+"""The number of Raft terms after a restore during which the cluster still recognizes a returning
+post whose sending the restore has erased."""
 STREAM_NAME_BYTES_MAX = 128
 CLUSTER_NAME_MAX = 48
 DEAD_LETTERS_MAX = 100

@@ -40,7 +40,7 @@ from .sortable import (
 )
 
 NUMBERS: dict[type, tuple[type, ...]] = {int: (bool, float, Decimal), Decimal: (int,)}
-"""For each type of index, the other types that it compares exactly with its own."""
+"""The other numeric types that an index on each of these types compares exactly with its own."""
 IMMUTABLE = (*ENCODERS, Enum)
 
 

@@ -6,8 +6,28 @@ Quarantined actors are never found, since replicas may disagree about them.
 
 A *path* is the part of one index that holds all actors which may match (index_paths.py). A lookup
 either reads a path that is already in the wanted order, or sorts the actors of the smallest path.
-Lookups of the same *form*, which differ only in their values, share a *plan* (plans.py), and C runs
-most plans. What it declines is left to the *general code* in this file.
+A path is:
+
+- *narrowed* if a condition has excluded a part of the index;
+- *exact* if all of its actors match, so that none has to be tested;
+- *ordered* if the index sorts by at least the first of the lookup's `order_by` fields. It has the
+  *whole order* if it leaves no ties to be sorted;
+- *direct* if it is the best path whatever the counts are, so that no other has to be counted.
+
+Lookups of the same *form*, which differ only in their values, share a cached `Plan` (plans.py). It
+lists the candidate paths, and usually has a *reader*, which runs the plan in C. The *general code*
+is the Python in this file. `find` takes the first of these routes that accepts the lookup:
+
+1. The plan's reader. This is the usual route. A form without a plan tries `_by_former_shortcut`
+   instead, which matters only for replaying cluster versions 7 to 9.
+2. The plan's direct path, whose ranges C computes and Python reads. This serves orders that mix
+   ascending and descending fields.
+3. `_planned`, which chooses a path for this lookup alone, from its values. It uses no `Plan`.
+   Cluster versions up to 6 run `_unplanned` instead.
+
+A *cluster version* fixes the `rules` by which entries are applied, so that an old log replays as
+it first ran. Every flag of `rules` that this file reads is true in the newest version. To follow
+today's behavior, take them as true, and likewise `is_planned` and `is_paged`.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -88,24 +108,27 @@ class Lookup:
     (`Rules.lookups_planned`)."""
     is_paged: bool = attrs.field(init=False)
     """Whether it also has conditions on keys, and an index for each prefix of a compound one
-    (`Rules.lookups_paged`)."""
+    (`Rules.lookups_paged`). Paging itself, with `limit` and `after`, works in every version."""
     _declared: dict[str, DeclaredIndex] = attrs.field(init=False)
     _keys: KeyOrder = attrs.field(init=False)
     _by_key: Order = attrs.field(init=False)
     """The order of a lookup without `order_by`."""
     _fields: frozenset[str] = attrs.field(init=False)
     _misread: frozenset[str] = attrs.field(init=False)
-    """The fields whose names a plan takes for conditions, such as `x__gt`."""
+    """The fields whose names are mistaken for conditions: a field `x__gt` for a condition on `x`.
+    It is empty from cluster version 10 on."""
     _plans: dict[Form | None, Plan | None] = attrs.field(factory=dict, init=False)
     """The plan of each form, or None for a form that the general code serves."""
     _own_indexes: dict[str, _native.Index] = attrs.field(init=False)
-    """The original value of `indexes`, for reader.c."""
+    """The real indexes, for reader.c. The subclass in tracked_lookups.py replaces `indexes` by
+    wrappers that record what is read."""
     _read_ranges: list[Any] | None = attrs.field(default=None, init=False)
     """A list to which reader.c adds the ranges that it reads, or None if they are not recorded."""
 
     def __attrs_post_init__(self) -> None:
         self.is_planned, self.is_paged = self.rules.lookups_planned, self.rules.lookups_paged
         self._declared, self._keys = kept(self.actor, self.rules), order_of(self.actor, self.rules)
+        # Order by no field, and then by ascending key. A tuple key is ranked part by part.
         self._by_key = Order((), (False,), text_of_key if self._keys.parts is None else _tuple_rank)
         self._own_indexes = self.indexes
         self._fields = frozenset(field_names(self.actor.cls))
@@ -132,10 +155,12 @@ class Lookup:
     def find(
         self, filters: dict[str, Any], order_by: OrderBy, limit: int | None, after: Any
     ) -> list[Any]:
-        """See `Actor.find`."""
+        """See `Actor.find`. The file's opening lists the routes that a lookup can take."""
         is_text = order_by is None or type(order_by) is str
         form = (order_by, *filters) if is_text else _form_of(order_by, filters)
         plan = self._plans.get(form) or self._plan(form)
+        # Route 1. `outcome` is (the actors, how many were examined). It is None if there is no
+        # reader, if the cursor is invalid, or if the reader or the shortcut declines the lookup.
         if plan is None:
             outcome = self._by_former_shortcut(form, filters, limit) if after is None else None
         elif after is None:
@@ -149,6 +174,7 @@ class Lookup:
                 search = Search(self._conditions(filters), self.order(order_by), limit, None)
                 self._note_examined(examined, search)
             return found
+        # Routes 2 and 3. A mistake in the arguments is reported from here on.
         conditions, order = self._conditions(filters), plan.order if plan else self.order(order_by)
         if limit is not None and limit < 0:
             raise ContextMisuse("find: the limit is 0 or more")
@@ -229,8 +255,10 @@ class Lookup:
             for name, value in zip(order.fields, after, strict=False):
                 check_has_order(name, value)
             return Cursor(after[:-1], after[-1])
+        # The order is by key alone. With an `order_by`, `after` may still be a pair (value, key).
+        # A tuple key is turned into its text first, so that it is not mistaken for that pair.
         if self.actor.has_text_keys:
-            after = text_of_key(after)  # A key may be a pair itself.
+            after = text_of_key(after)
         if order_by is not None and _is_sequence(after, 2):
             after = after[1]
         if type(after) in (tuple, list):
@@ -257,9 +285,12 @@ class Lookup:
 
     @property
     def _scalar_fields(self) -> list[str]:
+        """The fields that hold only scalars. `others` are a type's non-scalar alternatives."""
         return [name for name, domain in self.actor.domains.items() if not domain.others]
 
     def _domain(self, field: str, operator: str) -> Domain | None:
+        """Return the *domain* of a condition: the values that its field can equal, or for
+        `__contains`, the values that the field's items can equal."""
         domain = self.actor.domains.get(field)
         return domain.items if domain and operator == CONTAINS else domain
 
@@ -323,6 +354,7 @@ class Lookup:
     # Plans
 
     def _plan(self, form: Form | None) -> Plan | None:
+        """Return the cached plan of a form, or make it. Returns None if the form can have none."""
         if form not in self._plans:
             if len(self._plans) >= FORMS_MAX:
                 self._plans.clear()
@@ -334,6 +366,13 @@ class Lookup:
         return self._plans[form]
 
     def _make_plan(self, order_by: Any, names: Sequence[str]) -> Plan:
+        """Choose the candidate paths for a form, with the same code as for a single lookup.
+
+        A form has no values. So its conditions are only *terms*, and its paths are *outlines*,
+        which lack ranges. The choosing code calls `path_through` for each index that it considers.
+        That adds the index's outline to `outlines`, from which `Plan.of` takes the chosen ones.
+        """
+
         def path_through(name: str) -> Path:
             declared, index = self._declared[name], self.indexes[name]
             outlines.append(outline_of(self._keys, name, declared, index, terms))
@@ -371,7 +410,11 @@ class Lookup:
         self, form: Form | None, filters: dict[str, Any], limit: int | None
     ) -> tuple[list[Any], int] | None:
         """Serve a lookup as cluster versions 7 to 9 did. Returns the actors and how many were
-        examined, or None if the lookup had no shortcut."""
+        examined, or None if the lookup had no shortcut.
+
+        Those versions served simple lookups by a shortcut, which read a field's name correctly
+        where the general code misread it. So the shortcut is kept only for the `_misread` fields.
+        """
         if not form or not self.is_planned or self._misread.isdisjoint(filters):
             return None
         if limit is None:
@@ -387,7 +430,7 @@ class Lookup:
         return _native.reach_actors(self.actor.cls, keys), len(keys)
 
     def _planned(self, search: Search) -> list[Any]:
-        """Plan one lookup, and read it."""
+        """Choose a path for this one lookup, without a cached plan, and read it."""
         conditions, order, _, _ = search
         if (keys := _listed_keys(conditions)) is not None:
             return self._by_listed_keys(keys, search)
@@ -409,8 +452,9 @@ class Lookup:
         return self._among(paths, self._by_key)
 
     def _among(self, paths: Iterable[Path], order: Order) -> Candidates:
-        """Sort paths into candidates. An exact path that has the order needs no rival, and becomes
-        the direct one."""
+        """Classify paths as candidates. An exact path that is ordered is the direct one, and one
+        with the whole order is preferred. Without a direct path, the result lists the ordered
+        paths and the narrowed paths. A path may be in both lists."""
         ordered = list[Path]()
         narrowed = list[Path]()
         for path in paths:
@@ -426,7 +470,16 @@ class Lookup:
         return Candidates(exact) if exact else Candidates(None, ordered, narrowed)
 
     def _read(self, candidates: Candidates, search: Search) -> list[Any]:
-        """Read an index that has the order, or else sort the smallest set of candidates."""
+        """Read an index that has the order, or else sort the smallest set of candidates.
+
+        Without a direct path, there are two rivals, either of which may be None. `in_order` is the
+        smallest ordered path, with `ordered_size` actors: reading it can stop once the page is
+        full. `smallest` is the smallest narrowed path, with `size` actors: all must be sorted.
+
+        1. Read `in_order` if `smallest` is missing, is over the limit, or is no smaller.
+        2. If `smallest` is large and only a page is wanted, try `in_order` for `size` actors.
+        3. Sort `smallest`, or the whole class if there is no such path.
+        """
         direct, ordered, narrowed = candidates
         if direct:
             return self._in_order(direct, search, self.scan_max)
@@ -449,22 +502,24 @@ class Lookup:
     def _tailored_path(
         self, conditions: list[Condition], order: Order, path_through: PathThrough
     ) -> Path | None:
-        """The path that the plan would choose, if an index has just the fields of the search. Looking
-        there first saves making a path through each beginning of a compound index."""
+        """Return the path that `_among` would choose, if a compound index has exactly the fields
+        of the search, or else None. This only saves time: each prefix of a compound index is an
+        index too, and `_paths` would make a path through each of them."""
         fields = {*[test.field for test in conditions], *order.fields}
         for name, declared in reversed(self._declared.items()):
             if len(declared.names) == len(fields) > 1 and fields.issuperset(declared.names):
                 try:
                     path = path_through(name)
                 except TypeError, ValueError, ContextMisuse:
-                    return None  # The plan decides which wrong value it reports.
+                    return None  # `_paths` decides which wrong value is reported.
                 if path.is_exact and path.is_usable(order) and self._has_whole_order(path, order):
                     return path
         return None
 
     def _unplanned(self, search: Search) -> list[Any]:
-        """Serve a lookup as cluster versions up to 6 did. The results are the same as with a plan,
-        but other lookups reach the limit."""
+        """Serve a lookup as cluster versions up to 6 did. The results are the same as from
+        `_planned`. But the index is chosen by fixed preferences, so a different set of lookups
+        fails at the scan limit."""
         conditions, field = search.conditions, "".join(search.order.fields)
         declared = {name: one for name, one in self._declared.items() if one.collection_at is None}
 
@@ -528,6 +583,7 @@ class Lookup:
         them."""
         if path is None:
             return _first(self._all(search), search)
+        # The walks share this counter of the actors that may still be examined, and decrease it.
         budget = [self.scan_max]
         found = _first(chain.from_iterable(path.walk(one, budget) for one in path.ranges), search)
         self._note_examined(self.scan_max - budget[0], search)

@@ -40,6 +40,8 @@ def prefix_end(prefix: bytes) -> bytes:
 def encode_integer(number: int) -> bytes:
     """Encode an integer as 0x80 plus its length (minus, for a negative number), and then its two's
     complement."""
+    # A negative number is as long as `~number`. The `| 1` gives -1 one byte: with none, it would
+    # have the encoding of 0.
     length = ((~number | 1 if number < 0 else number).bit_length() + 7) // 8
     digits = (number % (1 << 8 * length)).to_bytes(length)
     if length <= 8:
@@ -67,6 +69,7 @@ def _decimal(number: Decimal) -> bytes:
         raise ValueError("NaN has no order")
     if not number:
         return b"\2"
+    # `size` encodes the magnitude. That of infinity is END, which sorts above all others.
     size = END
     if number.is_finite():
         digits = "".join(map(str, number.as_tuple().digits)).rstrip("0")
@@ -119,4 +122,4 @@ REDUCERS: dict[type, Callable[[Any], bytes | int | None]] = {
     timedelta: _native.microseconds_in,
 }
 """The functions that give index_entries.c a value's bytes, or an integer with the same encoding. A
-result of None leaves the value to `encode`."""
+result of None leaves the value to `IndexedField.encode` (indexed_fields.py)."""

@@ -4,13 +4,17 @@
  * `Timer`. This file knows only that layout, with or without a cause. For anything else, such as a tick or an id
  * beyond 64 bits, it returns None, and msgspec handles the whole record (snapshot/reader.py and snapshot/writer.py).
  *
+ * Each msgpack value begins with a byte called its *head*. These occur here: 0x80 + n is a map of n fields, 0x90 + n
+ * an array of n items, 0xdc an array whose length follows in two bytes, and 0xcf an unsigned 64-bit integer.
+ *
  * Invariant: the bytes are the same whichever of the two writes them.
  */
 #include "msgpack_reader.h"
 #include "msgpack_writer.h"
 #include "timer_table.h"
 
-/* A timer with the last field, which marks a tick, is left to msgspec. No app has many of those. */
+/* The number of fields that this file handles. TIMER_TICK is the index of the last field, and so counts the fields
+ * before it. A timer that has that field is a tick, and is left to msgspec. No app has many of those. */
 enum { USUAL_FIELDS = TIMER_TICK };
 
 /* Reading */
@@ -40,9 +44,11 @@ static int read_stored(struct reader *reader, struct stored_timer *stored)
         if (field == TIMER_CAUSE && !has_cause)
             continue;
         uint64_t *number = &stored->numbers[field];
+        /* Read the field's name, check it, and read the head of its value. `*number` is the name's length for now. */
         const uint8_t *name = (head = next(reader, 1)) ? next_str(reader, *head, number) : NULL;
         if (!name || *number != strlen(names[field]) || !are_equal(name, (const uint8_t *)names[field], *number) || !(head = next(reader, 1)))
             return 0;
+        /* Read the value. `*number` becomes the length of its bytes, or the integer, which must not be negative. */
         int is_read = field == TIMER_KEY     ? (stored->key = next_bytes(reader, *head, number)) != NULL
                       : field == TIMER_BODY  ? (stored->body = next_bytes(reader, *head, number)) != NULL
                       : field == TIMER_CAUSE ? (stored->cause = next_bytes(reader, *head, number)) != NULL
@@ -105,7 +111,8 @@ static struct timer *add_stored(struct timer_table *self, const struct stored_ti
 }
 
 /* Add a record's timers to the table. Returns a list of those whose message id is not in the set `usual`, for Python
- * to look at, or None if the record is left to msgspec. */
+ * to look at, or None if the record is left to msgspec. `usual` has nothing to do with USUAL_FIELDS: it holds the
+ * ids of the messages that are stored in the app's current version. */
 PyObject *load_timers(PyObject *object, PyObject *arguments)
 {
     struct timer_table *self = (struct timer_table *)object;
@@ -116,6 +123,8 @@ PyObject *load_timers(PyObject *object, PyObject *arguments)
     struct reader reader = {payload.buf, (const uint8_t *)payload.buf + payload.len};
     PyObject *new_others = is_known(self, &reader) ? PyList_New(0) : Py_NewRef(Py_None);
     struct stored_timer stored;
+    /* The loop is skipped if the result is None, and ends early if an error makes it NULL. `last_usual` is the id that
+     * was last found in `usual`, so that a series of timers with that id needs no Python objects. */
     for (int last_usual = -1; new_others && new_others != Py_None && read_stored(&reader, &stored);) {
         const struct timer *timer = add_stored(self, &stored);
         if (timer && timer->message_id == last_usual)

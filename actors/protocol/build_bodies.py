@@ -35,7 +35,7 @@ class BuildBody:
     dropped_classes: tuple[str, ...] = ()
     """The classes whose actors an operator wants a rollback to drop."""
     refusal: tuple[str, str] | None = None
-    """For a build that the leader has refused: its names, and the reason."""
+    """The names of a build that the leader has refused, and the reason for the refusal."""
 
 
 def decode(kind: int, body: bytes, parts: bytes) -> BuildBody:

@@ -28,7 +28,7 @@ SEARCH_AT_REFUSALS = (16, 48, 144)
 the first count. The later searches know more set-ups to try."""
 SET_UPS_MAX = 40
 CALLERS_MAX = 12
-"""These two limits keep a search to the time of a few dozen histories."""
+"""SET_UPS_MAX and CALLERS_MAX keep a search to the time of a few dozen histories."""
 
 
 @define

@@ -18,8 +18,8 @@ from .steps import Advance, Finish, PauseTooBusy, Step, Upgrade, name_of
 from .values import Values
 
 LENGTH_MAX = 40
-"""In a longer way, single steps are not removed, since each trial repeats the whole way. Only all
-steps of one name are removed together."""
+"""The longest way from which single steps are removed, since each trial repeats the whole way. From
+a longer way, only all steps of one name are removed together."""
 
 
 class Shortener:

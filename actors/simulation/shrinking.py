@@ -11,8 +11,8 @@ from .steps import Advance, Ask, Finish, FireTimers, History, Outage, Pause, Ret
 from .values import PAUSES_S
 
 PAIRS_STEPS_MAX = 12
-"""In a history of up to this length, every pair of steps is tried for removal, since one step may
-undo the other."""
+"""The longest history in which every pair of steps is tried for removal. Pairs are tried since one
+step may undo the other."""
 
 
 def shrink(history: History, fails: Callable[[History], bool], generator: Generator) -> History:

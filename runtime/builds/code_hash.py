@@ -12,8 +12,8 @@ among the imports, and not by its name: the one that is needed first is number 1
 
 The hash does not cover libraries outside of the app's directory, compiled modules, files that the
 code reads, and modules that it imports by computed names later. If these matter, give the App a
-build of its own, `App(build="2026-11-23.4")`. Only the libraries behind `context.schedule` count, by
-their versions, in apps that call it.
+build of its own, `App(build="2026-11-23.4")`. There is one exception among libraries: if the app
+calls `context.schedule`, the versions of the libraries behind that are hashed.
 
 For an installed app (in site-packages), only its own package is hashed. The package of an installed
 base class is hashed too, if that class has fields or handlers (see `libraries_among`). Bundled apps
@@ -82,6 +82,7 @@ def code_hash(app: App, module: str | None = None, code: Code | None = None) -> 
     Afterwards `code` holds the modules that were hashed."""
     code = code or Code()
     digest = blake2b(app.schema_json(), digest_size=DIGEST_BYTES)
+    # The App's own module, if given, and then the modules of its classes, each once and in order.
     names = dict.fromkeys((*((real_name(module),) if module else ()), *_modules_of(app)))
     libraries = libraries_among(names, app, module)
     for name in names:
@@ -170,7 +171,8 @@ def fix_numbers(app: App) -> str:
     """Return the suffix that follows `App(build=...)` in the name of a build with FIX sessions.
 
     It holds the version numbers of leftfold's FIX actors. The app's author does not know when those
-    change, and under an unchanged name the new ones would replay the old entries.
+    change, and under an unchanged name the new ones would replay the old entries. For example,
+    the suffix is `-fix3-fx3` for an app that uses both `fix` and `fx` at number 3.
     """
     used = {_shipped(name) for name in _modules_of(app)}
     parts = (part for part in ("fix", "fx") if f"{OWN}.actors.{part}" in used)
@@ -216,6 +218,8 @@ def _root_of(name: str, file: Path) -> ImportRoot:
     not match its name, it is only the directory of its top-level package."""
     module = file.parent if file.name == "__init__.py" else file.with_suffix("")
     parts = name.split(".")
+    # For `shop.orders` in /srv/shop/orders.py, `module` is /srv/shop/orders. The first result is
+    # then /srv, and the second, one level lower, is /srv/shop.
     if module.parts[-len(parts) :] == tuple(parts) and INSTALLED.isdisjoint(file.parts):
         return ImportRoot(module.parents[len(parts) - 1])
     return ImportRoot([module, *module.parents][len(parts) - 1], parts[0])

@@ -47,8 +47,8 @@ class LogReplaced(Exception):
 
 @define(eq=False)
 class Idleness:
-    """For how long a session has been quiet. Times are those of the wall clock, since the monotonic
-    clock stands still while a machine is suspended."""
+    """The time for which a session has been quiet. It is measured by the wall clock, since the
+    monotonic clock stands still while a machine is suspended."""
 
     checked_s: float
     _checked_monotonic_s: float

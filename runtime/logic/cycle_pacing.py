@@ -65,7 +65,7 @@ class CyclePacer:
     _live_objects: int = field(default=0, init=False)
     """How many objects the graphs had after the last search."""
     _object_bytes: float = field(default=0, init=False)
-    """By how much the memory in use had grown for each new object, at the last measurement."""
+    """The growth of the memory in use per new object, at the last measurement."""
 
     def note_start(self) -> None:
         """Count the state that the process has loaded as live, and not as growth."""

@@ -23,6 +23,20 @@ receive the new build's events, and even if the entry is marked SILENT.
 TAKE_SNAPSHOT forks a child that writes the state as it is after that entry, while logic continues
 (snapshots.py). RESTORE replaces the state by the snapshot that the journal sends on
 `restore`; everything that follows waits for it.
+
+The main loop (runtime/replica/duty_cycle.py) calls `work`, which does these things in order:
+
+1. It handles one *run* of the `apply` ring: the messages, or *slots*, that are read from it at
+   once. Entries that hold only commands usually take the *fast path*, a loop in C (entry_io.h).
+   Python handles any other run slot by slot, and each of its entries in `_apply_entry`.
+2. It continues the reads that wait: long polls, queries and subscriptions.
+3. It offers the next batch of jobs, and reports its progress to consensus in one write.
+4. It does a *slice*, a short bounded step, of each long task: searching the state for garbage
+   cycles, preparing an upgrade, and regrouping effects. Effects are stored as timers, and wait in
+   groups. They are *regrouped* when a build changes the field that groups them (effect_index.py).
+
+`capacity // 8`, wherever it occurs, is the most bytes for a slot that is packed for that ring. So
+every slot fits into one of the pieces in which `_write` writes.
 """
 
 import gc
@@ -188,6 +202,7 @@ class Logic:
     long_polls: LongPolls = field(init=False)
     reads: Reads = field(init=False)
     watched: Ends = field(init=False)
+    """The ring ends on which logic sleeps when it has no work: only `apply`."""
 
     _progress: bytearray = field(factory=bytearray, init=False)
     """The slots that report this iteration's progress to consensus. They go in one write, because
@@ -226,11 +241,13 @@ class Logic:
         part_bytes = min(PART_BYTES, self.egress.slot_bytes_max)
         self.reads = Reads(self.query_guard, self.long_polls, part_bytes, self.clock_ns)
         self.watched = (self.apply,)
+        # Tell consensus which build this replica was started with.
         for part in pack_record(self.builds.offered.encode(), self.applied.capacity // 8):
             self._write(self.applied, part)
 
     def work(self) -> int:
-        """Apply one run of the ring, offer the next batch of jobs, and do a slice of an upgrade."""
+        """Do one iteration of the main loop, as the file's opening describes. Returns 0 if there
+        was nothing to do."""
         self.machine.stopwatch.enter(Activity.OVERHEAD)
         done = self._apply_run()
         self._answer_due_polls()
@@ -243,6 +260,9 @@ class Logic:
             self._progress.clear()
         if not self.replaying:
             self.slow_calls.poll(self.machine, self.report)
+        # The search for garbage pauses while an upgrade has work, unless consensus is holding
+        # commands back until that search ends. The upgrade's slice follows in any case, so the
+        # first branch only has to charge the time to it.
         if self.builds.preparer.has_work and not self.cycle_pacer.is_search_awaited:
             self.machine.stopwatch.enter(Activity.RELEASE)
         elif self.cycles.is_searching:
@@ -271,6 +291,7 @@ class Logic:
             self._collect_children()
         if not self.replaying and not self.replay.verdict.is_wrong:
             self.reports.poll(self.machine)
+            # C takes the next entry only if the fast path can apply it.
             if self._entry_io.take():
                 self._apply_fast_path()
                 return 1
@@ -338,6 +359,7 @@ class Logic:
     def _apply_fast_path(self) -> None:
         """Apply the entry that was taken, and the following entries for as long as C can
         (entry_io.h)."""
+        # Let C wait for further entries only if Python has no other work meanwhile.
         if self.spin_ns is not None and not self.more and not self.reads.are_waiting:
             self._entry_io.allow_waiting(self.doorbell, self.spin_ns, self.sleep_ns())
             self.doorbell.watch(self.watched)
@@ -354,7 +376,11 @@ class Logic:
         self._collect(passed_bytes)
 
     def _fast_path_clock_ns(self) -> int:
-        """Return the time by a clock that stands still while the fast path waits for entries."""
+        """Return the time by a clock that stands still while the fast path waits for entries.
+
+        C adds the duration of each run to the histogram `apply_ns`, so the histogram's sum is such
+        a clock. Without `spin_ns` the fast path does not wait, and the ordinary clock will do.
+        """
         return self.clock_ns() if self.spin_ns is None else self.counters.histograms["apply_ns"].sum
 
     @property
@@ -371,7 +397,7 @@ class Logic:
         return self.snapshots.has_children or self.digest_child.pid != 0
 
     def ends(self) -> Ends:
-        """The end of the one ring that logic reads."""
+        """Return the ring ends on which the main loop may sleep."""
         return self.watched
 
     def sleep_ns(self) -> int:
@@ -383,6 +409,16 @@ class Logic:
         polls = self.long_polls
         return max(0, min(SLEEP_NS, polls.due_ns - self.clock_ns())) if polls.count else SLEEP_NS
 
+    # `machine.apply_entry` does the work. Four kinds of entry need a step before it and after it:
+    #
+    #   which entries        before                        after
+    #   `is_checked`         check the digest it records   remember the new digest
+    #   `former` is set      remember the active build     announce a change of build
+    #   TIME                 read the `batch` of jobs      size the next batch of jobs or timers
+    #   `is_priced`          start timing the commands     record what each method costs
+    #
+    # A TIME entry runs a batch of jobs' steps, or else fires timers. `words[RUNNING]` shows other
+    # processes that an entry is being applied. Finally `_pass_on` sends the outputs.
     def _apply_entry(self, slot: memoryview, tag: int) -> int:
         """Apply one entry and pass on its outputs. Returns its index, or 0 if the replay halts."""
         machine, words = self.machine, self.running_command.words
@@ -403,6 +439,7 @@ class Logic:
         if is_priced:
             self._request_costs.begin(began_ns)
         if former is not None:
+            # leftfold's first release logged only a build's name, which a record may replace.
             body = self.builds.before(machine, entry, body)
         machine.stopwatch.enter(ENTRY_ACTIVITIES.get(entry.kind, Activity.OVERHEAD))
         try:
@@ -431,6 +468,8 @@ class Logic:
         if is_checked:
             self.replay.after(machine, entry, body)
             self._report_verdict()
+        # Hide wrong outputs. Otherwise record the entry, if clients may see its outputs. Without
+        # REPLAY, a tag has only two flags left, so the comparison tests that not both are set.
         if self.replay.verdict.is_wrong:
             tag |= slots.SILENT
         elif not is_replayed and tag != CATCHING_UP_AS_FOLLOWER:
@@ -510,8 +549,9 @@ class Logic:
         return run
 
     def _send_ordinals(self, index: int) -> None:
-        """Send the digest after each command of an entry at which a replica differs, so that
-        consensus can find the command at fault."""
+        """Send consensus one digest per command of the entry `index`, at which a replica differs,
+        so that it can find the command at fault. A command's *ordinal* is its position in the
+        entry. For an entry that checked the state, send the digest child's table instead."""
         child, digests = self.digest_child, None
         if index == child.index and child.table is not None:
             digests = child.table.values
@@ -582,8 +622,8 @@ class Logic:
             self._write(self.egress, self.query_guard.answer_one(self.machine, memoryview(query)))
 
     def _continue_reads(self) -> int:
-        """Continue the queries and subscriptions that wait, and return whether a subscription has
-        made progress."""
+        """Continue the queries and subscriptions that wait. Returns whether there were any
+        subscriptions, since they then get a slice of time, which counts as work done."""
         had_slice = self.reads.has_subscriptions
         for answer in self.reads.work(self.machine):
             self._send(answer)
@@ -660,7 +700,8 @@ class Logic:
             self._write(self.applied, pack_state_digest(*digested))
 
     def _propose_repair(self, actor_type: int, key: bytes, value: str) -> None:
-        """Propose an entry that repairs, on all replicas, an actor that no snapshot can hold."""
+        """Propose an entry that repairs, on all replicas, an actor that no snapshot can hold.
+        `actor_type` is 0 if the snapshot's child could not tell which actor that is."""
         if actor_type:
             kind, body = culprits.repair_entry(self.machine.state.index, actor_type, key, value)
             self._propose(kind, body)
@@ -688,6 +729,8 @@ class Logic:
             restored = slots.HEADER.pack(slots.HEADER_BYTES, slots.RESTORE, 0)
             self._write(self.egress, restored + Activation(index).pack())
         else:
+            # Without peers, the snapshot's build names tell which Python wrote the entries that
+            # follow. Their results depend on that up to cluster version 6.
             machine.note_sole_writer(build.encode())
         self.reports.failures.collect(self.machine)
         self.machine.stopwatch.enter(Activity.IDLE)  # The new machine has a stopwatch of its own.

@@ -130,7 +130,7 @@ class SlowLog:
     _starvations: dict[tuple[str, int], Starvation] = field(
         factory=dict[tuple[str, int], Starvation], init=False
     )
-    """By the process's name and id."""
+    """The record of each process's waits for a CPU core, by the process's name and id."""
     _logic_pid: int = field(default=0, init=False)
     _logic_waits: deque[tuple[float, int]] = field(
         factory=lambda: deque[tuple[float, int]](maxlen=POLLS_KEPT), init=False

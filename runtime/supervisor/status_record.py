@@ -53,7 +53,8 @@ class StatusRecord:
     """The details that were published with the state."""
 
     def begin_generation(self) -> None:
-        """Forget what the previous processes have counted."""
+        """Forget what the previous processes have counted. `quarantined` stays, since quarantines
+        are part of the replicated state, which outlives those processes."""
         self.generation += 1
         self.failures = self.jobs = self.backlogs = None
 

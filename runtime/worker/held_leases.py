@@ -5,8 +5,11 @@ function.
 
 Renewing and handing back run in threads with connections of their own, so a function that blocks
 the event loop stops neither. An attempt that is handed back is an ordinary failure. It counts as an
-attempt, since it may have reached the provider, but the effect is not suspected of having killed
-its worker. Its effect starts again only after this process has ended.
+attempt, since it may have reached the provider. Its effect starts again only after this process has
+ended.
+
+If the worker just vanished, the cluster could take the effect for the cause, and offer it to
+workers apart from the others (effect_offers.py). Handing the attempt back avoids that suspicion.
 """
 
 import asyncio

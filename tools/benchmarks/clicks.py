@@ -45,7 +45,7 @@ PACKAGES = {
     "Socket.IO": ("socket.io", "socket.io-client", "bufferutil"),
 }
 CROWD_SHARE = 25
-"""The room with all players gets this many times fewer clicks than the room with two."""
+"""A divisor: the room with all players gets `--clicks` divided by this number."""
 WAIT_S = 600.0
 
 

@@ -78,8 +78,9 @@ def _slowest_requests(window: Window) -> str:
         return f"{took}: {cause}."
     # Paced work, such as timers, delays many requests, although no single batch is long.
     in_logic = _cause_in(window, LOGIC, delay_ns)
-    # Name both causes. The hop comes first if logic's largest share is no method of the app, or if
-    # the journal explains half of the longest request.
+    # Name both causes. `measure_logic` lists logic's largest share first. The hop leads the
+    # sentence if that share is an *activity* of leftfold's own, such as garbage collection, and not
+    # a method of the app. It also leads if the journal explains half of the longest request.
     if measure_logic(window)[0].is_activity or (process == JOURNAL and 2 * delay_ns >= longest_ns):
         return f"{took}: {cause}; {in_logic}."
     return f"{took}: {in_logic}; {cause}."
@@ -173,7 +174,16 @@ def busy_share(window: Window) -> float:
 
 
 def _cause_in(window: Window, process: str, delay_ns: float) -> str:
-    """Explain a delay in one process: by a lack of cores, by the app's methods, or by the disk."""
+    """Explain a delay in one process: by a lack of cores, by the app's methods, or by the disk.
+
+    A process is *starved* if its waits for a core are long enough to explain the delay.
+
+    - For logic, name its methods, and add the starvation if there is any. If it hardly got to run,
+      name only the starvation, as for the other processes.
+    - For the journal, name the disk if it explains the delay. Waits for a core are then secondary,
+      and are added only if they took half of the time.
+    - For any other case, name the starvation, or else just the process.
+    """
     waited = window.core_wait_percent(process) or 0.0
     could_explain = waited / 100 * window.seconds * 1e9 >= delay_ns / 2
     ran = window.cpu_percent(process) or 0.0

@@ -61,9 +61,8 @@ class ObjectTable:
 
     cls: type
     path: tuple[str, ...] = ()
-    """For a table of items, the name of the attribute that holds them. Empty for the class's own
-    table.
-    """
+    """The name of the attribute whose items this table holds. It is empty for the class's own
+    table."""
     kind: info.Type = JSON
 
 

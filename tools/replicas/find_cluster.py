@@ -12,6 +12,11 @@ that of a local cluster (`leftfold up`).
 Nothing here opens a connection: find_leader.py chooses among the addresses. A command that gets its
 addresses from a replica's directory also gets that replica's credentials (own_credentials.py),
 unless the command is a server or a worker.
+
+A command *announces* its choice on stderr ("Using ...") if the user might have expected another:
+if the config or LEFTFOLD_DIR named the directory, if both default directories hold data, or if the
+address of rule 5 is not the default one. Servers, workers and commands that change something
+announce their addresses in any case, unless those came from `--connect`.
 """
 
 import os
@@ -47,7 +52,8 @@ class Target:
     """Whether a flag or a variable named the directory, so that no address may stand in for it."""
     is_from_variable: bool = False
     reason: str = ""
-    """Why this directory was chosen; empty if there was no choice."""
+    """The remark in the announcement: why this directory was chosen, or how to choose the other.
+    If it is not empty, the choice is always announced."""
     config: Path | None = None
 
     @property
@@ -82,14 +88,16 @@ class Target:
             )
         if not self.connect and _has_data(self.directory):
             use_credentials_of(self.directory, self.config)
-        return self._address_list(is_named=changes)
+        return self._address_list(is_named=changes)  # `is_named` means "always announce".
 
     def awaited_address_list(self) -> str:
         """The addresses for a server or a worker, which may start before its cluster does."""
         if self.is_from_variable:
             # This process may share LEFTFOLD_DIR with a replica that starts later, or that runs in
-            # another container. So an empty directory is no error here.
+            # another container. So an empty directory is no error here. Without `is_given`, an
+            # address that is not recorded yet is predicted.
             return evolve(self, is_given=False)._address_list(is_named=True)
+        # This holds only for a directory that the user has named, and that has no replica.
         if self.is_stopped and not _has_data(self.directory):
             raise OperatorError(
                 f"{self.directory} holds no replica, so its address is unknown: start the replica "
@@ -165,6 +173,13 @@ class Target:
         return f"{self.directory} ({self.reason}) holds no replica yet"
 
     def _stored_addresses(self) -> list[Address]:
+        """Return the addresses for a directory that has data. For a single replica, they are:
+
+        the directory is            an address is recorded    none is
+        given by the user           that address              an error
+        found, and running          that address              `_next_address`
+        found, and not running      `_next_address`           `_next_address`
+        """
         if layout := _layout_in(self.directory):
             return layout.addresses
         recorded = recorded_address(self.directory)

@@ -1,4 +1,11 @@
-"""An operator's requests about jobs (system_messages/job_requests.py)."""
+"""An operator's requests about jobs (system_messages/job_requests.py).
+
+A *job* sends a command to many actors, a few at a time, and each such step is a *visit*. Afterwards
+it may call a *final method*, which the code calls `then`. An actor is *missed* if its visit was
+rejected or has failed. A *debt* is an ended job with undone work that an operator must complete or
+discard. A *hold* keeps events until an exporter has read them, and jobs wait while that exporter
+is far behind.
+"""
 
 from contextlib import suppress
 
@@ -36,7 +43,9 @@ class JobRequests:
     executor: Executor
 
     def rows(self, request: requests.ListJobs) -> requests.JobRows:
-        """List a page of jobs. Only one replica answers, so a failure may have its message."""
+        """List a page of jobs. The state holds only a text for each failure that is the same on
+        all replicas. This query is answered by one replica alone, so it can show the exception's
+        own message instead, if this replica still remembers it."""
         jobs = sorted(
             (job for job in self.state.jobs if request.id in (None, job.id)),
             key=lambda job: (job.id in self.state.jobs.running, job.is_debt, job.id),
@@ -76,6 +85,8 @@ class JobRequests:
         """Start a job over a whole class. Its message is checked as a client's would be."""
         state = self.state
         executor = self.executor
+        # An attribution says who starts the job, and why. With one, an operator may also send the
+        # internal commands, which `sends` includes.
         targets = executor.dispatch.sends if request.attribution else executor.commands
         target = targets.get(request.message_id)
         if target is None or target.actor.is_keyless or target.route.method.creates:
@@ -90,6 +101,7 @@ class JobRequests:
         call = self._readable(call)
         id = state.timers.reserve(executor.context.position, executor.rules)
         keys = target.instances
+        # The job has no final method, so `then` is None and `then_key` is empty.
         job = StoredJob(id, state.time_ns, call, None, b"", len(keys), runs_of(keys))
         if executor.rules.jobs_accounted:
             job.cause = hash_of((id, state.time_ns))
@@ -115,6 +127,7 @@ class JobRequests:
     def retry(self, request: requests.RetryJob) -> requests.JobRow:
         """Repeat the steps of an ended job that were rolled back."""
         job = self._ended(request.id)
+        # The final method ran while the job was incomplete, and was not repeated on completion.
         was_then_left_out = job.then_ran_early and job.progress().is_complete
         if not job.missed and not job.then_failure and not was_then_left_out:
             if job.unvisited:

@@ -64,8 +64,8 @@ class Findings(Protocol):
     """What a check knows about the actors that it has examined. Each judge has its own class."""
 
     rewritten: Holders[str]
-    """For each field, the actors in which an upcaster has changed its value. It is filled only if a
-    migration follows, which must not ask `former` for such a value."""
+    """The actors in which an upcaster has changed a field's value, by field. This is filled only if
+    a migration follows, which must not ask `former` for such a value."""
 
     def forget(self, keys: Collection[bytes]) -> None:
         """Remove the results for actors that have changed, or were deleted."""

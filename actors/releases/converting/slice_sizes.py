@@ -11,8 +11,8 @@ STEP_MIN, STEP_MAX = 64, 256
 """The least and the most actors in a step. A step has a fixed overhead, so even a slice that is
 short of time takes the least number."""
 UPCAST_STEP_MIN, UPCAST_STEP_MAX = 1, 8
-"""The same bounds if upcasters or hooks run, which may be far slower for some actors than for
-others."""
+"""The least and the most actors in a step that runs upcasters or hooks, which may be far slower for
+some actors than for others."""
 EARLY_STEP_COST = 32
 """What a step of an early copy counts as (undeclared/converting/early_copy.py)."""
 

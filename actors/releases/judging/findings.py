@@ -33,8 +33,8 @@ class Findings:
     holders: Holders[Problem] = Factory(Holders[Problem])
     """The actors that have each problem."""
     rewritten: Holders[str] = Factory(Holders[str])
-    """For each field, the actors in which an upcaster has changed its value. It is filled only if a
-    migration follows."""
+    """The actors in which an upcaster has changed a field's value, by field. This is filled only if
+    a migration follows."""
     hashes: Instances = Factory(Instances)
     """A hash of each actor whose values are the same in both versions, if the class's version
     changes. It covers the key, and the encoding under the higher version."""

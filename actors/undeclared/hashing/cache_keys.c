@@ -10,6 +10,9 @@
  *
  * A dict keeps its keys in the order of insertion, so a count for each dict is enough to find the new keys again.
  *
+ * A mutable object in an actor's state has an *owner*, a number that stands for that actor (owners.h). `is_actors`
+ * tells whether a number is some actor's. `kind_of` is nonzero for a plain value, such as an int or a str.
+ *
  * Nothing here runs Python code, so no other thread can change a cache meanwhile.
  */
 #include "graph.h"
@@ -200,6 +203,8 @@ static PyObject *take_new_keys(PyObject *Py_UNUSED(module), PyObject *Py_UNUSED(
     return new_list;
 }
 
+/* Have the caches swept before the next transaction. Returns True if a transaction is running now, and its cluster
+ * version is one that sweeps caches. */
 static PyObject *ask_for_sweep(PyObject *Py_UNUSED(module), PyObject *Py_UNUSED(unused))
 {
     caches_need_sweep = 1;

@@ -17,7 +17,19 @@
  * Invariant: the notes only tell when to look. They differ between replicas, so the changes that this file logs do
  * not count against a command's limit, and no outcome depends on them.
  *
- * deep_hashes.c and colliding_keys.c cover the writes that the notes would miss.
+ * The notes would miss two cases. A *deep* key's hash reads inside a mutable part, such as a list (deep_hashes.c). Keys
+ * that *collide* have the same hash, so a write can make them equal without changing it (colliding_keys.c). An actor
+ * with such keys gets a *mark*, which leads to level 2 without a changed hash:
+ *
+ *     DEEP_KEYS           after any write to the actor. It is also the mark for a collision of mutable keys.
+ *     FROZEN_COLLISIONS   only after a write to a frozen key.
+ *
+ * A command passes through this file in this order:
+ *
+ * - While the handler runs, `watch_new_key` notes each key that it adds.
+ * - After the handler, `may_misplace_key` is level 1 for each logged change, and `misplaced_key` is level 2.
+ * - The commit calls `renew_note` for each change. Then comes the *adoption*, which makes the command's new objects
+ *   part of the actor and gives them its owner number (adopt_graph.c). At its end, `note_hashes` notes their keys.
  */
 #include "graph.h"
 
@@ -32,27 +44,32 @@ static int has_own_hash(PyObject *value)
  * could. */
 static int may_be_rehashed(PyObject *key) { return PyType_IS_GC(Py_TYPE(key)) && has_own_hash(key); }
 
-/* Undo a change of `log_uncounted`, which keeps the log in `at`. */
+/* Undo a change that `log_uncounted` has logged, by taking it off the log's number of uncounted changes. Such a
+ * change has its log in `at`. Nothing else needs undoing for `reused` and `reused_rehashed`, below. */
 static int undo_reuse(struct change *change)
 {
     ((struct undo_log *)change->at)->uncounted--;
     return 1;
 }
 
+/* Undo `note_hash`. */
 static int forget_hash(struct change *change) { return undo_reuse(change) && set_note(change->owner, NULL); }
 
-/* Record an object's current hash. With a `log`, a rollback removes the record again. */
+/* Record an object's current hash. With a `log`, a rollback removes the record again. Returns 0 with an exception.
+ * An object whose `__hash__` raises gets no note, and that is no failure. */
 static int note_hash(struct undo_log *log, PyObject *object)
 {
     static const struct change_kind noted = {.undo = forget_hash};
     Py_hash_t hash = PyObject_Hash(object);
-    if (hash == -1) /* it is a part of a key, and that key's hash does not use it */
+    /* The whole key could be hashed. So an object that cannot be is a part that the key's hash does not use. */
+    if (hash == -1)
         return ignore_wrong_value();
     if (log && !log_uncounted(log, &noted, object))
         return 0;
     PyObject *new_hash = PyLong_FromSsize_t(hash);
     if (!new_hash || !set_note(object, new_hash))
         return 0;
+    /* Let a write to the object's __dict__ lead back to the object. */
     if (!Py_TYPE(object)->tp_dictoffset || !owner_number(attributes_of(object)))
         return 1;
     PyObject *new_address = PyLong_FromVoidPtr(object);
@@ -68,7 +85,9 @@ static PyObject *noted_for(PyObject *owner)
         return NULL;
     if (!PyDict_CheckExact(owner))
         return owner;
-    if (owner_number(owner) == CONSTANT) /* any write fails, and the note may be no address (bare_values.c) */
+    /* A write to a constant dict fails the command anyway. Its note must not be read as an address: the note of a
+     * function's __dict__ is an owner number (bare_values.c). */
+    if (owner_number(owner) == CONSTANT)
         return NULL;
     PyObject *object = PyLong_AsVoidPtr(note);
     note = note_of(object); /* it has none if it was freed */
@@ -98,7 +117,8 @@ static enum collisions find_collisions(PyObject *container, PyObject *key)
     return hash == -1 ? UNEQUAL_COLLISION : collisions_of(container, key, hash);
 }
 
-/* Give this mark to the actor that holds a key, or the objects inside a tuple or a frozenset. This is a `visitproc`. */
+/* Give a mark to the actor that owns a key. A tuple or a frozenset has no owner, so the owners of the objects inside
+ * it are marked instead. This is a `visitproc`. */
 static int mark_owner_within(PyObject *key, void *mark)
 {
     if (PyTuple_Check(key) || PyFrozenSet_Check(key))
@@ -108,6 +128,7 @@ static int mark_owner_within(PyObject *key, void *mark)
     return 0;
 }
 
+/* If a key collides with another key of its container, mark its actor as the file's opening describes. */
 void note_collisions(PyObject *container, PyObject *key)
 {
     enum collisions collisions = find_collisions(container, key);
@@ -131,35 +152,47 @@ struct noting {
 };
 
 /* Record the hash of each object in a key. A hash may be made from the hashes of the object's attributes, so those
- * are noted too. This is a `visitproc`: it returns 0, or -1 with an exception. */
+ * are noted too. This is a `visitproc`: it returns 0, or -1 with an exception. It has two modes:
+ *
+ * - With a log, a handler is adding the key. An existing note is kept, since the object may be stored elsewhere under
+ *   that hash. The reuse is logged instead, so that `may_misplace_key` sees it.
+ * - Without a log, an adoption is ending, and the keys are final. Outdated notes are replaced, and the actor is marked
+ *   if the key is deep or has a frozenset whose members collide. */
 static int note_within(PyObject *value, void *context)
 {
     struct noting *outer = context, inner = {outer->log, outer->depth + 1, outer->is_attribute};
-    if (kind_of(value))
+    if (kind_of(value)) /* a plain value, such as an int or a str */
         return 0;
+    /* What is too deep for the stack is left to the adoption. */
     if (outer->depth >= RECURSION_MAX && outer->log)
         return 0;
+    /* Tuples and frozensets get no note. Only the objects inside them do. */
     if (PyFrozenSet_Check(value) && !outer->log)
         PyFrozenSet_Type.tp_traverse(value, note_collisions_of_member, value);
     if (PyTuple_Check(value) || PyFrozenSet_Check(value))
         return Py_TYPE(value)->tp_traverse(value, note_within, &inner);
+    /* Only an object whose writes are tracked, and whose hash can change, needs a note. */
     if (!owner_number(value) || !has_own_hash(value))
         return 0;
-    if (outer->depth >= RECURSION_MAX) /* `end_adoption` goes on from here, with an empty stack */
+    /* Queue a value that is too deep. `end_adoption` starts a new walk from it, with an empty stack. */
+    if (outer->depth >= RECURSION_MAX)
         return note_of(value) || note_after_adoption(value) ? 0 : -1;
     /* Stopping at an attribute that is noted already also ends the walk in a cycle. */
     if (note_of(value) && outer->is_attribute && (outer->log || !is_rehashed(value)))
         return 0;
     if (note_of(value) && outer->log)
         return log_uncounted(outer->log, is_rehashed(value) ? &reused_rehashed : &reused, value) ? 0 : -1;
+    /* Remove any old note first. If there is no note afterwards, hashing has raised, and the parts do not matter. */
     if (!outer->log)
         set_note(value, NULL);
     if (!note_hash(outer->log, value))
         return -1;
     if (!note_of(value))
         return 0;
+    /* `try_hash` hashes a copy, to find out whether the key is deep. */
     if (!outer->log && is_actors(owner_number(value)) && !try_hash(value))
         return -1;
+    /* Go on to the values in the object's __dict__, and then to whatever else it refers to. */
     inner.is_attribute = 1;
     PyObject *attributes = Py_TYPE(value)->tp_dictoffset ? attributes_of(value) : NULL, *attribute;
     for (Py_ssize_t at = 0; attributes && PyDict_Next(attributes, &at, NULL, &attribute);)
@@ -179,6 +212,14 @@ int watch_new_key(struct undo_log *log, PyObject *key)
     return track_provisionally(log, key) && !note_within(key, &(struct noting){.log = log});
 }
 
+/* Return whether one logged change calls for level 2. It does in each of these cases:
+ *
+ * 1. An object was added as a key while its hash differed from its note.
+ * 2. The actor has the mark DEEP_KEYS.
+ * 3. The change adds a key that collides with another, and one of them is mutable. (`enum collisions` is in ascending
+ *    order of danger.)
+ * 4. The change overwrites a field of a frozen key, in an actor whose frozen keys collide.
+ * 5. The change writes to a noted object, whose hash now differs from its note. */
 int may_misplace_key(const struct change *change)
 {
     if (change->kind == &reused_rehashed || may_have_keys(owner_number(change->owner), DEEP_KEYS))
@@ -189,19 +230,24 @@ int may_misplace_key(const struct change *change)
     PyObject *noted = noted_for(change->owner);
     if (!noted)
         return 0;
-    /* `object.__setattr__` changes even a frozen key. A new attribute, as from a `cached_property`, is no field of it. */
+    /* Case 4 is possible through `object.__setattr__`. A change that has `added` an attribute, as a `cached_property`
+     * does, overwrites no field, and does not count. */
     int may_meet_collision = !change->added && may_have_keys(owner_number(noted), FROZEN_COLLISIONS) && is_frozen_key(noted);
     return may_meet_collision || is_rehashed(noted);
 }
 
+/* Update the note of the object that a change has written to. The commit calls this, so the command is known to have
+ * misplaced no key. */
 int renew_note(const struct change *change)
 {
     PyObject *noted = noted_for(change->owner);
     if (!noted || !is_actors(owner_number(noted)))
         return 1;
-    if (is_rehashed(noted)) /* it is no key now, or was added anew */
+    /* If the hash has changed, the object is no longer a key, or was added again and will be noted as a new key. */
+    if (is_rehashed(noted))
         return set_note(noted, NULL);
-    return note_after_adoption(noted); /* it may have other parts */
+    /* The write may have given the object new attributes, which need notes too. */
+    return note_after_adoption(noted);
 }
 
 /* Return a set that has a container's keys under the hashes with which they are stored. A dict will not do, since

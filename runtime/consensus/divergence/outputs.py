@@ -34,8 +34,8 @@ _VALUE = Struct("<I")
 
 @frozen
 class Mismatch:
-    """The first ordinal at which a replica differs, and the digests there; see
-    first_difference.py."""
+    """The first command at which a replica differs, and the digests there (first_difference.py).
+    `ordinal` is the position of that command, or timer, within its entry."""
 
     ordinal: int
     actual: int
@@ -136,6 +136,7 @@ class OutputChecks:
                 blocks.pop(0)
         for index in sorted({index for index, _ in self.differs.values()}):
             verdict = self._judge(index) if index >= self.base else None
+            # Skip a verdict whose divergent replicas have all stopped.
             if verdict is not None and concerns(self.raft, verdict):
                 return verdict
         return None
@@ -144,6 +145,8 @@ class OutputChecks:
         """Treat all replicas as agreeing again from this entry on."""
         self.base, self.sent_through = index, max(self.sent_through, index - 1)
         self.own.clear()
+        # The digests that are kept of a peer that differed may reach beyond `index`. Queue them to
+        # be compared again. `_compare` skips those before `base`.
         for peer, (first, run) in self.differs.items():
             self.waiting.setdefault(peer, []).insert(0, (first, bytes(run)))
         self.differs.clear()

@@ -17,12 +17,26 @@ catches up on missed runs or skips them:
     N                   the same, and catch-up ticks       N seconds
     0                   none
 
-Otherwise requests take turns with the backlog. Unless the option is 0, a new leader lets requests
-wait for up to START_NS for all timers except ticks that skip missed runs.
+A request that no timer holds, or whose N seconds are over, takes turns with the backlog. A new
+leader is stricter at first: for START_NS, catch-up ticks hold requests even if the option is not
+set, and N does not end the wait. With the option 0, nothing waits even then.
 
-Schedules beyond the cluster's capacity make a backlog that never ends. It is *lasting* once the
-timers of its first LASTING_NS have fired. Jobs then go on, and so does the *session clock*, by
-which idle sessions expire (time_entries.py).
+The leader does not see the timers. It decides by a forecast that logic publishes, `outlook`, whose
+`deadlines` are log times:
+
+    due_ns       when the first timer of any kind is due
+    ordered_ns   when the first timer that is not a skipping tick is due
+    holding_ns   when the first timer that is not a tick is due
+    backlog_ns   from when on so many timers are due that one entry cannot fire them all
+
+`outlook.fill_ns` is a duration: how long it has recently taken for one entry's worth of timers to
+fall due. `_has_backlog` detects a backlog from these, `poll` turns that into a `Phase`, and
+`go_ahead_of` proposes the entry ahead of the requests.
+
+While requests wait, jobs pause too, and so does the *session clock*, by which idle sessions expire.
+But schedules beyond the cluster's capacity make a backlog that never ends. A backlog is *lasting*
+once the timers of its first LASTING_NS have fired. Jobs and the session clock then go on
+(time_entries.py).
 
 Guarantees: log time never stops, so no request is backdated. While requests wait, the session clock
 does stop, so the wait ends no session and no presence. A leader that cannot write makes no request
@@ -56,9 +70,7 @@ LASTING_NS = 5 * NS_PER_S
 ROUNDING_NS = 1_000
 """Log time is rounded up to whole microseconds."""
 LATE_NS_MIN, LATE_NS_MAX = 10 * NS_PER_MS, 250 * NS_PER_MS
-"""The bounds for how late a timer may be before it counts as a backlog. A late timer may stand for
-many missed runs, which logic's forecast does not count. So a backlog is assumed once enough timers
-to fill an entry would have fallen due, at their recent rate."""
+"""The bounds for how late a timer may be before it counts as a backlog (see `_has_backlog`)."""
 
 
 class Phase(Enum):
@@ -112,12 +124,13 @@ class TimersFirst:
         self.phase = self._next_phase(now_ns)
         self.admission.held_from_ns = held_from_ns = self._held_from_ns(now_ns)
         # `held_from_ns` advances as the backlog's timers fire, so it shows how much of the backlog
-        # is done.
+        # is done. HOLD_ALL is below every time and HOLD_NONE above, so neither counts as lasting.
         is_lasting = self._backlog_began_ns + LASTING_NS <= held_from_ns < HOLD_NONE
         self.time_entries.follow_wait(is_lasting=is_lasting)
 
     def _held_from_ns(self, now_ns: int) -> int:
-        """Return when the first timer that holds requests fell due, by the monotonic clock."""
+        """Return when the first timer that holds requests fell due, by the monotonic clock.
+        Requests that have arrived since then wait. HOLD_ALL and HOLD_NONE make all or none wait."""
         if self.phase is not Phase.WAITING:
             return HOLD_ALL if self.phase is Phase.LEARNING else HOLD_NONE
         log_time = self.time_entries.log_clock.time
@@ -152,6 +165,8 @@ class TimersFirst:
 
     @property
     def _can_write(self) -> bool:
+        """Whether this replica leads, has room in its log, and has a cluster version that is new
+        enough to serve. The oldest such version is the *floor* (version_floor.py)."""
         proposer = self.proposer
         has_room = proposer.compaction.refusal is None
         return proposer.lifecycle.leader and has_room and proposer.floor.is_reached
@@ -163,13 +178,25 @@ class TimersFirst:
         return self.proposer.lifecycle.serving and self.proposer.feed.applied_index >= serve_from
 
     def _has_backlog(self, now_ns: int) -> bool:
-        """Return whether a timer that holds requests is due, and one entry might not reach it."""
+        """Return whether a timer that holds requests is due, and one entry might not reach it.
+
+        There are two signs that one entry is not enough:
+
+        - `is_full`: logic's forecast says so.
+        - `is_late`: the first timer is so late that an entry's worth of timers would have fallen
+          due since. The forecast misses this if one late timer stands for many missed runs.
+
+        Slow commits make timers look late too, since the forecast changes only when an entry is
+        applied. So this method also updates `_usual_lateness_ns`, and allows for twice as much.
+        """
         time_ns, deadlines = self.proposer.time_ns(now_ns), self.outlook.deadlines
         late_ns = time_ns - deadlines.ordered_ns
         if late_ns < 0:
             self._usual_lateness_ns = 0
             return False
         is_full = time_ns >= deadlines.backlog_ns
+        # The backlog's newest entry is applied, and one entry would fire the rest. So take the
+        # remaining lateness as usual. That makes `is_late` false below, and ends the backlog.
         if not is_full and self._has_caught_up:
             self._usual_lateness_ns = late_ns
         fill_ns = min(max(self.outlook.fill_ns or LATE_NS_MAX, LATE_NS_MIN), LATE_NS_MAX)
@@ -206,8 +233,12 @@ class TimersFirst:
     # The entry ahead
 
     def go_ahead_of(self, split: IngressSplit, now_ns: int) -> bool:
-        """Propose an entry for the timers that are due, if the requests need one. Returns whether
-        it did. The caller has checked that there is room for an entry."""
+        """Propose an entry ahead of the requests in `split`, if they need one. Returns whether it
+        did. The caller has checked that there is room for an entry.
+
+        The entry normally fires the timers that are due. While other requests wait for a backlog,
+        it only keeps the commands that pass from advancing the stopped session clock.
+        """
         if self.admission.waits_for_timers:
             return bool(split.count) and self.time_entries.stop_session_clock(now_ns)
         if not self.outlook.has_timers or not self.proposer.is_open():

@@ -68,7 +68,8 @@ class StaticFiles:
     _cache: OrderedDict[Path, tuple[tuple[int, int, int], Page]] = field(
         factory=OrderedDict[Path, tuple[tuple[int, int, int], Page]], init=False
     )
-    """The cached pages, each with its file's stamp, oldest first."""
+    """The pair (stamp, page) of each cached file, oldest first. A *stamp* is the file's inode, size
+    and change time."""
     _cached_bytes: int = field(default=0, init=False)
     _lock: threading.Lock = field(factory=threading.Lock, init=False)
 
@@ -125,4 +126,5 @@ class StaticFiles:
             self._cache[file] = stamp, page
             self._cached_bytes += page.size
             while self._cached_bytes > CACHE_BYTES_MAX:
+                # Evict the oldest item, which is (file, (stamp, page)).
                 self._cached_bytes -= self._cache.popitem(last=False)[1][1].size

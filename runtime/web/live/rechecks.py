@@ -3,7 +3,10 @@
 Each write to a large actor concerns every live query on it, but changes few of their answers. So a
 result whose last run has brought no news is only *suspected* (live_results.py). Its request is sent
 again as it is. If the same bytes come back, the result is valid again, and no page has done any work.
-Any other answer outdates the result, and its pages get a round as usual.
+Any other answer outdates the result. Each of its pages then gets an ordinary *round*, in which the
+page's outdated queries are sent to the cluster together (live_queries.py).
+
+A *run* is one execution of a query, and a *recheck* repeats a result's last run.
 
 The leader sees ordinary live queries, so its budgets and its fair queue apply to each of them.
 """
@@ -20,7 +23,7 @@ NUMBER_AT, NUMBER_BYTES = 24, 8
 
 @define(eq=False)
 class Recheck:
-    """A run that can be repeated."""
+    """The request and the answer of a query's last run, kept so that the run can be repeated."""
 
     result: Result
     message_id: int
@@ -35,7 +38,7 @@ class Recheck:
 
 @define(eq=False)
 class Rechecks:
-    """The runs behind the results that may be suspected."""
+    """The `Recheck` of each result that is rechecked after a write, instead of being outdated."""
 
     results: Results
     costs: LiveCosts

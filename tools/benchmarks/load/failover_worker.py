@@ -44,7 +44,7 @@ timer."""
 PAUSE_S, PATIENCE_S = 0.01, 60.0
 
 Callers = dict[str, Callable[[], object]]
-"""By the name of its row, a function that sends one command and waits for the reply."""
+"""Functions that each send one command and wait for the reply, by the name of their row."""
 
 
 def start_cluster(stack: ExitStack) -> Cluster:

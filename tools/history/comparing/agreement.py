@@ -1,5 +1,5 @@
-"""Lets the two sides of an upgrade check pass over the entries that they answer with the same
-bytes.
+"""Speeds up the check of an upgrade, by skipping the description of each entry for which both sides
+produce the same bytes.
 
 The *sides* are two processes that replay the same entries, one with the active build and one with
 the new code. Describing a command and its outputs as JSON costs several times as much as running
