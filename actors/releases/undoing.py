@@ -12,6 +12,15 @@ To find what the inverses lose, the migrations run once more on the result, in a
 always rolled back. Each stored actor and timer should then be as it was. A user with two cities is
 not, so that is reported as a loss. This also catches an actor that the inverses have skipped: the
 older build would misread it, and the next release would convert it twice.
+
+`undo` is the entry point, and uses three classes in turn:
+
+1. `_Inverses` serves the inverses. It collects the fields and timers that only the older build has,
+   since the active build's classes cannot hold them.
+2. `_Rerun` shows those fields to the migrations when they run again.
+3. `_RoundTrip` compares the result with the stored state, and words the losses.
+
+The *judge* is the code that decides whether a build can take over the state (judges.py).
 """
 
 from collections import Counter
@@ -115,6 +124,8 @@ def undo(
     rerun = _Rerun(*_arguments(older, active, returned), fields=inverses.fields)
     with serving_former_state(rerun):
         failure = run([active.migrations[name] for name in names], round_trip.review)
+    # The migrations have failed before `review` could compare anything, so any change counts as
+    # lost.
     if not round_trip.is_complete and round_trip.has_changes():
         round_trip.losses.append(f"what the inverses change {IRREVERSIBLE}, as {failure}")
     return UndoneMigrations(tuple(names), inverses.fields, timers, round_trip.losses)
@@ -170,6 +181,7 @@ class _Inverses(FormerState):
 
     @override
     def restore_timer(self, timer: FormerTimer, method: str, arguments: dict[str, Any]) -> None:
+        """Give a taken timer back to the older build, as a call of its method of this name."""
         pending = self._successors.taken(timer.id)
         stored = pending.timer
         for id, route in self.older.timers.items():
@@ -244,6 +256,7 @@ class _RoundTrip:
         self._returned_timers = [*FormerTimers(copy).all_with_details().values(), *restored]
         self.losses: list[str] = []
         self.is_complete = False
+        """Whether the migrations have run to their end, so that `review` has found the losses."""
 
     def has_changes(self) -> bool:
         """Tell whether the inverses have changed an actor or removed a timer."""

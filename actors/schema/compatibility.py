@@ -10,6 +10,10 @@ versions. They are code, so only their existence can be checked.
 
 A snapshot's header holds the schema that it was written with, so a class that would misread it is
 reported before any actor is decoded.
+
+An *upcaster* converts the data of one version of a class to the next. In a schema, a `boxed`
+message only wraps the plain reply of a method, and the `keyless` actor stands for the app's
+functions.
 """
 
 from collections.abc import Collection, Iterator, Mapping
@@ -267,12 +271,17 @@ def _actor(comparison: FieldComparison, was: Schema, now: Schema | None) -> Iter
 
 
 def _versions_and_fields(comparison: FieldComparison, was: Schema, now: Schema) -> Iterator[Fault]:
+    """Yield the faults of a class that both schemas have. With the same version, its fields are
+    compared. A lower version is a fault. With a higher one, it is enough that the upcasters
+    reach back to the old version."""
     name, version = now["name"], was["version"]
     is_renamed = name != was["name"]
     if now["version"] == version:
         faults = list(comparison.fields(was, now, name))
         ids = comparison.old.get("ids", ())
         is_declared = was["name"] in ids or ACTOR + was["name"] in ids
+        # The class has a hand-written id, another name and other fields. So the id was probably
+        # reused for another class, and one fault says that in place of all the others.
         if is_renamed and faults and not is_declared:
             yield Fault(
                 f"its id now belongs to {name}",

@@ -9,6 +9,14 @@ field has its type, it was probably renamed, which is a fault. Any other change 
 
 The check cannot see what a validator or a hook rejects, what values mean, or the defaults of fields
 that old bytes lack. A changed pattern counts as narrower.
+
+The comparison descends through three methods of `FieldComparison`:
+
+1. `fields` pairs each old field with its *heir*, the new field that takes its values.
+2. `types` splits both types into their *alternatives*, which are the members of a union, and pairs
+   each old alternative with the new one that would read its bytes.
+3. `_alternative` compares one such pair, and goes back to `types` for the items of a container, or
+   to `fields` for a class.
 """
 
 from collections.abc import Iterable, Iterator
@@ -163,12 +171,15 @@ class FieldComparison:
         groups = {group_of(self.new, other): other for other in news}
         group = group_of(self.old, old_type)
         reader = groups.get(group)
+        # Without an alternative for integers, a float or a Decimal can read one, but no other text.
         if reader is None and group == "number":
             reader = groups.get("float", groups.get("text"))
             if reader is not None and split_type(reader)[0] not in ("float", "Decimal"):
                 return None
         return reader
 
+    # `kind`, `inner` and `limits` are the old type's kind, arguments and limits (`split_type`).
+    # `other`, `others` and `wider` are those of the new type, whose limits must be at least as wide.
     def _alternative(self, old: Type, new: Type, where: str) -> Iterator[Fault]:
         """Yield the faults between two types that are not unions."""
         kind, inner, limits = split_type(old)
@@ -233,6 +244,7 @@ class FieldComparison:
                     yield changed
             case "int", "Decimal":
                 pass
+            # Two tuples get here only if their lengths did not fit above.
             case _ if kind != other or kind == "tuple" or not within(limits, wider, kind):
                 yield changed
             case _:

@@ -316,6 +316,8 @@ def reply_types(message: type) -> tuple[type, ...]:
             f"{message.__qualname__}: the reply {name} is not defined at module level"
         ) from error
     replies = tuple(NoneType if part is None else part for part in parts)
+    # `wrong` has the replies that are no message classes, and `named` the message classes that have
+    # no id of their own. A wrong reply, or several named ones, need a box, or else are an error.
     wrong = [
         reply
         for reply in replies
@@ -369,6 +371,7 @@ def known_fields_only(message: type, decode: Decode) -> Decode:
 
     def decode_known(body: bytes) -> Any:
         decoded = decode(body)
+        # Decode the names that were sent, unless the map's first byte shows that all are known.
         if body[:1] != full_head and not names.issuperset(sent := _decode_names(body)):
             unknown = sent.keys() - names
             if RUNNING_ENTRY.rules.unknown_defaults_ignored:

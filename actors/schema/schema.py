@@ -85,8 +85,10 @@ def schema_of(
     actors: dict[str, Any] = {}
     unnamed = unnamed_events(actor_types.values())
     for id, actor in sorted(actor_types.items()):
-        # An event is listed for its borrowers only if no actor names it. So an app that uses no
-        # other events has the same schema, and the same build's name, as before version 17.
+        # An actor *borrows* an event that it may emit although its own code does not name the class
+        # (routes.py). Such an event is listed for its borrowers only if no actor names it. So an
+        # app in which some actor names each event has the same schema, and the same build's name,
+        # as before version 17.
         listed = actor.named_events.keys() | (actor.emits.keys() & unnamed)
         actors[str(id)] = {
             **_head(actor.cls, actor.versions),
@@ -175,6 +177,7 @@ class Description:
                 entry["validator"] = True
             fields.append(entry)
         body: dict[str, Any] = {"fields": fields}
+        # The hooks of an attrs class, none for a pydantic model, or else that of a dataclass.
         names = HOOKS if attrs.has(cls) else () if is_model(cls) else ("__post_init__",)
         if hooks := [hook for hook in names if hasattr(cls, hook)]:
             body["hooks"] = hooks

@@ -87,6 +87,14 @@ class Lines:
 
             return on_line
 
+        # Both record a line as reached, but only the lines that `guiding` sees guide the search.
+        # `on_call` gives a frame:
+        #
+        # - `guiding` in a handler, and in an uncached function of a handler's module that a guiding
+        #   frame has called;
+        # - `other` in the rest of those modules, and in the App's other modules while a traced
+        #   frame runs;
+        # - nothing in a library.
         guiding, other = tracer(self.reached, self.path), tracer(self.reached)
 
         def on_call(frame: FrameType, event: str, argument: object) -> TraceFunction | None:
@@ -208,6 +216,8 @@ class Code:
         found: dict[str, set[Any]] = {}
         for code, names in self._reachable:
             loads = [at for at in dis.get_instructions(code) if at.opname != "PUSH_NULL"]
+            # Look for three instructions in a row: load a class, get `at` or `exists`, load the
+            # key.
             for cls, method, argument in zip(loads, loads[1:], loads[2:], strict=False):
                 if cls.opname != "LOAD_GLOBAL" or method.argval not in ("at", "exists"):
                     continue

@@ -8,6 +8,20 @@ chosen more often. What the user has given as `strategies`, `keys` or `callers` 
 A command is returned as a `Candidate`, together with its *situation*: the facts that hold for its
 actor and its arguments, such as "the amount exceeds the balance". From those facts, guidance.py
 estimates the command's *promise*: how likely it is to reveal something new.
+
+`candidates` chooses commands and their actors, and `candidate` makes one command in this order:
+
+1. The key, if the command is for a new actor (`_new_key`).
+2. A message from the pools of values.py. `_argument` then draws each of its scalars again: it lists
+   the sources that fit the scalar's type, and `_draw` chooses among them.
+3. The caller (`_caller`).
+
+Each choice adds facts to the situation (`_note`). The bare numbers beside the sources are their
+initial weights, which matter only relative to each other.
+
+A description of an actor (survey.py) has its scalars in `values`, by type and by the path of their
+field. Its `roles` tell for each scalar where the actor holds it, and its `sizes` are the numbers to
+compare with.
 """
 
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
@@ -172,6 +186,7 @@ class Arguments:
     def _targets(self, actor: ActorType) -> list[Target]:
         """Choose some actors of a class as targets. The key None stands for a new actor."""
         keys = self.existing_keys(actor)
+        # The weight of a new actor, which falls as the class gets more actors.
         weight = 1 if not keys else 0.5 if len(keys) < self._keys_count else 0.2 / len(keys)
         if any(key in keys for key in self._app_code.keys.get(actor.name, ())):
             weight /= 10  # The actor with a constant key is probably the only one that matters.
@@ -297,6 +312,8 @@ class Arguments:
         # Arithmetic on an extreme value that the state holds may overflow. The default then stays.
         with suppress(ArithmeticError, ValueError):
             drawn = self._draw((name, cls), sources)
+            # A number beyond the limit gives way to the default, unless a step has produced it as
+            # an id.
             is_id = drawn in self._run.ids.get(cls, ())
             value = (
                 value if cls in NUMBERS and abs(drawn) > self._number_max and not is_id else drawn
@@ -371,6 +388,7 @@ class Arguments:
         if guard is None and "caller" not in self._code.names:
             return choice(self._callers)
         names = NAMED_CALLERS if guard is not None and not any(self._callers) else self._callers
+        # Nearly always send a caller whom the guard admits. Otherwise draw one like an argument.
         if (allowed := self._allowed(route, key)) and self._rng.random() < 0.97:
             caller = choice(allowed)
             if "caller" in self._code.names:

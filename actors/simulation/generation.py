@@ -118,7 +118,15 @@ class Generator:
 
     def history(self, number: int, steps_max: int) -> tuple[list[Step], Scenario, Exception | None]:
         """Generate and run the random history with this number. It ends at the first step that
-        raises. Return its steps, its scenario, and the exception if there was one."""
+        raises. Return its steps, its scenario, and the exception if there was one.
+
+        `_steps` chooses the steps. Each is taken, and then reported to the guide and the other
+        parts of the search. At the end the history is charged to the budget, and repeated in strict
+        mode as far as it has reached something new.
+
+        A history with extreme values contributes no ways, since little else can happen in the
+        states that it leaves.
+        """
         rng = Random(f"{self._seed} {number}")
         # If there is a previous version of the App, every second history begins with it and
         # upgrades. History 0 repeats the fixture, so it must begin with the fixture's version.
@@ -285,7 +293,13 @@ class Generator:
         self, walk: Walk, number: int, upgrades: bool, has_extremes: bool, steps_max: int
     ) -> Choices:
         """Yield all steps of a random history. Each is chosen once the previous one has been
-        taken."""
+        taken.
+
+        The beginning is the first of these that applies: the fixture, for history 0; a way that
+        logins.py has found; a shortened way that has reached new code; or a choice of `_beginning`.
+        Then come up to `count` new steps, with the upgrade among them if that is still due. They
+        stop early after `patience` steps without a rare landmark. The ending comes last.
+        """
         rng = walk.rng
         run = walk.run
         length_max = steps_max + len(self._fixture)

@@ -169,12 +169,23 @@ class Guide:
     def candidate(self, name: str, step: Step, run: Run, address: Address) -> Candidate:
         """Make a candidate of a step, with the situation of the actor at `address`."""
         actor, order = run.described(*address), self._orders.get(address, ())
+        # Besides the actor's facts and kind, the situation has the last step and the last two steps
+        # that touched the actor, and the history's milestone.
         facts = (*actor.facts, actor.kind, order[-1:], order, ("after", self.milestone))
         return Candidate(name, step, actor, [*map(self.tallies[name].__getitem__, facts)])
 
     def promise(self, name: str, actor: Description, situation: Sequence[Tally] = ()) -> float:
         """Estimate how much a step may reveal: its novelty, weighted by its odds of success.
-        Without a `situation`, only the actor's facts count, and not the step's arguments."""
+        Without a `situation`, only the actor's facts count, and not the step's arguments.
+
+        The result grows with three things, and shrinks with a fourth:
+
+        - `novelty`: how seldom the step has been tried with the facts of its situation.
+        - `odds`: how likely it is to succeed, judged by its worst fact and by the actor's kind.
+        - `gain` and `kept`: what prospects.py expects of the kinds that the step leads the actor
+          to.
+        - `repeats`: how often this very actor has had the step while it was of this kind.
+        """
         tallies = self.tallies[name]
         situation = situation or [*map(tallies.__getitem__, (*actor.facts, actor.kind))]
         total, alike = tallies[None], tallies[actor.kind]
@@ -273,7 +284,20 @@ class Guide:
 
     def record(self, run: Run, *, is_kept: bool) -> None:
         """Note the landmarks that the run's last step has reached. If `is_kept` is false, no way to
-        them is kept, so no other history continues from there."""
+        them is kept, so no other history continues from there.
+
+        Each landmark is a pair of its sort and a value:
+
+        - "line": a line of the App that has run.
+        - "path": a step's name with the set of all lines that it has run.
+        - "success": the name of a step that has touched an actor.
+        - "fact": a fact that is new for a touched actor, or compares it with another touched actor.
+        - "kind": the kind of a touched actor.
+        - "order": the names of the last two steps that have touched an actor.
+
+        For a client's request, it first counts the outcome, and notes how close a command that has
+        never succeeded has come.
+        """
         step, refusal, path = run.history[-1], run.scenario.refusal, run.lines.path
         if isinstance(step, Ask) and (outcomes := self.outcomes.get(cls := step.message.__class__)):
             outcomes.tries += 1

@@ -96,6 +96,7 @@ class Trial(steps.BoundedScenario):
     """The actors that the entries touch. They are collected only once this is a set."""
     checks_invariants = True
     checked_ns = -1
+    """The log time of the last check of the invariants; -1 if the current step has had none."""
     _cached: tuple[object, dict[type, Lookup]] = None, {}
     """The machine's context, and the caching lookups (caching.py) that were made for that
     context."""
@@ -181,7 +182,15 @@ class Run:
 
     def take(self, step: Step, *, is_checked: bool = True, is_traced: bool = True) -> None:
         """Take a step, and add it to the history even if it raises. Turning off `is_checked` skips
-        the invariants, and turning off `is_traced` skips the trace of lines. Both save time."""
+        the invariants, and turning off `is_traced` skips the trace of lines. Both save time.
+
+        It goes in four phases:
+
+        1. Reset what the run says about its last step.
+        2. Run the step. A refused step has changed nothing, and ends here.
+        3. Check the invariants, unless an entry of the step has just done that (`checked_ns`).
+        4. Describe the affected actors again, and collect the ids that the step has produced.
+        """
         scenario = self.scenario
         if isinstance(step, Finish):
             step = evolve(step, owner=self.owner_of(step))
@@ -309,7 +318,12 @@ class Run:
         self, changed: set[tuple[int, bytes]], outdated: list[tuple[int, bytes]]
     ) -> list[tuple[str, Key]]:
         """Describe these actors again, and add them to `touched` and `written` where that applies.
-        Return the new ids among their keys and fields, each with its origin."""
+        Return the new ids among their keys and fields, each with its origin.
+
+        `changed` has the actors that the step's handlers have reached, and `outdated` is the result
+        of `_outdated`. Both have pairs of a type id and an encoded key. An id's origin is the name
+        of a class if the id is the key of a new actor, and otherwise "field".
+        """
         state = self.scenario.machine.state
         now = self.scenario.now
         pending: dict[tuple[int, bytes], list[str]] = {at: [] for at in (*changed, *outdated)}
@@ -324,6 +338,7 @@ class Run:
             known = self.actors.setdefault(name, {})
             before = self.former[address] = known.get(key, ABSENT)
             after = ABSENT
+            # Take it out, so that it comes last again, as the most recently touched.
             if (id, encoded) in changed:
                 known.pop(key, None)
             if (instance := state.actors[id].get(encoded)) is not None:

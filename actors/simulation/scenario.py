@@ -1,6 +1,10 @@
 """`Scenario`: a `Folded` that also does what production does to an App, and checks its invariants.
 
 The tests that `simulate` prints and that the console copies are written with it.
+
+The methods whose names begin with `given` change the state directly, outside the log. So each call
+is *noted*, which lets a simulation repeat it, and the next entry first takes a snapshot, from which
+a replay can start.
 """
 
 from collections.abc import Callable, Iterable
@@ -107,6 +111,7 @@ class Scenario(Folded):
         self._idle = IdleSchedules()
         self._skips_idle = False
         self._padding = b""
+        """The ignored slots that `given_position` puts before the next command."""
         self._returned = 0
         """How many posts `return_post` has returned."""
         self._start_ns = time_ns
@@ -245,6 +250,7 @@ class Scenario(Folded):
         self._note("return_post", post, reason)
         self.posts.remove(post)
         self._returned += 1
+        # A stamp is (log time, index, ordinal, number). Here it only has to increase.
         stamp = self._returned, 0, 0, 0
         last = self.machine.state.streams.senders.get(post.to)
         # The machine ignores a post whose stamp is not above the sender's last one. `carry` may
@@ -253,6 +259,7 @@ class Scenario(Folded):
             time_ns, index, ordinal, number = last
             stamp = time_ns, index, ordinal, number + 1
         back = evolve(post, failure=reason, stamp=stamp, posted=post.stamp[1:3])
+        # The previous position in the made-up stream, which is "" at first, and the new one.
         positions = str(self._returned - 1 or ""), str(self._returned)
         failures = self.machine.failures.counts.total()
         self.ask_system(

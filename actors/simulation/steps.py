@@ -3,6 +3,10 @@ of a test that does the same.
 
 A step that does not apply, such as the result of an effect that is not pending, does nothing. So
 any part of a history is a history, which is what shrinking needs.
+
+To *shrink* a failing history is to leave out or simplify its steps for as long as it still fails. A
+*fixture* is a Scenario that the user has prepared, from whose steps histories may begin. A *pause*
+is a step in which time passes.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -338,6 +342,9 @@ def write_test(
         start += f", time_ns={setup.time_ns:_}"
     source.lines.append(f"scenario = {source.name('leftfold.testing', 'Scenario')}({start})")
 
+    # A first replay shows whether the test needs `skip_idle=True` at all. The second one, below,
+    # writes each line just before its step runs, since a line may depend on the state at that
+    # moment.
     has_skipped_runs = replay(history, setup)[0].has_skipped_runs
 
     def write(step: Step, scenario: Scenario) -> None:

@@ -263,6 +263,7 @@ class Values:
                 return st.tuples(*parts)
             return st.lists(parts[0], max_size=ITEMS_MAX).map(cast(Any, origin))
         if is_record(origin or hint):
+            # A class may contain itself once, and no deeper.
             if outer.count(hint) > 1:
                 return st.nothing()
             fields = self._fields_of(hint).items()
@@ -385,6 +386,7 @@ def _draw(strategy: Strategy, seed: int) -> list[Any]:
 
 
 def _simpler(value: Any, pool: list[Any]) -> list[Any]:
+    """Return the pool's distinct values that are simpler than `value`, the simplest first."""
     limit = _complexity(value)
     by_complexity = {_complexity(candidate): candidate for candidate in pool}
     return [by_complexity[candidate] for candidate in sorted(by_complexity) if candidate < limit]

@@ -6,6 +6,17 @@ Most methods are generators. The caller takes each step before it asks for the n
 
 The probabilities are estimates, of which only the rough size has a reason. Any change gives other
 histories, so judge it by tests/tools/simulation/test_benchmark.py.
+
+A `Walk` has two main generators. `steps` yields the middle of a history, and `ending` lets what is
+pending run. Most of the middle comes from these methods:
+
+- `_promising_step` chooses among a few commands, pauses and results of effects.
+- `probe` sends a command that has seldom been sent at such a moment.
+- `insist` follows a refused command, and retries it with other arguments or after a pause.
+- `_variations` follows a successful command, and repeats it, or copies it for other ids.
+
+A generator yields a `Candidate` if the guide is to learn from the outcome, and otherwise a bare
+step. The guide's *milestone* is the rarest step that has succeeded in this history so far.
 """
 
 from collections.abc import Hashable, Iterator
@@ -182,6 +193,7 @@ class Walk:
         """Retry a refused last command with other arguments or at a later time, for as long as that
         has helped against this kind of refusal before."""
         run = self.run
+        # The attempt that has got furthest into the handler so far.
         best = run.history[-1]
         if not isinstance(best, Ask) or not run.is_refused():
             return

@@ -71,6 +71,7 @@ from ..schema.routes import encode_body
 FORMAT = 2
 DIGEST_BYTES = 32
 
+# total length, kind, checksum
 RECORD = Struct("<IBI")
 LENGTH_AND_KIND = Struct("<IB")
 FORMAT_NUMBER = Struct("<I")
@@ -128,6 +129,7 @@ class Kind(IntEnum):
 
 
 ORDER: tuple[int, ...] = (
+    # The kinds from BUILD to TIMERS, whose numbers are in order.
     *range(Kind.EVENTS),
     Kind.EVICTABLE,
     Kind.PARKED,
@@ -332,6 +334,8 @@ def split(chunks: Iterable[bytes]) -> Iterator[Record]:
     """The records of a stream, each checked against its CRC. A record's views are valid until the next."""
     number = 0
     pieces: list[bytes] = []
+    # `pieces` has the bytes that are not yet part of a whole record, `available` in all. They are
+    # joined only once there are `needed` bytes, so a long record is not copied for each chunk.
     available, needed = 0, RECORD.size
     for chunk in chunks:
         pieces.append(chunk)

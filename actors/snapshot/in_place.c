@@ -10,6 +10,10 @@
  *
  * Each `write_` function returns 0 to decline a value, or with an exception. If the walk has no buffer, it only
  * checks that the value could be written.
+ *
+ * A mutable value is declined if it may be shared, since a snapshot would turn it into two. `holders` is the
+ * reference count that a value has if it is not shared: 1 for its container, or 2 while a temporary copy of that
+ * container exists.
  */
 #include "in_place.h"
 

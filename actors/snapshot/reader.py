@@ -6,6 +6,15 @@ something, the snapshot is refused before any actor is read. Anything that is mi
 of order or does not decode raises SnapshotRefused too. Actors of an older version are upcast to the
 App's version. Garbage collection is off meanwhile, because it would walk over a million new objects
 again and again.
+
+`Reader.read` checks the order of the records (format.py), and passes each to the method for its
+kind. An ACTORS record takes one of three routes:
+
+- Serialized graphs are read one by one, and their codec runs any upcasters.
+- Trees of the current version are decoded straight into their class.
+- Trees of an older version are decoded into plain dicts, and wait in `OutdatedActors`. The PART
+  records that follow complete their large fields. The next record of another kind starts the
+  upcast, since an upcaster has to see the whole actor.
 """
 
 import gc
@@ -158,6 +167,7 @@ class Reader:
             Kind.END: self._end,
         }
         digest = records.Digest()
+        # The kind of the previous record, or -1 before the first.
         last = -1
         for kind, raw, payload in records.split(chunks):
             number = digest.records + 1
@@ -362,6 +372,9 @@ class Reader:
         self.state.sessions.restore_eviction_order(records.decode_evictable(payload))
 
     def _timers(self, payload: memoryview) -> None:
+        """Restore a record of timers. A timer whose message has the current version is kept as
+        it is. A pending effect is decoded, to check that it still loads. Any other timer's
+        message is upcast."""
         timers, versions = self.state.timers, self._timer_versions
         current = {id for id in versions if versions[id] == self.app.versions.get(id, 0)}
         put = timers.by_id.put

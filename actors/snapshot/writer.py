@@ -11,6 +11,14 @@ objects is written as a *serialized graph* (undeclared/serializing/).
 
 A quarantined actor that would not survive serialization is written as a new one, with or without
 `verify`: no handler will see it again, and only its quarantine matters.
+
+`Writer.records` gives the records in order, and `Writer.actors` those of one actor type. An actor
+takes one of three routes:
+
+- A graph is written by itself (`_graphs`).
+- Trees are written in batches (`_trees`). A batch is a `Run` if C could write it straight from the
+  Table, and table_runs.py has then verified it. Otherwise `_encode` makes an `Actors`.
+- A large container in a tree is left empty there, and follows in PART records (`_parts`).
 """
 
 import gc
@@ -351,6 +359,7 @@ class Writer:
         def encode(keys: list[bytes], states: list[Any]) -> Actors:
             return self._encode(codec, keys, states, quarantined)
 
+        # A quarantined actor may be broken, so `runs` checks the values even without `verify`.
         verify = self.verify or bool(quarantined)
         for batch in runs(instances, bytes, actor.cls, encode, verify=verify):
             if self.verify and not isinstance(batch, Run):
@@ -467,7 +476,11 @@ class Writer:
     def _refusal(
         self, codec: ActorCodec, keys: list[bytes], states: list[Any], error: Exception | None
     ) -> StateNotEncodable:
-        """The error for these actors, one of which would not survive serialization."""
+        """The error for these actors, one of which would not survive serialization.
+
+        Each actor is examined by itself first. If none is at fault and nothing has raised `error`,
+        the remaining cause is an object that two actors share.
+        """
         actor, culprit = codec.actor, None
         for key, instance in zip(keys, states, strict=True):
             problem = serialization_problem(actor, named(actor, key), instance)

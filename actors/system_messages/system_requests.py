@@ -12,6 +12,11 @@ A worker takes a *lease* on an effect for each attempt. An exporter keeps a *hol
 cluster retain the events that it has yet to write. An importer reads a *source*, which is a stream
 or a file whose position the cluster tracks. The docstring of a query begins with "A query"; all
 other requests are commands.
+
+An *effect* is work outside the cluster that an actor has asked a worker to do. A timer or a result
+is *parked* if its method has failed, and *dropped* if its method has rejected it. An operator can
+retry either. A *post* is a command for another cluster, and a *dead letter* is an imported message
+that could not be applied.
 """
 
 from collections.abc import Callable
@@ -45,6 +50,8 @@ is not listed, a query needs `read` and a command `operator`."""
 Uint32 = Annotated[int, Meta(ge=0, lt=1 << 32)]
 Count = Annotated[int, Meta(ge=0, le=NEVER_NS)]
 Position = tuple[Count, Uint32, Uint32]
+"""The position of an event: the index of its log entry, the ordinal of its command in that
+entry, and its number among that command's events."""
 StreamPosition = Annotated[str, Meta(pattern=r"^[0-9-]{0,48}\Z")]
 
 

@@ -17,6 +17,12 @@
  *
  * Invariant: lookups use only the current index, which is always complete. The next index may be dropped at any
  * time.
+ *
+ * The *records* are an array in the order of insertion. A record's *position* is its place in that array, and a
+ * removed record leaves a *hole*. All records lie from `first` to before `end`. The *index* is an array of *cells*,
+ * twice as many as the capacity, which lead from a hash to a position. A table may also have a *row* of fixed size
+ * for each record. While `keeps_positions` is set, no record may move, since a rollback may restore a removed record
+ * at its old position.
  */
 #include "operating_system.h"
 
@@ -26,6 +32,7 @@
 #define REMOVED UINT32_MAX
 #define GOLDEN_RATIO 0x9e3779b97f4a7c15
 enum { RECORDS_MIN = 4, RECORDS_MAX = 1 << 30, SMALL_PAGE_BYTES = 4096, HUGE_PAGE_BYTES = 2 << 20, INDEX_BATCH = 32 };
+/* The bound of `lead_of`. */
 enum { LEAD_MAX = 2048 };
 _Static_assert(sizeof(struct record) == 32, "a record never crosses a cache line");
 
@@ -97,6 +104,7 @@ void make_key(struct key *key, unsigned int kind, const void *source, uint32_t l
         key->hash = hash_words(stored->words);
         return;
     }
+    /* Hash a long key 16 bytes at a time, with the hash so far as the third word. The last 16 may overlap. */
     uint64_t words[3] = {0, 0, length};
     for (size_t at = 0; at < length; at += 16) {
         memcpy(words, bytes + (at + 16 <= length ? at : length - 16), 16);
@@ -318,7 +326,10 @@ static void touch_position(struct hash_table *table, uint32_t position)
         ((volatile struct record *)address)->value = 0;
 }
 
-/* Return the capacity that the table is to have next, or 0 if it has to be rebuilt in one step. */
+/* Return the capacity that the table is to have next, or 0 if it has to be rebuilt in one step.
+ *
+ * A crowded table doubles. Any other is full of holes and is compacted, to the smallest capacity that is still
+ * mapped and not crowded. `expected` allows for the records that arrive during the compaction. */
 static size_t next_capacity(const struct hash_table *table)
 {
     size_t capacity = capacity_of(table), expected = table->count + capacity / 16;
@@ -423,6 +434,7 @@ static int compact_batch(struct hash_table *table)
             move_record(table, hashes[number], positions[number], growth->indexed);
         add_cell(&growth->next, hashes[number], growth->indexed++);
     }
+    /* Once the gap has reached the end, cut it off, shrink the mappings, and switch to the next index. */
     if ((growth->gap_end = at) < table->end)
         return 0;
     if (table->end > growth->indexed)
@@ -607,6 +619,7 @@ void hash_table_remove(struct hash_table *table, struct record *record)
     make_hole(record);
     table->count--;
     table->changes++;
+    /* Move both bounds inward past the holes. The gap of a compaction is skipped in one step. */
     while (table->end > table->first && !table->records[table->end - 1].value)
         table->end = is_in_gap(table, table->end - 1) && table->first < table->growth->indexed ? table->growth->indexed
                                                                                                : table->end - 1;

@@ -8,12 +8,17 @@
  *
  * Invariant: releasing a reference may run any code, which may change the table and move its records. So that is
  * always the last step, and no record is used after it.
+ *
+ * A value's word has its lowest bit set if it is an integer, which the other 63 bits then hold. The word 0 marks a
+ * *hole*, which a removed record has left. A *row* holds the fields of a value inside the table, in place of an
+ * object.
  */
 #include "table.h"
 
 #include "rows.h"
 #include "used_items.h"
 
+/* How many keys ahead `table_extend` prefetches. */
 enum { EXTEND_AHEAD = 32 };
 /* What an iterator yields. */
 enum { KEYS, VALUES, ITEMS, POSITIONS };
@@ -204,6 +209,8 @@ static PyObject *table_pop(PyObject *self, PyObject *const *arguments, Py_ssize_
     return new_value;
 }
 
+/* Log the write, and then replace the value of the key's record, or append a record. A table with rows is told of
+ * the written record. A table without rows gets the chance to begin using them. */
 static int set_value(PyObject *self, PyObject *key_object, const struct key *key, PyObject *object)
 {
     struct table *table = (struct table *)self;
@@ -367,6 +374,8 @@ static void table_dealloc(PyObject *self)
 
 /* Iteration */
 
+/* An iterator over a Table. `changes` is the table's count of added and removed keys when the loop began. `step` is
+ * 1, or -1 to go backward, and `part` is KEYS, VALUES, ITEMS or POSITIONS. */
 struct iterator {
     PyObject_HEAD
     PyObject *table; /* NULL: it has ended */

@@ -255,7 +255,14 @@ static int is_named(const char *name, const char *verb, int *is_max)
     return *is_max || !name[length];
 }
 
-/* Run a handler's call of heapq. The arguments are the original function, followed by its own arguments. */
+/* Run a handler's call of heapq. The arguments are the original function, followed by its own arguments.
+ *
+ * The call takes one of four routes:
+ *
+ * - The original function runs if there is nothing to log, or if it will only refuse too many arguments.
+ * - The rules of older logs, which lack `follows_builtins`, get `call_former_heapq`.
+ * - A push, a pop, a replace or a pushpop is made here, by rotations.
+ * - Anything else runs on a copy of the list. */
 static PyObject *call_heapq(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_ssize_t count)
 {
     if (count < 1 || !PyCFunction_Check(arguments[0]))

@@ -15,6 +15,17 @@
  * at the next savepoint.
  *
  * Invariant: when an inner call begins, every write to anything that the state leads to goes into the undo log.
+ *
+ * A *savepoint* is a position in the undo log to which a failed inner call rolls back. A container is *tracked* if it
+ * has a class that logs its writes. Each savepoint runs `track_new_containers`, which visits in this order:
+ *
+ * 1. the held containers
+ * 2. the new OrderedDicts
+ * 3. the values of the changes since the last savepoint
+ * 4. the values that were put off because they lie too deep for recursion
+ *
+ * `track` visits one value, and chooses by its kind: a tuple, a container that can get a tracked class, an
+ * OrderedDict, an object whose class has a shape (declared/shape.h), or any other undeclared value.
  */
 #include "graph.h"
 #include "transaction_steps.h"
@@ -183,6 +194,8 @@ static int track_ordered(struct undo_log *log, PyObject *ordered, size_t depth)
     return log->new_orders && PyList_Append(log->new_orders, ordered) == 0 && track_all(log, ordered, depth);
 }
 
+/* Track the fields, attributes and entries of an object. An object that may be part of a cycle first gets the
+ * number PROVISIONAL, at which `track` stops when it meets the object again. */
 static int track_object(struct undo_log *log, const struct shape *shape, PyObject *object, size_t depth)
 {
     int may_recur = shape->flags & IS_RECURSIVE || depth == RECURSION_MAX;
@@ -304,6 +317,7 @@ static int revisit_held(struct undo_log *log)
     memcpy(before, log->held, count * sizeof *before);
     log->held_count = 0;
     for (struct held *held = before; held < before + count; held++) {
+        /* Each new change to the container explains one more reference. */
         for (size_t at = log->covered; at < log->count; at++)
             if (log->changes[at].owner == held->container) {
                 held->references++;

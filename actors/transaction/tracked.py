@@ -48,6 +48,7 @@ class _Any:
         items: Any = self
         if plain is set:
             return set, ([*items],)
+        # The tuples are pickle's: (class, arguments, state, items of a list, entries of a dict).
         # The copy has to exist before its items, which may lead back to it.
         return (
             (list, (), None, iter(items))
@@ -138,6 +139,8 @@ class _Set(set[Any]):
         if not self:
             raise KeyError("pop from an empty set")
         order = _native.known_order(self)
+        # An undeclared set keeps the order of insertion in a dict, and gives up its newest member.
+        # A declared set gives up its least member (tracked_set.c).
         member = order.popitem()[0] if isinstance(order, dict) else set_pop.least(self)
         self.discard(member)
         return member

@@ -24,6 +24,10 @@
  *     at       of a deletion: where the key was (see WAS_LAST)
  *     removed  of a deletion: the address of the log
  *              of an insertion: whether the key order has got a reference to the key
+ *
+ * A key's *rank* is its index among the dict's keys. Its *position* is its index in the dict's memory, where the
+ * holes count too. A change is *pending* if the commit has to check and adopt what it wrote, and a value is *settled*
+ * if it needs neither. Of a dict's shape (declared/shape.h), `parts[0]` describes the keys and `parts[1]` the values.
  */
 #include "graph.h"
 #include "type_object.h"
@@ -141,7 +145,9 @@ static int has_lost_no_key(const struct undo_log *log, PyObject *dict)
 }
 
 /* Undo the start of a key order. The order is kept if possible, or each failing command would list all keys again.
- * It has to go if an older deletion is still to be undone, since it lacks that key. */
+ * It has to go if an older deletion is still to be undone, since it lacks that key.
+ *
+ * `log_uncounted` has put the address of the log into the change's `at`. */
 static int undo_key_order(struct change *change)
 {
     struct undo_log *log = (struct undo_log *)change->at;
@@ -265,6 +271,7 @@ static int undo_deletion(struct change *change)
     for (Py_ssize_t at = change->at; done && new_keys && at < Py_SIZE(new_keys); at++)
         done = move_key_to_end(dict, PyList_GetItem(new_keys, at), PyList_GetItem(new_keys, at));
     Py_XDECREF(new_keys);
+    /* A key that had a rank, or was last, is in place by now. A key that has left a hole tries to move there. */
     if (!done || change->at > IN_KEY_ORDER || (change->at <= IN_HOLE && move_newest_to(dict, IN_HOLE - change->at)))
         return done;
     /* The hole is gone or unknown, so the dict is reordered once all changes are undone. */
@@ -333,6 +340,8 @@ static inline int log_entry(struct undo_log *log, PyObject *dict, PyObject *key,
     change->old = Py_XNewRef(old);
     change->added = !old;
     change->removed = !old && !kind_of(key) && key_order_of(dict); /* for `is_in_key_order` */
+    /* The commit has work if the value needs a check or the whole dict has a constraint. A new key may also need a
+     * check itself, or take the dict past a limit. */
     if (!is_settled(value_location(shape, key), value) || shape->constraint ||
         (!old && (!is_settled(shape->parts[0].shape, key) || is_limited(shape))))
         set_pending(change, value);
@@ -369,7 +378,10 @@ static int log_deletion(struct undo_log *log, PyObject *dict, PyObject *key, PyO
 }
 
 /* Find where a key is, and log its deletion. The key is in the dict, with this value. The log gets the dict's own
- * key object if that can be found, since the argument may only be equal to it. */
+ * key object if that can be found, since the argument may only be equal to it.
+ *
+ * A small dict without a key order is searched for the key's rank. Any other dict gets a key order if it has none,
+ * and the change has the key's position if that can be found. */
 static int log_removal(struct undo_log *log, PyObject *dict, PyObject *key, PyObject *value)
 {
     if (!key_order_of(dict)) {
@@ -452,6 +464,7 @@ int log_dict_event(struct undo_log *log, PyDict_WatchEvent event, PyObject *dict
     case PyDict_EVENT_CLEARED:
         return log_clearing(log, dict);
     case PyDict_EVENT_CLONED: {
+        /* The empty dict is being filled from another one, which CPython passes in place of the key. */
         PyObject *source = key;
         for (Py_ssize_t at = 0; PyDict_Next(source, &at, &key, &value);)
             if (!log_addition(log, dict, key, value))

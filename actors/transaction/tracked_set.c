@@ -11,6 +11,10 @@
  *
  * Invariant: a rollback puts back the very member that was removed. `discard(1.0)` may remove the int 1, so the log
  * needs the set's own member and not the argument (`stored_member`).
+ *
+ * A set is *declared* if an annotation gives the type of its members. Each write appends a *change* to the undo log
+ * (undo_log.h). A change is *pending* if the commit has to check and adopt what it wrote. That is needless for a
+ * *settled* member, which is a scalar of the right type, unless the whole set has a limit (`is_limited`).
  */
 #include "graph.h"
 
@@ -22,7 +26,9 @@ enum { SORTED_KEPT_MIN = 8 };
 static PyObject *pop_orders;
 
 /* Tell set_pop.py that a set has gained a member, or with NULL, that its order is no longer valid. On any failure
- * the order is dropped, which only costs sorting the set again. */
+ * the order is dropped, which only costs sorting the set again.
+ *
+ * The order is also dropped once the list of gained members is longer than the set, so that the list stays bounded. */
 static void update_pop_order(PyObject *set, PyObject *member)
 {
     if (!pop_orders || !PyDict_Size(pop_orders))
@@ -165,6 +171,7 @@ static int check_member(struct check *check, struct change *change)
            check_container(check, shape, change->owner);
 }
 
+/* Adopt an added member. If that converts it, and it is still in the set, replace it by its converted form. */
 static int adopt_member(struct undo_log *log, struct change *change)
 {
     (void)log;

@@ -10,6 +10,14 @@ uses them: they serve screening.py and `leftfold upgrade --check`.
 
 Conversely, the judge keeps an attribute that the new methods no longer assign by name. A trial of the
 new constructor shows whether the attribute is really gone.
+
+The *judge* is the code that decides, alike on all replicas, whether a build can take over the
+state. *Screening* is the leader's check before that, which may rest on guesswork. There are three
+checks here:
+
+- `unconverted_attributes`: the new constructors set an attribute that no stored object has.
+- `abandoned_attributes`: stored objects have an attribute that the new code no longer sets.
+- `factory_differences`: a new actor would start with another value than the stored ones did.
 """
 
 import inspect
@@ -173,6 +181,9 @@ def unconverted_attributes(builds: BuildPair, state: State, has_migrations: bool
     if builds.is_older or has_migrations or has_upcasters or has_renames or not holds_objects(old):
         return []
     watch = new.watch_modules(builds.rules)
+    # Narrow down in steps, the cheapest test first: the attributes that the new factories set
+    # and the classes do not name, less those that the old factories set too, less those that a
+    # stored object has.
     suspects = added(_named_attributes(new), built_by_factories(new, watch))
     if suspects:
         with builds.way_back.in_active_build():
@@ -199,6 +210,8 @@ def abandoned_attributes(builds: BuildPair, state: State) -> list[str]:
         if not isinstance(cls, type) or cls in new.shapes.classes:
             continue
         new_names = names.renames.attribute_names(cls, former, former_names.renames, is_older=False)
+        # Begin with the attributes that the class no longer names. Clear those that a trial or a
+        # factory still sets, and report the rest if a stored object holds them.
         suspects = unnamed_attributes(cls, former, new_names, names.renames)
         if suspects:
             suspects -= _built_in_trials(cls, suspects, watch)

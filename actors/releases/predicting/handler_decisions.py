@@ -9,6 +9,13 @@ The search follows a handler into the app's functions and methods that it calls,
 decorators. A *trail* is one chain of calls from the handler to a decision. The digest covers the
 statements along the trail on which the decision depends (code_slices.py), and all that those use
 (guard_digests.py), so an edit elsewhere in the handler does not change it.
+
+`DecisionReader.decisions_of` works in two phases:
+
+1. `_trails_of` finds the trails. It looks at each node of a function's syntax tree, a *site*. A
+   site may be a decision itself, or a call, whose callees' trails it extends by one step.
+2. `_digested` goes along a trail from the decision outward, and takes an *excerpt* of each
+   function: the statements on which its site depends. The excerpts make up the digest.
 """
 
 import ast
@@ -35,12 +42,14 @@ TRAILS_MAX = 1_000
 """The most trails from one function. With more, the handler counts as code that cannot be
 followed."""
 NESTED_GUARD = "the guard of "
+"""The beginning of the `check` of a decision that is the call of a query with a guard."""
 BUILTIN_METHODS = frozenset(name for cls in (list, set, dict, deque, str) for name in dir(cls))
 
 
 class Decision(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     """Either a check that can refuse the caller, or the sending of an event."""
 
+    # The text of the check, or the name of the event's class. A decision has one of the two.
     check: str = ""
     emits: str = ""
     to: str = ""
@@ -279,6 +288,8 @@ def _inputs_of(call: ast.Call, callee: Excerpt) -> list[ast.AST]:
     parameters = [*code.co_varnames[: code.co_argcount]]
     unused = set(parameters) - variables_in(callee.nodes)
     passed = [ast.unparse(argument) for argument in call.args]
+    # Line up the parameters with the positional arguments. If that is uncertain, as with `*` or an
+    # explicit `self`, no parameters remain, and so no positional argument is skipped.
     if any(text.startswith("*") for text in passed):
         parameters = []
     elif parameters[:1] in (["self"], ["cls"], ["context"]):

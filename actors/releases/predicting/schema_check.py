@@ -7,6 +7,19 @@ beside the code.
 
 A saved schema has three keys besides those of `full_schema`: "migrations", with an `AppliedMigration`
 by name, the App's "past_migrations", and its "access". conversion_history.py adds a key to the classes.
+
+`findings_for` is the entry point. Its findings come in this order:
+
+1. The differences between the two schemas (`_changed_types`).
+2. The *unnamed* problems: values that would be lost or change their meaning, and that the App does
+   not declare, as in `removed` or in an upcaster's `reinterprets`.
+3. Faulty upcasters, and migrations that are repeated, deleted, missing, or may overtake a job.
+4. Changed types of keys.
+5. Conversions, which are upcasters and migrations, that have changed or would run in another order
+   (`_conversion_findings`).
+
+A migration is *returning* if an earlier build had it, the saved build lacks it, and the new code
+has it again. A *backfill* is a job that a migration starts.
 """
 
 from collections.abc import Iterator
@@ -113,10 +126,13 @@ def _refusals(old: Schema, app: App) -> Iterator[Incompatibility]:
             remedy = f"{problem.alternative}; otherwise convert it, or keep its type"
         elif problem.declaration:
             remedy = declaring(problem)
+        # A class that has an error among `changes` gets no second advice to add an upcaster.
         elif (kind, id) not in broken:
             remedy = upcasting(problem, was["name"], was["version"])
         else:
             continue
+        # Some problems harm only stored data. Those are mere warnings for a message that no timer,
+        # effect or event stores.
         harms_only_stored = problem.harm is Harm.DROPPED or problem.alternative
         breaks = kind == "actor" or id in stored or not harms_only_stored
         subject = was["name"].replace(":reply", "'s reply")
@@ -264,6 +280,8 @@ def _deleted_migrations(old: Schema, app: App) -> Iterator[Incompatibility]:
 def _conversion_findings(old: Schema, app: App) -> Iterator[Incompatibility]:
     returning = _returning(old, app)
     new = app.migrations_after(old.get("ids", {}))
+    # The migrations that this release would run: the new ones, and the returning ones that ask for
+    # it.
     running = [
         name
         for name, route in app.migrations.items()

@@ -16,6 +16,9 @@ dealt with it.
 
 An actor may have a million such objects. So all that follows from the names of their attributes
 is worked out once, as a `Fit`.
+
+A *layout* is a stored class together with the names of the stored attributes. A class *names* an
+attribute if it declares the attribute, gives it a default, or assigns it in a method.
 """
 
 # pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
@@ -90,6 +93,7 @@ class Adaptation:
     stored_names: Names
     """The same attributes, under the names that they were stored with."""
     is_declared: bool
+    """Whether the App's schema describes the class. Its objects then have exactly its fields."""
     new_names: dict[str, str] = Factory(dict[str, str])
     """The attributes that `App(renamed=...)` gives another name, by their stored names."""
     unnamed: frozenset[str] = frozenset()
@@ -207,6 +211,8 @@ class Adaptation:
     def _to_default(self, names: Names) -> Iterator[str]:
         """Yield the fields that get their default, if an object is given only `names`."""
         for name in self.fields:
+            # A field that the former class named too, but that these objects were stored without,
+            # stays unset in an undeclared object.
             is_expected = self.is_declared or name in self.names or name not in self.formerly_known
             if is_expected and name not in names:
                 yield name
@@ -215,6 +221,8 @@ class Adaptation:
         """Yield the attributes that the class expects and that are not among `names`. An attribute
         that objects could already lack in the former build is not expected."""
         former = self.former or self.cls
+        # The former build's objects could lack an attribute that their class named, unless a
+        # default on that class stood in for it.
         optional = {
             name
             for name in self.formerly_known
@@ -302,6 +310,7 @@ class Adaptation:
                     )
                 if not self._is_default(name, attributes[name]):
                     losses.add(Loss(self.cls, name, False))
+            # These were stored, but the upcasters have not returned them.
             for name in before.keys() - attributes.keys():
                 if not self._is_default(name, before[name]):
                     losses.add(Loss(self.cls, name, self._has_home(name)))
@@ -315,6 +324,7 @@ class Adaptation:
             former, former_name = self.former or self.cls, self._former_name(name)
             self._former_defaults[name] = _default_without_object(former, former_name)
         default = self._former_defaults[name]
+        # A tracked container has `__shape__`, and its `__class__` gives the plain class.
         cls = value.__class__ if "__shape__" in vars(type(value)) else type(value)
         if cls in (list, dict, set, tuple):
             return not value and type(default) is cls and not default

@@ -20,6 +20,10 @@
  *
  * The *border* is the actor itself and the values that its fields declare. It is left to the caller, since the shape
  * of a declared value depends on its location. Any exception here only makes early_copy.py give up.
+ *
+ * An object is *undeclared* if no annotation gives its type, and *tracked* if its writes are logged. Its *owner
+ * number* tells which actor holds it (ownership/owners.h). To *adopt* a value is to make it, and all that it holds, a
+ * tracked part of that actor.
  */
 #include "serialized_graph.h"
 
@@ -285,6 +289,8 @@ static PyObject *list_originals(PyObject *object, PyObject *Py_UNUSED(unused))
 
 static PyObject *list_layouts(PyObject *object, PyObject *Py_UNUSED(unused)) { return PyDict_Keys(((struct graph_copy *)object)->writer.layouts); }
 
+/* End the write stage of a round: hand the writer's buffer over to the reader. The buffer of the round before was
+ * kept until now, since the write stage compares with it. */
 static PyObject *begin_reading(PyObject *object, PyObject *arguments)
 {
     struct graph_copy *self = (struct graph_copy *)object;

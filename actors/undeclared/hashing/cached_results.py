@@ -96,6 +96,8 @@ def _drop(entries: Entries, stale: set[int]) -> None:
     if id(entries) in _keepers:
         _empty(*_keepers[id(entries)])
         return
+    # The stale keys are new, and so lie near the end of the dict. Pop entries until all stale ones
+    # are out, and then put the others back in their order.
     lasting: list[tuple[object, object]] = []
     while stale and entries:  # The watch over the modules may have dropped a key already.
         key, result = entries.popitem()  # A key whose hash has changed could not be deleted.
@@ -197,6 +199,8 @@ def _is_frozen_value(cls: Any) -> bool:
 
 def _list_class(cls: type, classes: dict[int, object]) -> None:
     """Add a class to a table of cache_keys.c, which then judges its instances many times faster."""
+    # The callback gets the dead reference, which `pop` takes as its default. So the entry goes when
+    # the class does, before another class can get its `id`.
     forget = partial(classes.pop, id(cls))
     classes[id(cls)] = ref(cls, forget)
 

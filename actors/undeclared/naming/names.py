@@ -7,6 +7,19 @@ a name, which leads to the same thing after a restart, and to its *heir* in a la
 A process may hold two builds whose modules have the same names, so `sys.modules` cannot resolve a
 name. Each App has its own modules: the modules of its actors, and all of the app's modules that
 those lead to. A stored name is trusted, since no request or correction can supply one.
+
+The forms of a name:
+
+    shop.model:Order          a class or a function; a later class of that name gets a '
+    shop.model:KINDS['herb']  a constant: an instance that a module holds (paths.py)
+    shop.model:ROWS[...]      a constant in a container, to which no lasting path leads
+
+The last form only serves the error that refuses to store the constant. A name with `<` in it is
+that of something that a function has defined, or of a lambda (lambdas.py). A closure is stored by
+the name of its *template*, which stands for its code without its variables (storable/closures.py).
+
+`name_of` leads from an object to its name, and `find` leads back within one build. `heir_of` leads
+from another build's name to this build's object.
 """
 
 # pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
@@ -44,6 +57,7 @@ SCALARS = (type(None), bool, int, float, str, bytes)
 MISSING: Any = object()
 ITEM = "[...]"
 NUMBER = re.compile(r" #\d+$")
+"""The suffix that tells apart kept functions of the same name (`kept_functions`)."""
 ADVANCING = (count, Random)
 """The classes whose instances change with each use, so that one in a module cannot be stored."""
 MOVED_MODULES = {
@@ -198,6 +212,7 @@ class Names:
             )
         if self.paths is not None:  # No handler can change what it holds.
             return name
+        # In a build without paths, a handler could change the parts, so they must be immutable.
         parts = [*getattr(value, "__dict__", {}).values()]
         parts += (getattr(value, slot, None) for slot in getattr(type(value), "__slots__", ()))
         if not all(map(self._is_changeless, parts)):
@@ -314,6 +329,8 @@ class Names:
         }
         heirs = [known for known in functions if is_same_lambda(known, name)]
         at_home = [known for known in heirs if known.partition(":")[0] == name.partition(":")[0]]
+        # Prefer the exact name, then the same lambda in the same module, and then the same lambda
+        # elsewhere. Without a single match, the name may be that of a closure.
         heirs = [name] if name in functions else at_home[:1] or heirs
         if len(heirs) != 1:
             return self._template(name)
@@ -377,7 +394,18 @@ class Names:
     def heir_of(self, name: str, former: Names | None) -> Any:
         """Find this build's object for a name that another build has stored, or return MISSING.
         `former` has that build's names, if they are known. A class may have moved to another
-        module, provided that the former build had no class of its name there."""
+        module, provided that the former build had no class of its name there.
+
+        After the declared renames are applied, it tries in this order:
+
+        1. The name itself, unless the release has dropped its module.
+        2. If there is no namesake: a function or a constant that has moved (`_before_move`). A
+           *namesake* is a class in any module that has the same name, or has it as an alias, or had
+           it before `former` renamed the class.
+        3. The name in a dropped module, if there is no namesake or this build still lists the
+           class.
+        4. The namesake, if there is exactly one, and `former` did not have it too.
+        """
         name = self._after_renames(name, former)
         module, _, path = name.partition(":")
         # The process may still have such a module, with the classes of the build that is leaving.
@@ -472,5 +500,6 @@ def _equals_only_itself(value: object) -> bool:
 
 
 def _by_home(constant: tuple[str, object]) -> tuple[bool, str]:
+    """Return a sort key that puts first the names in the module of the constant's own class."""
     name, value = constant
     return name.partition(":")[0] != type(value).__module__, name

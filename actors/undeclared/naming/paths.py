@@ -95,6 +95,7 @@ class Paths:
         """Maps the `id` of each constant to the holder that names it, and to the constant."""
         self._holders: list[Holder] = []
         self._entered = set[int]()
+        """The `id` of each object whose parts have been given a holder."""
         self._are_named: dict[type, bool] = {}
         self._indexes: dict[int, dict[str, object]] = {}
         """For each mapping that `_step` has entered, by `id`: its values by step, as "['herb']"."""
@@ -115,6 +116,8 @@ class Paths:
             if not level:
                 level, positional = positional, []
             self._holders += level
+            # All parts of a level are named before any is entered. A part is *passable* if a path
+            # may lead on through it.
             passages = [(holder, self._name_parts(holder)) for holder in level]
             for holder, passable in passages:
                 for inner in self._inner_holders(holder, passable):
@@ -151,6 +154,8 @@ class Paths:
         return self._are_named[cls]
 
     def _inner_holders(self, holder: Holder, passable: list[Any]) -> Iterator[Holder]:
+        """Yield the holders of the next level, for those `passable` parts of `holder` that the
+        search has not entered yet."""
         if not self._may_lead_on(passable):
             return
         for value in passable:
@@ -286,6 +291,7 @@ def _attribute_of(value: Any, name: str) -> object:
     `keys()`, `values()`, or a default argument such as `__init__(policy)`."""
     if name in ("keys()", "values()"):
         entries = _entries_of(value) if issubclass(type(value), MAPPINGS) else []
+        # Each entry is (key, value), and the comparison gives the index 0 or 1.
         return [entry[name == "values()"] for entry in entries]
     if issubclass(type(value), type):
         members = value._member_map_ if issubclass(value, Enum) else {}
@@ -350,6 +356,7 @@ def _defaults_in(members: Any) -> dict[str, object]:
     for name, function in members.items():
         if type(function) is FunctionType and (function.__defaults__ or function.__kwdefaults__):
             code, defaults = function.__code__, function.__defaults__ or ()
+            # The defaults belong to the last parameters, so both are paired from the end.
             parameters = code.co_varnames[: code.co_argcount][::-1]
             given = dict(zip(parameters, reversed(defaults), strict=False))
             for parameter, default in (given | (function.__kwdefaults__ or {})).items():

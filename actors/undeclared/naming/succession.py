@@ -12,6 +12,17 @@ created.
 When contents are compared, classes and functions count as equal if their names are, since every
 release changes code. An attribute that only the new object has does not count as a difference,
 since a stored copy would have gained that attribute too.
+
+`Succession._find_heir` decides in this order:
+
+1. The *namesake*, which is the new build's constant of the same name, is the heir if it has the
+   same content.
+2. So is the constant at any other path that led to the old constant, if it has the same content.
+3. A namesake with other content is the heir if the name is followed.
+4. Otherwise there is no heir, and a `Fate` says why.
+
+A *table* is a container in a module, such as `PRICES`. A *leaf* is a value that is stored whole,
+such as a Decimal (storable/leaves.py).
 """
 
 # pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
@@ -168,6 +179,8 @@ class Succession:
     # Comparing
 
     def _has_same_content(self, old: object, new: object) -> bool:
+        """Compare two objects and all that they lead to, breadth first. Each pair of parts is
+        compared once, so cycles end."""
         waiting: list[Pair] = [(old, new)]
         seen = {(id(old), id(new))}
         for was, now in waiting:  # The list grows, and keeps the ids in use.
@@ -223,6 +236,8 @@ class Succession:
         return self._new.heir_of(f"{was.__module__}:{was.__qualname__}", self._old) is now
 
     def _have_same_members(self, was: Any, now: Any) -> bool:
+        """Compare two sets. Scalars are compared by equality. Any other member may be of a class
+        that differs between the builds, so it is tried against each such member of the new set."""
         plain, new_plain = ({each for each in one if type(each) in SCALARS} for one in (was, now))
         others = [each for each in now if type(each) not in SCALARS]
         rest = (each for each in was if type(each) not in SCALARS)
@@ -234,6 +249,7 @@ class Succession:
         its set."""
         if id(was) in self._old.constants:
             return self._new_constant(self._old.name_of(was)) is now
+        # An object that equals only itself is matched by its class alone.
         if type(was).__eq__ is object.__eq__ and not isinstance(was, Enum):
             return self._is_same_class(type(was), type(now))
         return self._has_same_content(was, now)

@@ -26,6 +26,20 @@
  * and reference counts, which differ between replicas.
  *
  * The static functions return 1 to continue the walk, and 0 to end it because of a conflict or an exception.
+ *
+ * A *location* is a field, or an item or a key of a container, and a *shape* is a type as C checks it
+ * (declared/shape.h). An *owner number* tells which actor holds an object (owners.h).
+ *
+ * The walk goes through these functions, from the outside in:
+ *
+ * 1. `take_steps` takes the next value from the queue, checks the hashes of its keys, and visits its parts.
+ * 2. `search_part` skips a part that cannot conflict, and notes whether its location is guarded.
+ * 3. `search_value` finds the part's shape, and converts the part if the commit would.
+ * 4. `search_shaped` queues a part without an identity, such as a tuple. Any other goes to `search_object`, which
+ *    first compares the part with the objects that the walk has seen.
+ *
+ * The entry points are `is_free_of_conflicts` (GLANCE), `check_conflicts` (VERDICT), `needs_graph_format` (SURVEY)
+ * and `has_sound_border` (BORDER).
  */
 #include "graph.h"
 #include "handler_calls.h"
@@ -141,8 +155,10 @@ static int check_own_dict(struct conflict_search *self, PyObject *object)
         return conflict(self, SHARED_DICT, object, &self->here);
     if (Py_REFCNT(dict) == 1)
         return 1;
+    /* A new object has taken a dict that an actor holds already. The verdict has to find out where. */
     if (self->purpose == GLANCE && is_actors(owner_number(dict)) && !is_actors(owner_number(object)))
         return conflict(self, SHARED_DICT, object, NULL);
+    /* `other`: the dict was seen as the __dict__ of an object. `placed`: it was seen as the value of a location. */
     const struct mapped *other = find_object(&self->seen, dict, self->here.owner, &OWN_DICT);
     const struct mapped *placed = find_object(&self->seen, dict, self->here.owner, NULL);
     if (other || (placed && !may_hold_attributes(step_of(self, placed)->shape)))
@@ -189,6 +205,7 @@ static int search_object(struct conflict_search *self, const struct shape *shape
     entry = find_object(&self->seen, object, self->here.owner, NULL);
     if (entry)
         return search_again(self, shape, object, entry);
+    /* A dict that has an owner but no tracked class is, or was, the __dict__ of an object. */
     if (self->purpose == GLANCE && shape->kind == DICT && is_actors(owner_number(object)) && !is_tracked(object))
         return conflict(self, SHARED_DICT, object, NULL);
     if (!check_one_actor(self, shape, object) || !remember(self, object, self->here.owner))
@@ -233,6 +250,7 @@ static int search_value(struct conflict_search *self, const struct shape *locati
     const struct shape *shape = shape_for(location, value);
     if (self->purpose == SURVEY && (location->undeclared_shapes || (shape && !is_declared_in(location, shape))))
         return conflict(self, TWO_TYPES, value, NULL);
+    /* copy_stages.c has checked this object already, so the walk does not enter it. */
     if (self->purpose == BORDER && shape && shape->traits & IS_UNDECLARED && owner_number(value))
         return !self->here.is_guarded || conflict(self, PAST_HOOK, value, NULL);
     if (shape)
@@ -359,6 +377,8 @@ int search_written(struct conflict_search *conflict_search, const struct shape *
     if (!may_conflict(declared, value))
         return 1;
     const struct change *change = conflict_search->change;
+    /* A value that this actor did not hold may be moving here from another touched actor. moves.c gets the value,
+     * and the object to which it was written. */
     int may_be_move = conflict_search->has_several_actors && value != change->key && owner_number(value) != conflict_search->here.owner;
     if (may_be_move && !map_object(&conflict_search->moves.locations, value, conflict_search->here.owner, change->owner))
         return 0;

@@ -3,6 +3,12 @@
  *
  * The tables are indexed by address. An entry that outlived its object would be inherited by the next object at that
  * address, so freeing an object must always clear its entries. `forget_when_freed` arranges that.
+ *
+ * - An *owner number* tells which actor holds an object. A *mark* has the bits with which unreachable.c finds objects
+ *   that their actor no longer leads to. For *serials*, see serials.c.
+ * - The tables divide the address space into *regions*, and each region into *grains* of 32 bytes. An object's
+ *   entries are those of the grain in which it begins.
+ * - A *note* is a Python object that is attached to another object, such as the order of a set's members.
  */
 #include "owners.h"
 
@@ -227,7 +233,10 @@ static uint32_t hash_of(PyObject *object, owner_id owner)
     return (uint32_t)(mixed >> 32) + (uint32_t)(address % NEIGHBORHOOD_BYTES / HALF_GRAIN_BYTES);
 }
 
-/* Return the bucket that has this entry, or else the free bucket that would get it. The map uses linear probing. */
+/* Return the bucket that has this entry, or else the free bucket that would get it. The map uses linear probing.
+ *
+ * `all` has the entries in the order of their insertion. A bucket's `rank` is its entry's index in `all` plus 1, so
+ * that 0 means a free bucket. */
 static struct map_bucket *bucket_for(const struct object_map *map, PyObject *object, owner_id owner, const void *tag)
 {
     uint32_t hash = hash_of(object, owner);

@@ -23,6 +23,14 @@
  *
  * All values are borrowed from the state or the log. No code of the app runs, except to compare the keys that the
  * command has used.
+ *
+ * A *tree* is an actor in which each mutable object is in one *location*: one field, or one item of a container. A
+ * *record* is an instance of a declared class, and a *constant* is a record of the app that no actor holds. A *shape*
+ * is a declared type (declared/shape.h).
+ *
+ * The entry point, `check_single_references`, is at the bottom. Stage 1 is `find_suspects`, which gets its reference
+ * counts from `counted_note`. Stage 2 is `search_in_rounds`, and stage 3 is `fail_at_first_pair`. All three go
+ * through values with `visit_parts`, and pass it the visitor to call for each part.
  */
 #include "graph.h"
 #include "transaction_steps.h"
@@ -91,6 +99,7 @@ typedef int (*visitor)(struct walk *, PyObject *);
 /* Return the slot with this object's note, or else the free slot that would get it. */
 static struct note *slot_for(PyObject *object)
 {
+    /* Fibonacci hashing: the multiplier is 2^64 divided by the golden ratio. */
     size_t at = (size_t)((uint64_t)(uintptr_t)object * UINT64_C(0x9e3779b97f4a7c15) >> 32);
     for (;; at++) {
         struct note *note = &notes[at & (notes_capacity - 1)];
@@ -472,12 +481,18 @@ static int limit_references(struct walk *walk, PyObject *value, enum form_of_val
     note->unfound = note->references_max = is_new ? Py_MIN(note->writes, note->references) : note->references;
     if (note->references_max > 1) {
         walk->has_suspects = 1;
+        /* The search can skip a location whose shape shows that it can hold none of the suspects. */
         walk->suspects_flags &= IS_MUTABLE | (form == RECORD ? record_shape(walk, value)->holds : 0);
     }
     return 1;
 }
 
-/* Look for suspects in a written value and in its parts. This is the visitor of stage 1. */
+/* Look for suspects in a written value and in its parts. This is the visitor of stage 1.
+ *
+ * `others` counts the value's references, less those that are known to end with the transaction. Only a value with
+ * more than one can be in two locations, so only such a value gets a note. The parts are visited even if the value
+ * has a single reference, since a new list may hold an old record. They are skipped if an earlier write of the same
+ * value has visited them, or if the value is a container that was in the state already. */
 static int find_suspects(struct walk *walk, PyObject *value)
 {
     enum form_of_value form = form_of(walk, value);
@@ -624,7 +639,11 @@ static void fail_at_first_pair(struct walk *walk)
     Py_CLEAR(walk->path);
 }
 
-/* Run stage 2, and act on its result. Returns 0 with an exception. */
+/* Run stage 2, and act on its result. Returns 0 with an exception.
+ *
+ * The rounds go on while they have left items unread that could change the answer. If a suspect is in one actor
+ * twice, `has_graphs` makes the commit treat the actors as graphs. Without the rule `graphs_kept`, stage 3 fails
+ * the command instead. */
 static int search_in_rounds(struct walk *walk)
 {
     sort_used_items(&walk->transaction->log);

@@ -19,6 +19,19 @@ A release uses the same format to move an actor from one build's classes to anot
 4. The result is checked and adopted, like a value that a command has written.
 
 A rollback does the same with the upcasters' inverses (`invert`, `take_back`).
+
+The terms in this file:
+
+- A *location* is a field, or an item or a key of a container. It is *undeclared* if no annotation
+  restricts what it holds. A *shape* is a type in the form in which C checks values.
+- To *adopt* an actor is to prepare it for transactions, so that all writes to it are logged.
+- A graph has one *entry* for each object with an identity. Its *layouts* describe the classes and
+  attribute names of the entries, and a *reading* tells C how this build rebuilds the objects of one
+  layout.
+- A `Loading` makes the readings, and collects what had to be adapted or was lost on the way.
+- An *early copy* is a conversion of a huge actor that begins before the switch to the new build.
+- A *step* leads from one version of the actor to the next. Its upcaster takes either the actor's
+  own fields, or the objects of one class inside the actor (`class_upcast_from`).
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -103,7 +116,9 @@ class GraphCodec:
         self._get_shapes = shapes
         self._decoder_of = cache(partial(field_decoder, cls))
         self._written_layouts: dict[tuple[Any, ...], bytes] = {}
+        """The encoded layouts, by the layouts that `write_graph` has found in an actor."""
         self._readings: dict[bytes, tuple[Reading, ...]] = {}
+        """The readings that can be used again, by the encoded layouts that they are for."""
         self.is_always = holds_undeclared(cls)
         """Whether every actor of the class is written as a graph."""
         self.early_copies: list[EarlyCopy] = []
@@ -236,7 +251,11 @@ class GraphCodec:
         self, actor: object, former: GraphCodec, repair: Repair | None = None
     ) -> tuple[Any, Loading]:
         """Convert an actor of another build, and leave the original unchanged. `repair` gets the
-        result if a value does not fit its declared type. Raises Unreadable or UpcastFailed."""
+        result if a value does not fit its declared type. Raises Unreadable or UpcastFailed.
+
+        An early copy of the actor is used if it can be finished, and passes the check of its
+        border. Otherwise the actor is converted as the top of this file describes.
+        """
         for copy in (each for each in self.early_copies if each.actor is actor):
             instance = copy.finish()
             if instance is not None and self._has_sound_border(instance):
@@ -277,7 +296,11 @@ class GraphCodec:
         restored: Mapping[str, bytes],
     ) -> tuple[Any, Loading]:
         """Convert an actor of a newer build in a rollback, given the result of that build's
-        `invert`. `restored` has encoded values for some of the actor's fields."""
+        `invert`. `restored` has encoded values for some of the actor's fields.
+
+        The graph in `inversion` has a list as its root: the actor, the results of the inverses, and
+        those of the actor's fields that hold objects.
+        """
         body, inverted = inversion
         names = newer.shapes.names
         heirs = (self.shapes.names.heir_of(name, names) for name in inverted.classes)
@@ -323,7 +346,12 @@ class GraphCodec:
         actor: object = None,
         names: Names | None = None,
     ) -> tuple[Any, Loading]:
-        """Read an actor that another build may have written, and run the upcasters on it."""
+        """Read an actor that another build may have written, and run the upcasters on it.
+
+        `version` is the version in which `body` was written. In a release, `former` is the codec
+        that wrote it, and `actor` is the original. Otherwise both are None, and `names` has the
+        names of the writing build, if they are known.
+        """
         return _keeping_sharing(partial(self._attempt_loading, body, version, former, actor, names))
 
     def _attempt_loading(
@@ -340,6 +368,7 @@ class GraphCodec:
         if version < versions.oldest or (version > versions.current and former is None):
             raise UnreadableVersion(versions.refusal(version))
         steps = range(version, versions.current)
+        # For each step, the class whose objects its upcaster takes.
         upcast = tuple(versions.class_upcast_from(step) or self._cls for step in steps)
         names = former.shapes.names if former else names
         loading = Loading(
@@ -423,6 +452,8 @@ class GraphCodec:
         except (TypeError, ValueError, OverflowError) as error:
             if loading.gone:
                 raise _lack_of([*loading.gone]) from error
+            # `path` has the innermost step first. A step is a field's name, or a tuple that holds a
+            # key or an index.
             steps = [
                 f".{step}" if type(step) is str else f"[{shown(step[0])}]" for step in path[::-1]
             ]
