@@ -179,7 +179,7 @@ class FieldComparison:
         return reader
 
     # `kind`, `inner` and `limits` are the old type's kind, arguments and limits (`split_type`).
-    # `other`, `others` and `wider` are those of the new type, whose limits must be at least as wide.
+    # `other`, `others` and `wider` are those of the new type, whose limits may only be wider.
     def _alternative(self, old: Type, new: Type, where: str) -> Iterator[Fault]:
         """Yield the faults between two types that are not unions."""
         kind, inner, limits = split_type(old)
