@@ -390,7 +390,8 @@ def restore_history(
     if (newest := _newest_digest(history, index)).word:
         acknowledged.store(directory, newest)
     # Last: a directory without an identity is never served.
-    assert write_new(directory / IDENTITY_NAME, identity.to_json())
+    is_written = write_new(directory / IDENTITY_NAME, identity.to_json())
+    assert is_written
     return identity
 
 
