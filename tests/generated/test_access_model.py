@@ -47,6 +47,7 @@ def run_seeds(seeds, *others):
     assert not [verdict for verdict in VERDICTS if verdict not in done.stdout]
 
 
+@pytest.mark.timeout(1200)  # It needs a minute of CPU time, and gets little beside a real cluster.
 def test_seeded_histories_agree_with_the_model_of_access():
     run_seeds(range(rounds(240)), *RARE_SEEDS)
 
