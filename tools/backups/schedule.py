@@ -10,6 +10,11 @@ A replica that is not serving takes no backup, nor does a follower whose disk is
 stale state would take the place of a newer backup. Backups that reach their maximum age are removed
 in any case. Only backups of the replica's own history count (histories.py), and the replica warns
 of backups of other histories as soon as it serves.
+
+`run` calls `poll` in a loop, and each poll has two parts. `_expire_if_due` removes the backups that
+have reached the maximum age. `_take_if_due` checks the replica's health, its slot and the store, in
+that order, and then takes the backup. Both write what they find to a `BackupRecord` in the
+replica's directory, from which status and metrics report on backups.
 """
 
 import time
@@ -39,6 +44,7 @@ from .series import (
 from .stores import Store
 
 FOLLOWER_SLOTS = 7
+"""Followers have the slots 0 to 6, by id, and the leader has slot 7."""
 SLOTS = 30
 """The number of time slots in a period: with 1h, each replica gets a two-minute head start."""
 POLL_S = 1.0
@@ -69,7 +75,9 @@ class Schedule:
     _failed_period: int | None = field(default=None, init=False)
     """The period of the last attempt, if it has failed."""
     _served_s: float | None = field(default=None, init=False)
+    """When the replica was last known to serve; None before the first poll."""
     _record: BackupRecord | None = field(default=None, init=False)
+    """What status and metrics show about backups; None until `_record_at` has loaded it."""
     _settled: tuple[Identity, Lineage] | None = field(default=None, init=False)
     """The directory's history once it cannot change, which saves reading the log again."""
     _others: int | None = field(default=None, init=False)
@@ -123,12 +131,16 @@ class Schedule:
             self.warn(str(error))
         except OperatorError as error:
             self._record_failure(error, now_s)
+            # `poll` also removes old backups, so it must run again within their margin. Without a
+            # maximum age, the margin is 0 and sets no limit.
             retry_s = min(RETRY_S, self.every_s / 4, self.retention.margin_s / 2 or RETRY_S)
             self.warn(f"The backup failed, and will be retried in {retry_s:g} s. {error}")
             return retry_s
         return min(POLL_S, self.every_s / SLOTS)
 
     def _expire_if_due(self, now_s: float) -> None:
+        """Remove this history's backups that have reached the maximum age. They count as too old
+        `margin_s` early, so a check every half margin removes them in time."""
         retention, last_s = self.retention, self._expiry_s
         if retention.max_age_s is None or (last_s and 0 <= now_s - last_s < retention.margin_s / 2):
             return
@@ -151,8 +163,8 @@ class Schedule:
 
     def _take_if_due(self, now_s: float) -> None:
         period = int(now_s // self.every_s)
-        # `_served_s` is when the replica was last known to serve. Its health is not checked once a
-        # period has its backup, so that time does not count as an outage.
+        # The replica's health is not checked once a period has its backup. So `_served_s` keeps
+        # advancing here, or that unchecked time would count as an outage.
         if period == self._done_period or self._served_s is None:
             self._served_s = now_s
         if period == self._done_period:
@@ -181,6 +193,7 @@ class Schedule:
         record = self._record_at(now_s)
         if not any(backup.taken.timestamp() // self.every_s == period for backup in stored):
             record.last_s, record.last_entry = now_s, self.take()
+            # Expiry spares the newest backup. That is now another one, so check again at once.
             self._failed_period = self._expiry_s = None
         # Another replica's backup does not hide this one's failure.
         if self._failed_period != period:
@@ -202,6 +215,9 @@ class Schedule:
         return backups_among(self.store.sizes(), load_identity(self.directory).cluster_id.hex())
 
     def _lineage(self) -> Lineage:
+        """Return where the replica's log ends, and the id of its history. Once the entry that gave
+        the id is committed, the id cannot change and the result is cached. Its `last` then goes
+        stale, but is needed only for a log without an id."""
         if self._settled and self._settled[0] == load_identity(self.directory):
             return self._settled[1]
         log = open_history(self.directory)
@@ -216,6 +232,8 @@ class Schedule:
         return slot * self.every_s / SLOTS
 
     def _record_at(self, now_s: float) -> BackupRecord:
+        """Return the record for status and metrics. The first call loads it, or else starts a new
+        one at `now_s`."""
         if self._record is None:
             self._record = BackupRecord.load(self.directory) or BackupRecord(self.every_s, now_s)
             self._record.every_s, self._record.max_age_s = self.every_s, self.retention.max_age_s

@@ -76,10 +76,13 @@ def backups_among(names: Iterable[str], cluster: str = "") -> list[StoredBackup]
         if (match := NAME.fullmatch(name)) and match[4].startswith(cluster):
             with suppress(ValueError):
                 taken, begins = datetime.fromisoformat(match[1]), datetime.fromisoformat(match[2])
+                # `numbers` is (last, cluster, replica), and `marks` is (verified, encrypted).
                 numbers = int(match[3]), match[4], int(match[5])
                 history = HistoryId(match[6], int(match[7])) if match[6] else None
                 marks = not match[8], bool(match[9])
                 backups.append(StoredBackup(taken, begins, *numbers, *marks, history))
+    # Clusters are ordered by the date of their first backup. In a dict the last value for a key
+    # wins, hence the reversed order.
     first_taken = {
         backup.cluster: backup.taken for backup in sorted(backups, key=_log_order, reverse=True)
     }
@@ -179,6 +182,8 @@ class Retention:
     def expired(self, backups: Sequence[StoredBackup]) -> list[StoredBackup]:
         """The backups of one history that no rule keeps."""
         verified = [backup for backup in backups if backup.verified]
+        # The rules are applied to the verified backups alone as well, so that an unverified backup
+        # cannot displace the verified one of its period.
         retained = self._retained(verified) | self._retained(backups)
         return [backup for backup in backups if backup not in retained]
 
@@ -202,8 +207,10 @@ class Retention:
         return min(MARGIN_S_MAX, (self.max_age_s or 0) / 10)
 
     def _retained(self, backups: Sequence[StoredBackup]) -> set[StoredBackup]:
+        """Return the backups that some rule keeps."""
         retained = set[StoredBackup]() if self.rules else set(backups)
         for count, unit in self.rules:
+            # The newest backup of each period, with the latest period first.
             newest: dict[str, StoredBackup] = {}
             for backup in sorted(backups, key=_log_order, reverse=True):
                 newest.setdefault(backup.taken.strftime(PERIODS[unit]), backup)
@@ -218,6 +225,7 @@ def dates_of(backups: Sequence[StoredBackup], now: datetime) -> list[datetime]:
     dates = [now]
     for backup in reversed(backups):
         dates.append(backup.taken if backup.taken <= now else dates[-1])
+    # Back to oldest first, and without the `now` that the list began with.
     return dates[:0:-1]
 
 
@@ -262,10 +270,13 @@ def substitutes_for(
     """Return the other backups that restore to the same point as `chosen`, newest first."""
 
     def holds_the_point(backup: StoredBackup) -> bool:
+        # A backup that was taken before the moment will do if it ends where `chosen` does.
         if isinstance(moment, datetime):
             return backup.begins <= moment and (
                 moment <= backup.taken or backup.last == chosen.last
             )
+        # A name does not give the backup's first entry. So a backup that goes beyond the index
+        # counts only if it reaches back in time at least as far as `chosen`.
         index = chosen.last if moment is None else moment
         return backup.last == index or (backup.last > index and backup.begins <= chosen.begins)
 

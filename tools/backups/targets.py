@@ -81,6 +81,7 @@ class Directory:
 
     path: Path
     created: bool
+    """Whether `create` has made the directory, in which case `remove` deletes it too."""
 
     @classmethod
     def create(cls, path: Path) -> Directory:

@@ -54,12 +54,13 @@ LOADS = {
     "events blocking": "events, blocking",
     "events asyncio": "events, asyncio",
 }
-"""What the table calls each load."""
+"""What the table calls each load. `measure` in load/bank_client.py interprets the keys."""
 
 SOURCES = Path(__file__).parent / "load"
 PLAIN, MESSAGE_CLASSES = "plain_bank_app.py", "bank_app.py"
 
 Results = dict[str, float] | None
+"""The figures of one run, or None if the release lacks the load's call."""
 
 
 @contextmanager

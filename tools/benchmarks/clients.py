@@ -92,6 +92,7 @@ def _measure(
     rates: dict[str, list[float]] = {name: [] for name in ports}
     for _ in range(1 + runs):
         for name, samples in rates.items():
+            # The first run guesses a number. Later runs go by the best rate so far.
             requests = (
                 round(max(samples) * seconds)
                 if samples

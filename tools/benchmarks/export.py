@@ -137,6 +137,7 @@ async def _publish(url: str, stream: str, batches: list[Batch]) -> None:
             for subject, payload, headers in batch[:-1]:
                 await client.publish(subject, payload, headers=headers)
             subject, payload, headers = batch[-1]
+            # The last message commits the batch, and is the only one that gets a reply.
             headers["Nats-Batch-Commit"] = "1"
             reply = await client.request(subject, payload, 60, headers=headers)
             assert "error" not in json.loads(reply.data)

@@ -98,6 +98,7 @@ def session_waits(count: int) -> dict[str, int]:
 
     entry_ms(0, sweep)
     waits = {"sweep": entry_ms(60, sweep), "sessions": entry_ms(7_200)}
+    # One entry may expire only some of the sessions, so go on until none is left.
     while state.sessions:
         waits["sessions"] = max(waits["sessions"], entry_ms(0))
     return waits

@@ -57,6 +57,8 @@ def _library_steps(order: Any, hint: Any) -> dict[str, Step]:
 def _web_steps(exposure: Exposure, order: object) -> dict[str, Step]:
     """Return the steps that repeat the web server's work on a request and on its reply."""
     route = exposure.routes["Desk", "echo"]
+    # The method has one type of reply. `box` is the class that wraps its value, and `id` its
+    # number.
     ((box, id),) = route.replies.items()
     reply = encode(box(order))
     text = encode_json({"order": msgspec.Raw(exposure.json_of(id, 0, reply))})

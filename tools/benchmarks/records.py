@@ -126,6 +126,7 @@ def run(count: int = 1_000_000, runs: int = 7) -> dict[str, Any]:
         "snapshot_s": Bench.snapshot,
     }
     for metric, measure in metrics.items():
+        # Each run gives a pair (dict, Table). Transposing them gives each container's samples.
         pairs = [list(map(measure, benches.values())) for _ in range(runs)]
         results[metric] = dict(zip(benches, map(median, zip(*pairs, strict=True)), strict=True))
     assert len({bench.fold.machine.state_digest() for bench in benches.values()}) == 1

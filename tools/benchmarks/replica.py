@@ -50,6 +50,7 @@ def ledger(directory: Path, commands: int) -> Results:
         assert not rate["failures"] and not rate["refused"], rate
         busy_s = _handler_seconds(child.directory)
         single = load.latency("127.0.0.1", child.port, commands=SINGLES)
+        # These go into the log too, so the replay below has `commands + commands // 10` transfers.
         python = python_client(child.port, commands // 10)
         child.kill()
         child = Child(load.APP, child.directory)

@@ -96,6 +96,7 @@ class _Run:
     _client: BlockingClient = field(init=False)
     _logic_pid: int = field(init=False)
     _first_keys: list[str] = field(factory=list[str], init=False)
+    """The key of the first effect in each group."""
 
     def start_replica(self, group: str) -> None:
         """Run a copy of the app, whose mails are grouped by this field."""

@@ -1,6 +1,10 @@
 """`leftfold call`: sends one command or query, whose types the cluster supplies.
 
 Only a method that takes a pydantic class needs the app's code, since its validators run here.
+
+The cluster first turns the typed words into an encoded command (`PrepareCall`). `call` then takes
+one of four routes: it lists methods if the words name none, starts a job for --each, runs a query,
+or sends the command.
 """
 
 import json as json_module
@@ -85,6 +89,7 @@ def call(
         prepared = client.prepare(PrepareCall([*words], has_key=not each, builds_models=True))
         if prepared.unbuilt_arguments is not None:
             prepared = _validated(prepared, app or _app_name(target))
+        # The words name no method. `prepared.method` then holds the class that they name, if any.
         if prepared.command is None:
             _list(_methods(client, prepared.method), json)
         elif each:
@@ -147,6 +152,8 @@ def _start_job(client: OperatorClient, prepared: PreparedCall, caller: str, reas
 
 
 def _send(client: OperatorClient, prepared: PreparedCall, caller: str, reason: str) -> ShowReply:
+    """Send the command. With a reason, it is sent as an operator's call, which records who made it
+    and why. An internal command can be sent only that way."""
     assert prepared.command is not None
     if prepared.is_internal and not reason:
         raise OperatorError(f"{prepared.method} is internal: say why you call it, with --reason.")

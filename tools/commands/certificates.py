@@ -141,6 +141,8 @@ def _options(directory: Path, host: str) -> dict[str, str]:
 
 
 def _make_authority(scratch: Path) -> None:
+    """Write a new CA's key and self-signed certificate to `scratch`. CONFIG's names and purposes
+    are only for issued certificates, so they get dummy values here."""
     _make_key(scratch)
     _openssl(
         *("req", "-x509", "-new", "-sha256", "-days", str(AUTHORITY_DAYS)),
@@ -158,6 +160,7 @@ def _issue(scratch: Path, directory: Path, hosts: list[str], purposes: str, days
     """Make a new key, and a certificate for `hosts` that the authority in `directory` signs. They
     are written to `scratch`, as the files `key` and `pem`."""
     names = ", ".join(f"{'IP' if is_numeric(host) else 'DNS'}:{host}" for host in hosts)
+    # A certificate's common name has at most 64 characters.
     config = _config(scratch, hosts[0][:64], names, purposes)
     _make_key(scratch)
     _openssl("req", "-new", "-config", config, "-key", scratch / "key", "-out", scratch / "request")

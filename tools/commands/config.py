@@ -96,6 +96,7 @@ def checked_options(
     servers = {name: _server_options(name, file) for name in SERVERS if name in file.tables}
     if routes := own_routes(file):
         servers["routes"] = _route_settings(routes, file)
+    # The rest is parsed only to raise for an invalid value.
     parse_forget_after(options["forget-after"].value)
     parse_period_or_never(options["keep-before-release"].value)
     parse_keep_history(options["keep-history"].value)
@@ -131,6 +132,8 @@ def _options(file: SettingsFile, directory: Path | None) -> dict[str, Setting]:
     data = Path((defaults | explicit)["dir"].value)
     for key, value in attrs.asdict(StartOptions.load(data)).items():
         name = LAST_START.get(key, key.replace("_", "-"))
+        # Two remembered values also yield to settings of another name: the token file to a token in
+        # the environment, and all backup options to an explicit `backup`.
         is_overridden = name == "token-file" and os.environ.get(TOKEN_VARIABLE)
         is_overridden = is_overridden or (key in BACKUP_OPTIONS and "backup" in explicit)
         if value is not None and name in defaults and not is_overridden:

@@ -1,4 +1,10 @@
-"""`leftfold dead-letters`: list the imported messages that failed; retry or discard them."""
+"""`leftfold dead-letters`: list the imported messages that failed; retry or discard them.
+
+A *source* is a file or a stream that `leftfold import` reads. A message from it that fails is *set
+aside* as a *dead letter*, which is *pending* until it is retried or discarded. The cluster counts
+each source's dead letters, and the importer stores the messages themselves in a file. So listing
+and retrying need both the cluster and that file.
+"""
 
 import sys
 from pathlib import Path
@@ -80,6 +86,7 @@ def dead_letters(
         states = {source_name: state for source_name, state in states.items() if _count(state)}
         if (retry or discard) and len(states) > 1:
             raise OperatorError(f"Choose a source with --name: {', '.join(map(repr, states))}.")
+        # Only with --discard, and then there is at most one source.
         for source, state in states.items() if discard else ():
             assert discard is not None and state.tracking is not None
             client.ask(NO_KEY, DiscardDeadLetters(source, state.tracking.series, discard))

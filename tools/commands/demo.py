@@ -126,6 +126,7 @@ def demo(
         try:
             return _run_single_replica(child, flow)
         finally:
+            # The attribute is missing if the replica was never started.
             if hasattr(child, "process"):
                 child.kill()
 

@@ -1,4 +1,13 @@
-"""`leftfold effects`: list the effects that are pending or were given up; retry or abandon them."""
+"""`leftfold effects`: list the effects that are pending or were given up; retry or abandon them.
+
+An *effect* is a task that an actor has started and a worker runs. It is *pending* until its actor
+has the result. An effect that was *given up* gets no more attempts. The cluster keeps such effects
+in a separate list if their actor has no method for the result. The two lists have separate
+requests, so most functions here choose between them.
+
+The command has three routes: `_list` without an action, `_change_one` for an action on one key, and
+`_change_class` for an action on `all`.
+"""
 
 import json as json_module
 from collections.abc import Callable
@@ -120,6 +129,8 @@ def effects(
 
 
 def _change_one(client: BlockingClient, action: str, key: str) -> tuple[dict[str, object], str]:
+    """Apply the action to one effect, and return the outcome as JSON fields and as text. A retry
+    looks among the pending effects first, and then among those that were given up."""
     if action == "discard":
         if client.ask(NO_KEY, effect_requests.DiscardGivenUp([key])).count:
             return {"key": key}, f"Effect {key} is discarded."
@@ -143,6 +154,8 @@ def _change_one(client: BlockingClient, action: str, key: str) -> tuple[dict[str
 def _change_class(
     client: BlockingClient, action: str, name: str, *, given_up: bool
 ) -> tuple[dict[str, object], str]:
+    """Apply the action to all effects of the class `name`, and return the outcome as JSON fields
+    and as text. The field `left` counts the given-up effects that could not be retried."""
     count = _find_class(_counts(client), name)
     request: Bulk = (
         effect_requests.RetryEffects if action == "retry" else effect_requests.GiveUpEffects
@@ -176,7 +189,8 @@ def _ask_in_batches(client: BlockingClient, request: Bulk, keys: list[str]) -> i
     with progress("Changing", len(keys), "effects") as advance:
         for start in range(0, len(keys), EFFECT_KEYS_MAX):
             advance(start)
-            with suppress(Rejected):  # A batch of one effect, which cannot be retried.
+            # The cluster rejects a batch of a single effect that cannot be retried.
+            with suppress(Rejected):
                 changed += client.ask(NO_KEY, request(keys[start : start + EFFECT_KEYS_MAX])).count
     return changed
 
@@ -233,8 +247,8 @@ def _list(
 def _first_given_up(
     client: BlockingClient, counts: list[EffectCount], limit: int
 ) -> tuple[list[EffectRow], int]:
-    """Return the first given-up effects as `first_rows` does, class by class. Each list's own
-    length counts, since `counts` is older."""
+    """Return up to `limit` given-up effects, class by class, and their total number. For a class
+    that is listed, the number comes from the listing, since `counts` may be out of date by then."""
     rows: list[EffectRow] = []
     total = 0
     for count in counts:

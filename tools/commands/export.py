@@ -1,4 +1,9 @@
-"""`leftfold export`: write a cluster's events, or its posts, to a stream (runtime/streams/)."""
+"""`leftfold export`: write a cluster's events, or its posts, to a stream (runtime/streams/).
+
+A *post* is a message to another cluster. The *sink* is the stream, table or file that is written.
+Each exporter has a named *hold* in the cluster, which keeps the events that it has not exported
+yet, also between its runs.
+"""
 
 import re
 import sys

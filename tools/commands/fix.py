@@ -154,6 +154,7 @@ def fix(
         acceptor = Acceptor(options, sidecar_code().load_app(app, config), report, metrics)
     except DefinitionError as error:
         raise OperatorError(f"{error}.") from None
+    # This list only keeps the task alive, since the event loop refers to it weakly.
     recorders: list[asyncio.Task[None]] = []
 
     def ready(host: str, port: int) -> None:

@@ -1,4 +1,10 @@
-"""`leftfold import`: apply each row of a table, or each message of a stream, as a command."""
+"""`leftfold import`: apply each row of a table, or each message of a stream, as a command.
+
+There are two kinds of *source*. A stream, or a file of messages, is read as it is. A table
+(--command) is first checked and converted to messages as a whole, so that a bad row is found before
+anything is applied. The same `Importer` then applies either kind. A message that fails becomes a
+*dead letter*, which is set aside in a file for `leftfold dead-letters`.
+"""
 
 import json as json_module
 from pathlib import Path

@@ -1,4 +1,12 @@
-"""`leftfold jobs`: list, follow, cancel, resume, retry and discard jobs."""
+"""`leftfold jobs`: list, follow, cancel, resume, retry and discard jobs.
+
+A *job* sends one command to many actors, and then calls its final method (`then`). It has *missed*
+an actor whose command failed or was rejected, or that it never visited. A *debt* is a job that has
+left work undone, which an operator must finish or discard.
+
+--missed and --discard have their own output. Every other option ends by showing the job that it
+names, and without an option all jobs are shown.
+"""
 
 import json as json_module
 import sys
@@ -155,6 +163,7 @@ def _why_waiting(id: int, listed: JobRows) -> str:
 
 
 def _has_fallen_short(listed: JobRows) -> bool:
+    """Return whether the only job in the list is a debt, or has left actors unvisited."""
     (row,) = listed.rows
     return _is_debt(row, listed) or row.progress.left > 0
 
@@ -277,6 +286,7 @@ def _details(row: JobRow, listed: JobRows) -> Iterator[str]:
             f"command: use --discard {job.id}"
         )
     else:
+        # Suggest --resume only if nothing has failed, and there are actors left to visit.
         option = "--retry" if job.failed or row.then_failure or not job.left else "--resume"
         yield (
             f"it is a debt (it has left work undone): finish it with {option} {job.id}, or give "

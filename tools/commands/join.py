@@ -115,6 +115,7 @@ def join(
         file_tokens=file_tokens,
         insecure=insecure_i_know,
     )
+    # The election timeout is the option's, else that of the settings, else the cluster's.
     clusters_ms = join_cluster(config, tuple(cluster.split(",")), replace, learner=learner)
     if election_ms is not None:
         shared["election_ms"] = election_ms

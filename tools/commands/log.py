@@ -3,6 +3,9 @@
 The output is meant for pipes: jq, `head`, a file. Each command is decoded by the build that was
 active (history/builds.py), or by the app that --app names. If neither can be imported, commands are
 shown as numbers and hex, and the exit code is 1.
+
+A *position* is INDEX.ORDINAL: the index of a log entry, and the number of a command within that
+entry. An ordinal of None stands for the whole entry. A *decoder* is the app of one build.
 """
 
 import difflib
@@ -78,6 +81,8 @@ def log(
     type_filter.check(decoders)
     encode = msgspec.json.Encoder().encode
     output, is_empty = sys.stdout.buffer, True
+    # `is_decoded` stays true only if the builds were not guessed, and every entry of commands has a
+    # decoder. Otherwise all lines are still printed, but the command then fails.
     is_decoded = decoders is None or not decoders.is_guessed
     for entry, body in history.entries(first, last):
         decoder = None if decoders is None else decoders.at(entry.index)
@@ -144,6 +149,8 @@ class TypeFilter:
 
     name: str | None
     _app: App | None = field(default=None, init=False)
+    """The build in which `name` was last looked up. `_numbers` and `_names` are the message ids and
+    the class names that match in that build."""
     _numbers: set[int] = field(factory=set[int], init=False)
     _names: set[str] = field(factory=set[str], init=False)
 

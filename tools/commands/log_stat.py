@@ -4,6 +4,9 @@ Every byte of the journal's batches is counted once. The *body* of a command is 
 encoded. Everything else is *overhead*: the command's header, its key, the padding to 8 bytes, the
 headers of its entry and batch, and entries that hold no commands. Segment headers and preallocated
 zeros are not counted.
+
+The journal is a sequence of *batches* (its records), each with any number of log *entries*. An
+entry of commands is a sequence of *slots*, each a command or the opening or closing of a session.
 """
 
 import sys
@@ -93,6 +96,7 @@ class Share:
     count: int = 0
     body_bytes: int = 0
     slot_bytes: int = 0
+    """The size of the whole slots: header, key, body and padding."""
 
     def add(self, body_bytes: int, slot_bytes: int) -> None:
         """Count one more."""
@@ -127,6 +131,7 @@ class Usage:
     first: int
     last: int
     entries: dict[str, int] = field(factory=dict[str, int], init=False)
+    """The number of entries, by kind."""
     messages: defaultdict[int, Share] = field(factory=_shares, init=False)
     """Commands, by message id."""
     sessions: defaultdict[bytes, Share] = field(factory=_shares, init=False)
@@ -223,8 +228,11 @@ def count(history: History, first: int, last: int, ids: Mapping[str, int] | None
     batches_bytes = 0
     for first_of_batch, last_of_batch, size in history.records():
         batches_bytes += size
+        # Count the batches that overlap the range. One without entries has 0 as its first index.
         if (first_of_batch or last_of_batch) <= last and last_of_batch >= first:
             usage.batches += 1
+    # Over the whole log, whatever the batches hold besides its entries is Raft's own state, or
+    # entries that were overwritten.
     if (first, last) == (history.first, history.last):
         usage.batches = sum(1 for _ in history.records())
         usage.state_bytes = batches_bytes - entry_bytes
@@ -239,6 +247,8 @@ def _count_commands(usage: Usage, body: memoryview, ids: Mapping[str, int]) -> N
             usage.openings[SESSION_KINDS[SlotType(kind)]].add(0, padded(size))
             continue
         body_bytes = size - COMMAND.size - key_bytes
+        # A command's tag is its message id. If a system request wraps a command of the app, count
+        # it as that command.
         if tag == SYSTEM and (
             inner := inner_command(tag, version, bytes(slot[size - body_bytes :]), ids)
         ):

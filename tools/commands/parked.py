@@ -1,5 +1,13 @@
 """`leftfold parked`: the timers, results and returned posts whose method has failed, and the results
-that were dropped."""
+that were dropped.
+
+The cluster keeps three lists. An item whose handler failed is *parked*. One whose handler raised
+`Rejected` is *dropped*, and results and timers each have their own list of those.
+
+With --retry or --discard, an id is looked for in each list in turn, until one has it. `all`, which
+is an id of None here, acts on one list only: the parked items, unless --dropped or --dropped-timers
+chooses another.
+"""
 
 import json as json_module
 from collections.abc import Callable
@@ -80,6 +88,7 @@ def parked(
     id = _parse_id(retry or discard or "all")
     connect = find_cluster(directory, connect).address_list(changes=bool(retry or discard))
     with system_client(connect) as client:
+        # An action needs only the totals of the lists.
         most = 1 if retry or discard else limit or LISTED_MAX
         rows, total = _list(client, lambda skip: ListParked(skip, most - skip), most)
         dropped_rows, dropped_total = _list(client, ListDropped, most)
@@ -155,6 +164,8 @@ def _list(
     request: Callable[[int], ListParked | ListDropped | ListDroppedTimers],
     limit: int,
 ) -> tuple[list[ParkedRow], int]:
+    """Return the first `limit` rows of a list, and its total length. `request` makes the query for
+    a page, given the number of rows to skip."""
     rows: list[ParkedRow] = []
     while True:
         page = client.query(NO_KEY, request(len(rows)))

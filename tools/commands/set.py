@@ -1,4 +1,10 @@
-"""`leftfold set`: corrects values in one actor, or in many from a file (tools/corrections/)."""
+"""`leftfold set`: corrects values in one actor, or in many from a file (tools/corrections/).
+
+A *place* is a field of an actor, or a path into one, such as `items[0].price`. Both routes work out
+the changes first, show them, ask for confirmation, and only then apply them. For one actor, the
+cluster computes the changes (`PrepareCorrection`), and `Correct` applies them. With --from,
+`BulkCorrection` plans the whole file, and `_set_rows` does the rest.
+"""
 
 import json as json_module
 import sys
@@ -259,6 +265,8 @@ def _report_replaced(client: OperatorClient, request: PrepareCorrection) -> None
     """Warn about each value that no longer is what the correction set. The correction has succeeded
     in any case."""
     with suppress(ClientError, Rejected):
+        # Preparing the same correction again changes nothing, and gives the present value as
+        # `before` and the wanted one as `after`.
         for row in client.query(NO_KEY, request).rows:
             # In a whole object, hooks are expected to fill in their fields.
             if row.before != row.after and not (row.after or "").startswith(("{", "[")):
@@ -278,4 +286,5 @@ def _confirm(question: str) -> None:
     print(f"{question} [y/N] ", end="", file=sys.stderr, flush=True)
     answer = sys.stdin.readline()
     if answer.strip().lower() not in ("y", "yes"):
+        # An empty answer means that stdin has ended, as in a script. Only then is --yes suggested.
         raise OperatorError("Nothing was changed." + " To confirm, pass --yes." * (not answer))

@@ -151,13 +151,16 @@ def _replay(
         at = str(index)  # The replica's environment has another time zone.
     options = {"dir": replica, "at": at, "app": app}
     flags = [f"--{name}={value}" for name, value in options.items() if value is not None]
+    # A replay needs the replica's environment, such as its hash seed. Unless this process has that
+    # already, the command starts over there with these arguments.
     restart_in_environment_of(history.identity, ["state", *flags, "--", actor, key, path])
     builds = builds_of(history, app)
     check_index(history, index)
     try:  # Reject a wrong name now, not after a long replay.
         _check_name(builds.at(index), actor, key)
     except OperatorError:
-        # Finding the refused builds may take a replay too.
+        # The build at this index may be one that the cluster has refused. Finding those may take a
+        # replay too, so it is done only now, before the second check.
         leave_out_refused(builds, history, index, index)
         _check_name(builds.at(index), actor, key)
     machine = fold(history, builds.app, index, ordinal, builds.load)

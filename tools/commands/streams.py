@@ -1,4 +1,8 @@
-"""`leftfold streams`: show the progress of exports and imports; release a hold; forget a source."""
+"""`leftfold streams`: show the progress of exports and imports; release a hold; forget a source.
+
+A *hold* makes the cluster keep the events, or the *posts* to another cluster, that one exporter has
+not written yet. A *source* is the cluster's record of how far one import has come.
+"""
 
 import json as json_module
 import sys
@@ -105,6 +109,8 @@ def _release(client: SystemClient, name: str, *, drop_posts: bool) -> None:
         return
     count, checked = _count_posts(client, name, hold.position, overview.held_bytes[name])
     loss = f"{counted(count, 'unsent post')} after {position_text(hold.position)}"
+    # The cluster keeps nothing up to `floor`, so any posts between the hold and there are
+    # uncounted.
     has_gap = hold.position < overview.floor
     if has_gap:
         loss += f", besides any up to {position_text(overview.floor)}, which are no longer kept"
@@ -113,6 +119,7 @@ def _release(client: SystemClient, name: str, *, drop_posts: bool) -> None:
             f"The hold {name!r} has {loss}. Released posts are neither delivered nor returned. "
             "Export them first; a new stream uses this same hold. To lose them, add --drop-posts."
         )
+    # Without --drop-posts, the release names the position up to which no posts were found.
     client.ask(NO_KEY, ReleaseHold(name, None if drop_posts else checked))
     if count or has_gap:
         print(f"leftfold: Gave up {loss}.", file=sys.stderr)

@@ -120,6 +120,8 @@ def render(console: Console, window: Window, chosen: str = "", build: str = "") 
     keys = "  ".join(f"{key}: {name}" for key, name in TABLES.items())
     free_lines = console.height - len(console.render_lines(head, pad=False)) - 1
     shown: list[Table] = []
+    # The chosen table comes first, and may take all free lines. Each table needs one for its
+    # header.
     for key in sorted(TABLES, key=lambda key: key != chosen):
         handlers = HANDLERS_SHOWN_SHORT if console.height < SHORT_LINES else HANDLERS_SHOWN
         rows = free_lines - 1 if key == chosen else min(handlers, free_lines - 1)

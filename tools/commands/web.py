@@ -5,6 +5,14 @@ Needs aiohttp and httptools, and uses uvloop if it is installed. The extra `web`
 With --processes above 1, this process only supervises: `WebProcesses` runs the same command once
 for each server. The hidden options are for that. `listening_fd` and `http_fd` are inherited
 sockets, and `like_parent` makes a child take its options from its parent.
+
+The command has these phases:
+
+1. `sidecar_code()` gives the loader of the app and its settings (replicas/sidecar_code.py). It
+   records what it loads, so that a child, or a server that is restarted after a crash, runs the
+   same code. A child finds its parent's options in those records, and calls `web` again with them.
+2. The app is loaded, and the options become a `WebConfig`.
+3. This process serves, or supervises the children, until it is stopped.
 """
 
 import contextlib
@@ -171,6 +179,7 @@ def web(
     json
         Print the events "notice", "ready", "down" (no process runs) and "stopped" as JSON lines on stdout.
     """
+    # The options, to pass on to children. This comes first, while they are the only local names.
     given = {name: value for name, value in locals().items() if name not in ("app", "end_with")}
     code = sidecar_code()
     if like_parent:
@@ -178,8 +187,8 @@ def web(
     connect = find_cluster(directory, connect, config).awaited_address_list()
     if end_with is not None:
         die_with_parent(end_with)
-    # This comes before the app is loaded, so that a start which fails there counts as a restart
-    # too.
+    # Opening the metrics counts a restart. It comes before the app is loaded, so that a start which
+    # fails there is counted too.
     report_to = replica_directory() if processes == 1 else None
     metrics = ServerMetrics.reporting_to(report_to, web_process_name(process_number))
     try:
@@ -195,6 +204,8 @@ def web(
         code.keep_for_children()
     os.environ[CONNECT_VARIABLE] = connect  # A caller function may ask the cluster.
     loaded = code.load_app(app, config)
+    # Only the file's tokens are wanted. The server does reload the file. `is_reloaded=False` merely
+    # has the warnings about its lines printed here, which for a replica the gateway would do.
     _, tokens, _ = find_tokens(token_file, is_reloaded=False) if token_file else ((), (), "")
     options = WebConfig(
         app=app,
@@ -286,6 +297,7 @@ def _notices(policy: Policy, config: WebConfig) -> Iterator[tuple[str, dict[str,
                 f"Without --caller nobody is logged in, so no page may call {', '.join(guarded)}."
             )
             yield notice, {"guarded": guarded}
+        # Warn if any of these three limits differs from its default.
         limits = config.limits
         if (
             limits.caller_connections_max,

@@ -20,9 +20,11 @@ from time import monotonic
 from attrs import define, field, frozen
 
 CALLERS_MIN, CALLERS_MAX = 32, 2_000
+"""Capacity is first measured with CALLERS_MIN callers, and then with up to CALLERS_MAX."""
 QUEUED_S = 0.1
 """Capacity is measured with enough callers to keep this much work waiting."""
 PATIENT_S = 30.0
+"""The deadline of calls that are not part of a peak."""
 STEP_S = 0.002
 """The generator sleeps at least this long, and then starts all buyers that are due."""
 LATE_S_MAX = 0.25
@@ -165,6 +167,8 @@ class Crowd:
         return arrived
 
     async def _buy(self, buyer: Buyer, due_s: float, retries: int) -> None:
+        """Make a buyer's attempts until one is served in time, with a random, growing pause before
+        each retry."""
         for retry in range(retries + 1):
             if retry:
                 await asyncio.sleep(self._rng.uniform(0, 2 ** (retry - 1)))
@@ -182,6 +186,7 @@ class Crowd:
 
 def _recovery_s(attempts: list[Attempt], since_s: float) -> float | None:
     """Return how long after `since_s` the system has recovered, or None if it has not yet."""
+    # The attempts, by the number of the slice in which they were due.
     made, served = Counter[int](), Counter[int]()
     for attempt in attempts:
         number = int((attempt.due_s - since_s) / SLICE_S)

@@ -163,6 +163,7 @@ async def measure(
         if kind in ("deposits", "rejections"):
             is_deposit = kind == "deposits"
             command = deposit(1) if is_deposit else transfer(names[0], 1 << 60)
+            # A transfer of 2**60 cents exceeds every balance, so it is rejected.
             pairs = [(pick(), command) for _ in range(min(BATCH, 10 * len(names)))]
 
             async def send_pairs() -> int:

@@ -1,6 +1,10 @@
 """The process of the benchmark `models`: it measures one thing, and prints that as JSON.
 
 It runs in a directory of its own. Its arguments are the name of a measurement, and the numbers for it.
+
+`command` and `storage` compare an order book inside a state machine with the same book in plain
+Python, and need no replica. `declared` and `undeclared` run a replica, and measure how long a
+client waits while the book is snapshotted or a release is activated (`pauses`).
 """
 
 import gc
@@ -43,6 +47,7 @@ def _cpu_s(work: Callable[[], object]) -> float:
     gc.collect()
     gc.disable()
     began_s = time.thread_time()
+    # Keep the result until the clock is read, so that freeing it is not timed.
     _kept = work()
     took_s = time.thread_time() - began_s
     gc.enable()

@@ -1,6 +1,11 @@
 """The process of the benchmark `model_releases`: it runs one cluster, and prints its times as JSON.
 
 It runs in a directory of its own. Its arguments are the name of a measurement and the number of orders.
+
+Each measurement edits the text of APP, and releases the result as a new build. A *probe* is a small
+command that a client keeps sending, and its longest wait is the pause that users would see.
+`attributes` measures each of CHANGES. `declared` and `shared` measure an upcaster, on orders that
+are declared records, and on plain objects that share one venue.
 """
 
 import json

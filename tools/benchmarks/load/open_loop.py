@@ -133,6 +133,9 @@ class OpenLoop:
         links = [connection.link for connection in self.connections]
         by_link = {connection.link: connection for connection in self.connections}
         unfinished = len(self.connections)
+        # `highest` has the number of the last answered request on each connection. A connection may
+        # be at most its `window` ahead of that. Below, `due` counts the bursts that are due by now,
+        # and `full` lists the connections whose sockets could not take everything.
         highest = self.replies.highest
         burst, interval_ns = self.schedule.burst, self.schedule.interval_ns
         began_ns = time.monotonic_ns()
@@ -167,6 +170,8 @@ class OpenLoop:
         return arrivals
 
     def _compute_latencies(self, arrivals: list[tuple[int, int, int]]) -> None:
+        """Fill `took_ns`. Each read has answered all requests of its connection since the last
+        read, and request `number` was due with burst `number // burst`."""
         done = [0] * len(self.connections)
         burst, interval_ns = self.schedule.burst, self.schedule.interval_ns
         for at_ns, connection, replied in arrivals:

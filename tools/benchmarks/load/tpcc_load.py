@@ -116,10 +116,13 @@ def _stock(dice: Dice, key: tuple[int, int]) -> Row:
 
 def _customer(dice: Dice, scale: Scale, key: tuple[int, int, int]) -> Row:
     number, names_count = key[2], scale.customers // 3
+    # The first third of the customers get each last name once. The others draw from those names.
     last = number - 1 if number <= names_count else dice.skewed(255, 0, names_count - 1, shift=23)
     name = dice.text(8, 16), "OE", _last_name(last)
     contact = dice.address(), f"{dice.randrange(10**16):016}"
+    # The credit rating (bad or good), the credit limit and the discount.
     terms = "BC" if dice.random() < 0.1 else "GC", Decimal("50000.00"), dice.decimal(0, 5000, 4)
+    # The balance, the payments of the year, and the numbers of payments and of deliveries.
     account = -FIRST_PAYMENT, FIRST_PAYMENT, 1, 0
     return key, *key[:2], *name, *contact, LOADED, *terms, *account, dice.text(300, 500)
 

@@ -27,6 +27,7 @@ from ..mixes.wholesaler import (
     Wanted,
 )
 
+# TPC-C restocks an item by 91 units if an order would leave fewer than 10.
 TAKE_STOCK = """
 update stock set quantity = quantity - $3 + 91 * (quantity - $3 < 10)::int, ytd = ytd + $3,
     order_count = order_count + 1, remote_count = remote_count + (w <> $4)::int
@@ -114,6 +115,7 @@ class Procedures(Terminal):
         others = [each.supplier for each in wanted], [each.quantity for each in wanted]
         call = "select * from new_order($1, $2, $3, $4, $5, $6)"
         row = await self._one(call, (*key, who, items, *others))
+        # The columns from 8 on are arrays, with one element for each line.
         return Confirmation(*row[:8], lines=[*map(ConfirmedLine, items, *row[8:])])
 
     async def _payment(
@@ -143,6 +145,8 @@ class Statements(Terminal):
             return await getattr(self, f"_{name}")(key, *arguments)
 
     async def _customer(self, district: DistrictKey, who: int | str) -> CustomerKey:
+        """Return the key of a customer who is given by number or by last name. Of several with that
+        name, TPC-C takes the middle one in the order of their first names."""
         if isinstance(who, int):
             return *district, who
         namesakes = await self._all(

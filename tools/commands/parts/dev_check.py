@@ -7,6 +7,10 @@ The fork gives two answers, each as a line of JSON:
    does not end here either, the verdict names it instead.
 2. The report of `leftfold upgrade --check`, on the log as it was at the verdict. This takes much
    longer, so it is requested once the saved code serves.
+
+The verdict involves three processes. `leftfold dev` holds a `Check`, which reads the answers. The
+checking fork runs `_answers`. It forks once more for the replay (`_refusal`), and watches that
+replay's position through shared memory (`_watch`), so that it can kill a replay that is stuck.
 """
 
 import mmap
@@ -45,7 +49,9 @@ STUCK_S = float(STUCK_BUDGETS)
 """A replica counts as stuck after this long, with the default budget of a second."""
 WATCH_S = 0.25
 INDEX, ORDINAL, _, HAS_REPLAYED = range(4)
-"""The words that a replay shares with the process that watches it. A machine writes the first three."""
+"""The indexes of the *words* (64-bit integers) that a replay shares with the process that watches
+it. The state machine writes the first three, which begin with the position of its current command.
+`_refusal` sets the last to 1 once the whole log is replayed."""
 
 
 class EndlessCommand(Exception):
@@ -171,6 +177,7 @@ def _answers(app: str, directory: Path, last: int, skips: list[str]) -> Iterator
             yield msgspec.json.encode({"endless": endless.position}) + b"\n"
             return
     yield msgspec.json.encode(refusal) + b"\n"
+    # An empty chunk makes `worker.serve` flush, so the verdict arrives before the wait below.
     yield flush
 
     if builds is not None and requests.readline():
@@ -182,6 +189,8 @@ def _answers(app: str, directory: Path, last: int, skips: list[str]) -> Iterator
 def _refusal(
     history: History, builds: Builds, active: App, skips: list[str], words: memoryview
 ) -> str:
+    """Replay the log without the commands in `skips`, and try the saved code on the resulting
+    state. Return why that fails, or an empty string if it works."""
     try:
         machine = begin(history, active, history.last, words[:HAS_REPLAYED], load=builds.load)
         for position in skips:
@@ -198,6 +207,7 @@ def _refusal(
 def _watch(history: History, words: memoryview, replay: ForkedProcess) -> int:
     """Wait for the replay's exit code. Raises EndlessCommand if the replay is stuck in a command,
     unless the replica has finished that command, which is then only slow."""
+    # `waits` counts the consecutive looks that have found the replay at the position `seen`.
     seen, waits = (0, 0), 0
     while True:
         with suppress(subprocess.TimeoutExpired):

@@ -5,6 +5,10 @@ socket, so a request that arrives during a restart waits for the next web server
 only what is new, and whatever goes wrong.
 
 The replica and the servers are forks of interpreters that stay, so a restart imports only the app.
+
+Each child process is a `Sidecar`, which reports what happens to it as events. `prepare` starts the
+interpreters once. A restart is then `stop` and `start`. `start` launches only the replica, and its
+event "ready" starts the servers and the app's own routes. The console has its own lifetime.
 """
 
 import os
@@ -77,6 +81,7 @@ class Processes:
     host: str
     port: int
     pages: socket.socket | None
+    """The listening socket for browsers, or None if there is no web server."""
     caller: str | None
     say: Callable[[str], None]
     has_fix: bool = False
@@ -106,7 +111,9 @@ class Processes:
     """The last acceptor, whose arguments name the port that it had."""
     _console: Sidecar | None = field(default=None, init=False)
     _notices: set[str] = field(factory=set[str], init=False)
+    """The notices that were shown already, which a restart does not repeat."""
     _is_draining: bool = field(default=False, init=False)
+    """Whether the replica has reported that it is stopping."""
     _showing: threading.Lock = field(factory=threading.Lock, init=False)
 
     @property
@@ -260,6 +267,8 @@ class Processes:
         return fix
 
     def _show_web(self, event: str, fields: dict[str, Any]) -> None:
+        """Show an event of the web server. Behind the proxy of [routes], that server has a private
+        port, so its URL is replaced with the one that browsers use."""
         if self.routes is not None and self.pages is not None and "web" in fields:
             url = f"http://{address_text(self.pages.getsockname()[:2])}"
             fields = {"sentence": fields["sentence"].replace(fields["web"], url), "web": url}

@@ -3,6 +3,9 @@ web server.
 
 The service restarts with the replica, whose app it may import. A save that concerns only the service
 restarts nothing else.
+
+The *service* is the app's own HTTP server. A *proxy* takes over the public port, and passes each
+request either to the service or to leftfold's web server, so browsers see a single origin.
 """
 
 import os

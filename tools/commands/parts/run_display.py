@@ -37,6 +37,8 @@ class ProgressKind:
     of: str
     unit: str
     size: int = 1
+    """`done` and `of` name the event's fields with the amount so far and the total. Both amounts
+    are divided by `size` to be shown in `unit`."""
 
     def describe(self, done: int, of: int, rate: float, left_s: float | None) -> str:
         """The progress, rate and remaining time, as far as they are known."""
@@ -69,6 +71,7 @@ class Display:
 
     directory: Path
     errors: PlainConsole | None = field(factory=_terminal)
+    """The console on stderr, or None if that is no terminal."""
     lines: LogLines = field(factory=lambda: LogLines.to(sys.stderr))
     stdout: LogLines = field(factory=lambda: LogLines.to(sys.stdout))
     at_s: float = field(default=0.0, init=False)
@@ -77,8 +80,11 @@ class Display:
     shown: str = field(default="", init=False)
     """The kind of event that the progress bar is showing."""
     recovery_began_s: float | None = field(default=None, init=False)
+    """When this start began to restore or replay; None before that, and once it is ready."""
     last_plain_s: float = field(default=0.0, init=False)
     last_plain: str = field(default="", init=False)
+    """Without a terminal, progress is printed as plain lines. This is the last such line, and
+    `last_plain_s` is when it was printed."""
     quiet_until_s: float = field(default=0.0, init=False)
     """The time until which neither progress nor the duration of a recovery is shown."""
 

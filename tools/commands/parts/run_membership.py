@@ -2,6 +2,13 @@
 
 Both write the identity to the replica's directory, and leave the rest to the replica. A directory
 with an entry or a vote keeps its identity, so the same settings work for every later start.
+
+`bootstrap_cluster` is for the *initial members*, or founders, of a new cluster, and contacts
+nobody. It works out this replica's id, checks it against any identity that is there already, and
+writes the identity unless the cluster may rely on the old one.
+
+`join_cluster` asks a running cluster. It checks everything that it can first, then removes the
+member that is replaced, if any, has the leader add this replica, and writes the identity last.
 """
 
 import os
@@ -153,9 +160,12 @@ def join_cluster(
         )
     require_addresses(config, others.values())  # Before the cluster relies on this replica.
     require_usable(directory)
+    # No member is named for replacement, or the named one is gone already. There may still be a
+    # member at this replica's address that has to make way.
     if replace not in others:
         replace = _member_without_data(membership["members"], peer_address, rejoin)
     if replace is not None and replace in others:
+        # The removed member may be the leader, so collect every address at which to find the next.
         addresses = [
             leader,
             *map(parse_address, seeds),
