@@ -216,6 +216,8 @@ static void leave(struct doorbell *bell) {
     atomic_store_explicit(&bell->waiting.inside, 0, memory_order_release);
 }
 
+/* Wait in up to three stages: look at the ring ends once, spin for `spin_ns`, and then sleep. A
+ * process whose last wait timed out is idle, and skips the spinning. */
 int doorbell_wait(struct doorbell *bell, int64_t spin_ns, int64_t timeout_ns) {
     int answer = enter(bell);
     if (answer) return answer;
@@ -238,6 +240,8 @@ int doorbell_wait(struct doorbell *bell, int64_t spin_ns, int64_t timeout_ns) {
     return answer;
 }
 
+/* Arming and disarming are the two halves of sleep_until(), for a process that blocks in its own
+ * event loop between them. */
 int doorbell_arm(struct doorbell *bell) {
     if (bell->event_fd < 0) return DOORBELL_INVALID;
     int answer = enter(bell);

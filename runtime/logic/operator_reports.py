@@ -1,4 +1,8 @@
-"""Gathers the reports that the logic process sends to operators between entries."""
+"""Gathers the reports that the logic process sends to operators between entries.
+
+*Logic* is the process that applies the log's entries to the actors. A *hold* makes the cluster keep
+events until an exporter has read them. The cluster drops a hold that has reached a limit.
+"""
 
 from collections.abc import Callable
 from typing import Any

@@ -9,6 +9,15 @@ convert still does not end, the replica calls itself ready anyway, and does the 
 A slice runs the new build's upcasters, and has no entry that an operator could skip. So the
 supervisor interrupts a slice that is stuck (runtime/supervisor/stalls.py). No further slice is then
 run until the replica is restarted, and the old build goes on serving.
+
+The logic process calls a `Preparer` for four things:
+
+    objection   look for mistakes in the offered build, before a leader proposes it
+    answer      start, continue or stop a preparation as consensus asks, and report its progress
+    work        run one slice: free old actors if there are any, or else convert actors
+    retire      hand over the old state after a switch, to be freed in slices
+
+The *offered* build is the version of the app that this replica was started with.
 """
 
 from collections.abc import Callable, Generator
@@ -208,6 +217,8 @@ class Preparer:
 
     @property
     def _is_due(self) -> bool:
+        """Whether a slice of conversion should run: always until the replica is ready, and after
+        that only when enough actors have changed to fill a slice."""
         attempt = self._attempt
         if attempt is None or attempt.preparation.failure:
             return False
@@ -229,6 +240,8 @@ class Preparer:
     def _convert(self, machine: Machine, attempt: Attempt) -> None:
         """Run a slice that is large enough to gain on the commands."""
         preparation = attempt.preparation
+        # `growth` is what commands have added to the backlog since the last slice. This slice gets
+        # room for that on top of its usual size, and more time in proportion.
         growth = max(0, preparation.backlog - attempt.backlog)
         budget = min(SLICE_ACTORS + growth, SLICE_ACTORS_MAX)
         deadline_ns = self.clock_ns() + SLICE_NS * budget // SLICE_ACTORS

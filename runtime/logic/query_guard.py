@@ -5,6 +5,10 @@ of time, the supervisor sends SIGUSR2, which interrupts the application's code; 
 answered with an error. A query that has crashed an earlier logic process is refused. Queries are
 not in the log, so neither an interrupt nor a refusal changes replicated state. Each guard that a
 subscription runs is protected in the same way.
+
+A *guard* is a function of the app that decides who may call a method or read an event. A *run* is a
+sequence of adjacent messages (*slots*) from a ring. While the log's time is too old, it is
+*hidden*: asking for it raises TimeHidden, and the query runs again later (reads.py).
 """
 
 import signal
@@ -112,7 +116,18 @@ class QueryGuard:
         part_bytes: int,
         hold: Callable[[memoryview, State], bool],
     ) -> tuple[bytes, int]:
+        """Do the work of `answer`. Each round of the loop has these steps:
+
+        1. C answers as many queries as it can. `batch` is their answers, `done` the bytes of the
+           run that they took up, and `error` what the next query has raised. C is passed over if
+           any query has crashed logic before, or if the time is hidden only from guards.
+        2. If the error is an interrupt or TimeHidden, that query is ended. If C has answered
+           nothing and raised nothing, Python takes one query.
+        3. An answer that is too large is split into parts.
+        """
         running, due_ns = self.running, monotonic_ns() + ANSWERS_NS
+        # C shows the supervisor each query through these: the word to set, the value to set it to,
+        # and the buffer into which to copy the query.
         watch = running.words[RUNNING : RUNNING + 1], QUERYING, running.query
         read_time = machine.read_time
         answers, at = b"", 0

@@ -12,6 +12,14 @@ many actors. So these subscriptions are served in slices, between which entries 
 each is answered as if it had arrived just before its last slice. Sessions take turns, so that one
 client's burst does not delay another's subscription. Even sorting thousands of subscriptions by
 session would hold up the entries behind them, so that is done in slices too.
+
+The routes through `Reads`:
+
+    a query          `answer` runs it at once. If it is aborted, it waits in `timed`.
+    a subscription   `receive` puts it into `_arrived`. `work` answers it if it wants no past
+                     events, and otherwise moves it to `_turns`, where it gets slices until it is
+                     answered. If it is aborted, it waits in `timed`.
+    after a wait     `_resume` runs the read again, or sends it back.
 """
 
 from collections import OrderedDict, deque
@@ -208,9 +216,11 @@ class Reads:
         if obstacle is not None and obstacle.reason in ELSEWHERE:
             return pack_refused(slot, obstacle.reason, obstacle.hint)
         if slots.HEADER.unpack_from(slot)[1] == slots.SUBSCRIBE:
+            # The wait is over, so this attempt accepts any time.
             return self._subscribe(machine, slot, NeededTime())
         if obstacle is None:
             return self._run(machine, slot)
+        # No entry can be written. The query gets the old time, but its guard does not.
         with machine.hiding_time(OBSTACLES[obstacle.reason], only_from_guards=True):
             return self._run(machine, slot)
 

@@ -3,6 +3,10 @@
 An entry costs one append; digests are computed only when consensus asks, after a difference was
 found. Whole entries are kept, up to OUTPUTS_BYTES_MAX with the overhead. Nothing is known of older
 entries, nor of the entries that a snapshot covers.
+
+*Outputs* are replies and events, and a *digest* is a running checksum of them. An *ordinal* is the
+number of a command or a timer within its entry. runtime/protocol/digests.py has the messages by
+which replicas compare digests.
 """
 
 from array import array
@@ -39,6 +43,7 @@ class RecentOutputs:
     runs: deque[tuple[int, bytes | bytearray]] = field(
         factory=deque[tuple[int, bytes | bytearray]], init=False
     )
+    """The index and the output slots of each kept entry, oldest first."""
     kept_bytes: int = field(default=0, init=False)
     fired: deque[tuple[int, Timer]] = field(
         factory=lambda: deque[tuple[int, Timer]](maxlen=FIRED_MAX), init=False
@@ -92,6 +97,7 @@ class RecentOutputs:
         """Replace the lowest byte of each digest with the `OutputOrigin` of that ordinal's outputs.
         For a timer, that byte includes a hash of its actor."""
         timers = self.timers(index)
+        # The last timers may have had no output, and so have no digest yet.
         digests.extend([digests[-1] if digests else 0] * (len(timers) - len(digests)))
         sources = bytearray(len(digests))
         for ordinal, timer in enumerate(timers):

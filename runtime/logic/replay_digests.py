@@ -106,6 +106,8 @@ class ReplayDigests:
         return index > self.agreed and not is_obsolete and self.verdict.finding is Finding.MATCHES
 
     def _settle(self, index: int, record: QuarantineRecord) -> None:
+        """Take a QUARANTINE entry into account. If it starts the digest again, it clears a
+        difference that it explains, and the comparison continues from this entry."""
         if not record.is_first:
             return
         # A quarantine does not explain a difference that began before the entry at which the
@@ -122,6 +124,8 @@ class ReplayDigests:
             self._bodies.popleft()
 
     def _differs(self, index: int) -> None:
+        """Record that the digest after entry `index` is wrong. The cause is in some entry after
+        `agreed`, so the verdict names the commands of those entries, as far as they are kept."""
         first = self.agreed + 1
         where = f"Entry {first}" if first == index else f"One of the entries {first} to {index}"
         commands = [

@@ -155,6 +155,8 @@ def _write(child: SnapshotChild, machine: Machine, request: slots.TakeSnapshot) 
         if error.errno in (errno.EPIPE, errno.ECONNRESET):
             return EXIT_NO_JOURNAL
         raise
+    # The child also checks the app's invariants, except after an *interim* snapshot, which is taken
+    # between the regular ones only to shorten the next replay.
     if request.reason != slots.INTERIM:
         child.invariants.run(machine)
     return EXIT_DONE

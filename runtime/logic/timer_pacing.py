@@ -15,6 +15,10 @@ the *widest* entry, which is one that takes TURN_MAX_NS and may go ahead of requ
 
 Nothing here is replicated state. The leader writes the pace into the entry, so every replica fires
 the same timers although the pace depends on a clock.
+
+A *TIME entry* is a log entry without commands, which advances the time and fires due timers. Say
+that a handler's timers take 0.1 ms each, and such an entry may take 20 ms. Then 200 of them fit,
+and the pace is the nearest power of two, 256.
 """
 
 from array import array
@@ -71,6 +75,7 @@ class _DueRate:
         if last_due_ns > self._last_due_ns:
             self._span_ns += last_due_ns - self._last_due_ns
             self._last_due_ns = last_due_ns
+        # Scale the history down to RATE_WINDOW_NS, so that older timers count less and less.
         kept = min(1, RATE_WINDOW_NS / self._span_ns)
         self._span_ns *= kept
         self._entries = kept * self._entries + entries
@@ -86,6 +91,8 @@ class TimerPacer:
     """Measures the memory of this process."""
     _resident_before_bytes: int | None = field(default=None, init=False)
     _table: object = field(default=None, init=False)
+    """The table of timers that `_follow` has set up. Another table means that the state was
+    replaced."""
     _app: App | None = field(default=None, init=False)
     """The build for which the estimates hold."""
     _costs_ns: dict[int, float] = field(factory=dict[int, float], init=False)
@@ -108,6 +115,7 @@ class TimerPacer:
         if app is not self._app:
             self._costs_ns.clear()
         self._app, self._table = app, table
+        # "Own" means leftfold's own timers here, as opposed to the app's.
         own_ids = [id for id, route in app.timers.items() if _is_from(route, CACHE, FIX)]
         table.set_own_ids(array("H", own_ids).tobytes())
         self._size_forecast(machine)
@@ -133,7 +141,14 @@ class TimerPacer:
     def applied(
         self, machine: Machine, began_ns: int, ended_ns: int, output_bytes: int = 0
     ) -> bytes:
-        """Learn from the timers that have just fired. Returns the slot for consensus, if any."""
+        """Learn from the timers that have just fired. Returns the slot for consensus, if any.
+
+        1. Correct the estimated cost of each handler that has fired.
+        2. Choose the next entry's time (`turn_ns`) and its most timers (`count_max`).
+        3. Publish how long it takes for enough timers to fall due to fill the widest entry.
+        4. Compute two paces: the next entry's and the widest entry's. Return b"" if both are as
+           before.
+        """
         fired = Counter(timer.message_id for timer in machine.fired)
         before_bytes = self._resident_before_bytes
         grown_bytes = 0 if before_bytes is None else self.resident_bytes() - before_bytes

@@ -1,5 +1,5 @@
-"""What a replica has measured about each member, as rows of words in the metrics of the consensus
-process, where the tools read them."""
+"""What a replica has measured about each member, as rows of 64-bit integers (*words*) in the
+metrics of the consensus process, where the tools read them."""
 
 from collections.abc import Sequence
 

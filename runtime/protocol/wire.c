@@ -190,6 +190,7 @@ int64_t wire_tally_frames(struct wire_tally *t, const uint8_t *frames, uint64_t 
             break;
         uint16_t type = wire_type(frame);
         if (type == WIRE_REPLY && length >= WIRE_REPLY_BYTES) {
+            /* The second half of the session id serves as the index into `highest`. */
             uint64_t index = wire_u64(frame + WIRE_SESSION_OFFSET + 8);
             uint64_t request = wire_u64(frame + WIRE_REQUEST_OFFSET);
             if (index < t->sessions && request > t->highest[index])

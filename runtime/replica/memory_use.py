@@ -99,11 +99,14 @@ class MemoryGauge:
     _others_bytes: int = field(default=0, init=False)
     """The memory of the processes other than logic, including the rings."""
     _shared_bytes: int = field(default=0, init=False)
+    """The part of those processes' resident memory that they share with others, which is subtracted
+    so that it does not count once for each."""
     _refreshes: int = field(default=0, init=False)
     _resident_limit: tuple[int, str] = field(default=(0, ""), init=False)
     """The lowest limit on resident memory, and what sets it."""
     _shared_limit: tuple[int, str, Neighbors] | None = field(default=None, init=False)
-    """The limit of the machine or the cgroup, if it is small."""
+    """The limit of the machine or the cgroup, what sets it, and a gauge of the other processes
+    under it. It is None unless that limit is small."""
     _rlimits: tuple[int, int] = field(default=(-1, -1), init=False)
     """Logic's limits on its data and its address space; negative for no limit."""
 

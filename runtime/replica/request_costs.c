@@ -73,6 +73,8 @@ uint32_t request_kind(const uint8_t *slot)
         return SESSION_KIND;
     if (message)
         return app_kind(message);
+    /* Message id 0 marks one of leftfold's own requests, and the version field says which. A
+     * wrapper is such a request that carries one of the app's messages. */
     uint32_t request = wire_u16(slot + WIRE_VERSION_AT);
     switch (request) {
     case WRAPPER_IMPORT_MESSAGE:
@@ -118,6 +120,7 @@ void request_costs_set_outlook(struct request_costs *costs, const struct timer_d
     set((uint64_t *)&shared->due_ns, (uint64_t)deadlines->due_ns);
 }
 
+/* Return a kind's count of samples, halved for each period since it was last updated. */
 static uint64_t recent_samples(const struct request_cost *cost, int64_t now_ns)
 {
     uint64_t period = (uint64_t)(now_ns / PERIOD_NS), then = request_costs_read(&cost->period);
@@ -162,6 +165,7 @@ static void add_samples(struct request_cost *cost, uint32_t count, double each_n
     if (each_ns > each_ns_max)
         each_ns = each_ns_max;
     mean_ns = (weight * mean_ns + count * each_ns) / (weight + count);
+    /* Add 1, since a mean of 0 stands for a kind that was never measured. */
     set(&cost->mean_ns, 1 + (uint64_t)mean_ns);
     set(&cost->samples, samples + count);
     set(&cost->period, (uint64_t)(now_ns / PERIOD_NS));
@@ -212,6 +216,8 @@ void request_costs_answered(struct request_costs *costs, const uint8_t *run, uin
     set(&costs->answered_bytes, costs->answered_bytes + bytes);
 }
 
+/* After logic's own work, clients get a turn of the same length, or what was left of their last
+ * turn if that is longer. `clients_turn_ns` is the time at which their turn ends. */
 void request_costs_own_turn(struct request_costs *costs, int64_t began_ns, int64_t now_ns)
 {
     int64_t left_ns = (int64_t)costs->clients_turn_ns - began_ns, taken_ns = now_ns - began_ns;

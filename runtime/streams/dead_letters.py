@@ -9,6 +9,10 @@ none is lost, no matter when an importer dies.
 The cluster counts each retry in the same step that runs it. So a dead letter is retried only once.
 If it fails again, it becomes a new dead letter, whose position is RETRY_MARK followed by the old
 one's number.
+
+A source's dead letters are numbered from 1. The cluster keeps two marks in the source's `tracking`:
+the letters up to `stored` are in a file, and those up to `retried` have been retried or discarded.
+`store` advances the first mark, and `Retrier` the second.
 """
 
 from collections.abc import Iterator, Mapping
@@ -72,6 +76,8 @@ async def store(
         pending, tracking = unstored(state), state.tracking
         if tracking is None:
             return state
+        # A letter that comes from a failed retry takes its position and its message from the letter
+        # that was retried. Fetch those that the caller has not passed in.
         wanted = {_retried_number(dead) for _, dead in pending} - {0, *retried}
         if wanted:
             stored_letters = file.letters(name, tracking.series, min(wanted) - 1, max(wanted))
@@ -146,6 +152,8 @@ class Retrier:
             start.retried,
         )
         batch: list[Letter] = []
+        # `done` is the number of the last letter that the cluster has counted as retried. Letters
+        # beyond it stay in `batch`, and are sent again along with the next ones.
         while batch := [*batch, *islice(letters, max(0, window - len(batch)))]:
             if batch[0].number > done + 1:
                 raise self._missing(done + 1, batch[0].number - 1)
@@ -181,6 +189,8 @@ class Retrier:
         )
 
     async def _store(self, retried: Mapping[int, Letter]) -> SourceState:
+        """Store the letters of failed retries, and return the source's state. Only the importer has
+        the messages of any other unstored letters, so wait until it has stored those."""
         outage = self.cluster.outage_of(f"the importer of {self.name!r}")
         while unstored(state := await store(self.cluster, self.file, self.name, {}, retried)):
             await outage.wait(

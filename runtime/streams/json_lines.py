@@ -13,6 +13,15 @@ read, the export stops.
 In a new or emptied directory, the file is filled again from the start. But logrotate's option
 `olddir` also leaves a directory without rotated files, so a marker file, .FILE.exported, tells the
 two cases apart. The marker is hidden, so that neither logrotate nor a reader of FILE* touches it.
+
+The end is found in these steps:
+
+1. `_recover` takes it from the file's last whole line.
+2. If the file has no such line, `_recover_empty` takes the later of two ends: that of the rotated
+   files, and that of a file which was moved while it was open. If there is neither, it tries the
+   note about the file's first line (`FirstLine`).
+3. `end_after_rotation` compares what the rotated files show with the end that the exporter
+   remembers. It accepts one of the two, or stops the export.
 """
 
 import errno
@@ -44,6 +53,7 @@ class FirstLine(msgspec.Struct):
     survives truncation, or in the marker file if the file system has no such attributes."""
 
     after: SinkEnd | None
+    """The end before that write, to which the export returns if the write was lost."""
     written_ns: int
     """When the file was written, by the file system's clock."""
 
@@ -67,6 +77,7 @@ class JsonLines:
         """What the rotated files show, if this file was empty and nothing else says where it
         ends."""
         self._was_moved_in_write = False
+        # The size that the file has if nobody else has changed it.
         self._size = 0
 
     async def open(self, *, writing: bool) -> None:
@@ -188,6 +199,8 @@ class JsonLines:
                 f"{rotation.unreadable}. Decompress that file, and have logrotate use gzip, bzip2, "
                 "xz or zstd"
             )
+        # The event is missing if there is no rotated file. It is also missing if the rotated files
+        # end before it, and it came too late for `copytruncate` to have lost it.
         is_behind = rotation.end is not None and rotation.end.position < known.position
         if rotation.modified_ns is None or (
             is_behind and known.time_ns > rotation.modified_ns + COPY_NS_MAX
@@ -197,6 +210,8 @@ class JsonLines:
                 f"{self._path.name}.1, and have logrotate keep such names: no `olddir`, `extension` "
                 "or `rotate 0`"
             )
+        # All rotated files are empty. `_recover_empty` has found no note of a lost first line, but
+        # that proves nothing unless a note could have been kept.
         if rotation.end is None:
             keeps_notes = self._has_attributes() or os.access(self._path.parent, os.W_OK)
             if not keeps_notes and self._first_line is None:
@@ -209,6 +224,7 @@ class JsonLines:
 
     async def end(self) -> SinkEnd | None:
         if (size := self._size_now()) != self._size:
+            # A file that still has a name was moved, and not deleted, so its events survive.
             is_moved = size < 0 and os.fstat(self._file.fileno()).st_nlink > 0
             self._moved_end = self._end if is_moved else None
             raise Rotated if size <= 0 else ConnectionError("another program has changed it")
@@ -224,6 +240,7 @@ class JsonLines:
         self._size += length
         while rest:
             rest = rest[self._file.write(rest) :]
+        # These are the file's first lines.
         if self._size == length:
             self._note_first_line()
         self._rotation = self._moved_end = None

@@ -72,6 +72,10 @@ class Comparison:
                 self.digests[name] = self._digest if self.candidates[name].taken else 0
 
     def _likeness(self, source: Source, position: str, checksum: int) -> Likeness:
+        """Compare the file, as read so far, with a source. The file continues the source if it has
+        all the messages that the source has consumed (`taken`), and the last is at the same
+        position. It only overlaps if that position differs, or if it matches just what the source
+        had consumed when it was first resumed (`early_taken`)."""
         origin = source.origin
         # The source was begun without a record of its origin, so the cluster knows only its last
         # message.
@@ -113,7 +117,17 @@ def choose(
     intent: Intent,
 ) -> str:
     """Return the name of the source to resume, or "" to begin a new one. `own` is the source that
-    was last read at this location. Raises OperatorError if the operator has to decide."""
+    was last read at this location. Raises OperatorError if the operator has to decide.
+
+    The first case that applies decides:
+
+    1. The operator has passed --as-new: begin a new source, unless this very command has begun one.
+    2. The content continues `own`: resume that.
+    3. It continues other sources: with --resume, take the one that has consumed the most. Without
+       that option, raise.
+    4. `own` has changed, another source overlaps, or --resume finds nothing to resume: raise.
+    5. Otherwise, begin a new source.
+    """
     sources, (location,) = found.candidates, origin.locations
     continues_own = likenesses.get(own) is Likeness.CONTINUES
     if intent.is_new:

@@ -7,6 +7,10 @@ writes a batch, if the stream's last id is the expected one.
 As a source: the position of a message is its id. Ids are not consecutive, so a missing message
 cannot be seen from them. Losses are found by counting instead: Redis says how many entries a stream
 has ever had, and the highest id that XDEL has removed.
+
+A message's *ordinal* is its number among all entries that the stream has ever had. For example, a
+stream that has had 100 entries and now holds 30 has lost its first 70 to trimming. If the last
+message that was read has the ordinal 60, ten messages are lost.
 """
 
 from bisect import bisect
@@ -65,6 +69,7 @@ class RedisStream:
         self._key, self.name = name, f"redis {name}"
         url = parse_url(address)
         self.location = f"{self.name} at {url.location}"
+        # `_after` and `_ordinal` are the id and the ordinal of the last message that was read.
         self._after, self._ordinal, self.lost_end = "", 0, ""
         try:
             self._redis: Any = Redis.from_url(  # pyright: ignore[reportUnknownMemberType]
@@ -164,6 +169,8 @@ class RedisStream:
 
     async def read(self, *, to_end: bool) -> list[Message]:
         after = self._after or "0-0"
+        # One transaction fetches the stream's counts, one entry at or before the position
+        # (`earlier`, empty if there is none), and the next batch.
         pipeline = self._redis.pipeline(transaction=True).xinfo_stream(self._key)
         pipeline.xrange(self._key, "-", after, 1).xrange(self._key, f"({after}", "+", BATCH_MAX)
         info, earlier, entries = await pipeline.execute()
@@ -173,6 +180,8 @@ class RedisStream:
         # position count as a loss there.
         added = info.get("entries-added", self._ordinal + info["length"] + 1)
         ids: list[str] = [id.decode() for id, _ in entries]
+        # `gaps` has the places in `ids` before which messages are missing. `ordinal` becomes that
+        # of the message just before the batch.
         gaps: set[int] = set()
         # The stream has been trimmed up to the position, so all that it lacks came before its first
         # entry.
@@ -188,6 +197,8 @@ class RedisStream:
             gaps.add(bisect(ids, numbers_of(deleted), key=numbers_of))
         self.lost_end = last if self._after and not ids and last != after else ""
         if ids:
+            # If the batch reaches the stream's end, counting back from there corrects the ordinal
+            # for any deleted entries.
             ordinal = added - len(ids) if ids[-1] == last else ordinal
             self._after, self._ordinal = ids[-1], ordinal + len(ids)
         return [

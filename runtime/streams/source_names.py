@@ -37,11 +37,13 @@ class SourceNames:
     source: Source
     intent: Intent
     once: bool
+    """Whether the import stops at the source's end, instead of following it as it grows."""
 
     async def claim(self, given: str) -> str:
         """Return the source's name in the cluster, which the operator may have `given`. It is empty
         while a new source has no message. Raises OperatorError."""
         name = given or short_name(self.source.name)
+        # Start again if another importer has changed the cluster's sources meanwhile.
         while True:
             await self.source.seek("", 0)
             first = next(iter(await self.source.read(to_end=self.once)), None)
@@ -140,7 +142,13 @@ class SourceNames:
         self, name: str, progress: Progress, first: Message | None, *, is_own: bool
     ) -> bool:
         """Whether this stream may be the known source `name`. If the messages that would show it
-        have expired, the location and the name decide."""
+        have expired, the location and the name decide.
+
+        The evidence, in order: a different first message at the same position rules the source out.
+        Then the last consumed message decides, if the stream still has it. Otherwise the same first
+        message is enough, and so is the same location (`is_own`) or, if that last message has
+        expired, the same name.
+        """
         origin, has_same_start = progress.origin, False
         if origin and first and first.position == origin.first_position:
             has_same_start = crc32(first.data) == origin.first_checksum

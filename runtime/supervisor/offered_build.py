@@ -5,6 +5,12 @@ to the cluster. If a process crashes, the supervisor starts all four again, as a
 
 The first logic process tells the supervisor which build that is, and which files it consists of
 (started_code.py). The logic process of a later generation loads the same build, or fails.
+
+`started` tells the functions here which of three cases this is:
+
+    None             the first load: import from the app's directory, and report the build
+    without a copy   a later one: import from there again, and raise CodeChanged if it differs
+    with a copy      the files have changed: import from the supervisor's copy of the old ones
 """
 
 import os

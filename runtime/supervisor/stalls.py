@@ -108,6 +108,8 @@ class Stalls:
             return
         running_ms, stuck_ms = self._running_s * 1e3, STUCK_BUDGETS * config.handler_budget_ms
         budget_ms = stuck_ms if running.is_preparing() else config.query_budget_ms
+        # The stack is reported first, and once. After that, a query or a slice, which has a
+        # `number`, is interrupted. A command has none, and can only be reported as stuck.
         if running_ms >= config.handler_budget_ms and not self._has_stack:
             self._has_stack = True
             with reporting("The stack of a slow handler", self._warn):

@@ -15,6 +15,13 @@ Each effect class keeps a reserve of slots that the others cannot take. Within a
   too.
 
 The groups within such a share take turns at it, however many they are.
+
+Most shares are written as `held < free`. Each slot that is taken raises the one and lowers the
+other, so the test fails at half: of 100 free slots, a host gets 50, and the next host 25.
+
+`_slot_for` makes three tests, in order: the effect's class has room (`_free_for`), its group and
+receiver are within their share (`_admits`), and so are all groups that have the same delay
+(`_has_share`).
 """
 
 from collections import Counter, OrderedDict
@@ -124,6 +131,7 @@ class Slots:
     def take(self, offers: Sequence[ReadyGroup]) -> Iterator[Slot]:
         """Occupy a slot for as many ready effects as may begin. The least busy groups come first."""
         ranked = sorted(offers, key=self._load_of)
+        # Go round the offers: each one's first effect, then each one's second, and so on.
         for keys in zip_longest(*(offer.keys for offer in ranked)):
             if self.used >= self.total:
                 return
@@ -200,6 +208,8 @@ class Slots:
         """Return whether a group and its receiver are within their share, given the `free` slots of
         their class."""
         if is_declared(group):
+            # Leave a tenth of all slots free. A group that holds fewer than that need only leave as
+            # many as it holds, so one that runs nothing may take the last slot.
             return free > min(self._by_group[group], self.total // SPARE_SHARE)
         if self._is_first(group, receiver):
             return not self._is_full(group, free)
@@ -222,6 +232,8 @@ class Slots:
         """Whether the groups of a class that have this delay may take another slot."""
         if delay is not Delay.SLOW:
             return self._by_delay[id, delay] < free
+        # Slow groups leave a tenth of the slots that are free or held by delayed groups, or as many
+        # as they hold if that is fewer.
         spare = (sum(self._by_delay[id, each] for each in Delay) + free) // SPARE_SHARE
         return free > min(self._by_delay[id, Delay.SLOW], spare)
 

@@ -5,6 +5,14 @@ the handling of signals. Calls of `asyncio.to_thread` that hang use up the loop'
 keeps Python from exiting. So a thread of its own watches both, names the culprit, and enforces a
 deadline once the worker is stopping. It counts its own ticks, since a machine that was paused has not
 hung. Only the grace period goes by the clock, as it does for the platform that kills the worker.
+
+The watchdog ends the process in these cases:
+
+    a probe has been blocked for LOST_LEASES leases      exit status 1
+    `_ticks_left` runs out, or the grace period ends     0, or 1 if the worker has failed
+
+A signal sets `_ticks_left` to one lease plus EXIT_S, and a further Ctrl-C to two ticks. The end of
+`watching` lowers it to EXIT_S. Only `postpone_exit` raises it.
 """
 
 import asyncio

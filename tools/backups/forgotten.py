@@ -146,6 +146,8 @@ class _Listing:
             self.summary.last = index
 
     def _take_effect(self, event: EffectEvent) -> None:
+        """Merge an event into the first one of its effect, and write the effect's line once it
+        ends."""
         effect, key = event.effect, event.effect.effect_key
         # A second start with the same key means that the earlier effect has ended in a gap.
         if event.stage == "start" and key in self._unfinished:

@@ -11,7 +11,10 @@ import msgspec
 from msgspec import Struct
 
 Fate = Literal["runs_again", "gives_up", "same_key", "new_key"]
+"""What the restored cluster does with an effect. FATES in forgotten.py explains each value."""
 Outcome = Literal["completed", "abandoned", "removed", "unknown"]
+"""What became of an effect in the lost log: it got a result, was given up, disappeared without a
+result, or none of these as far as that log shows."""
 
 
 class Line(Struct, tag_field="kind", kw_only=True):

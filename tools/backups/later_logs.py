@@ -97,7 +97,12 @@ class LaterLogs:
 
     def lines(self) -> Iterator[WorkerLine]:
         """Replay the logs, and yield the lines of forgotten_worker.py in the order of the
-        entries."""
+        entries.
+
+        For example, the restored point is entry 100, a data directory can replay entries 181 to
+        250, and a newer backup 91 to 200. The directory gives 181 to 250, and then the backup 101
+        to 180. Each part goes into a temporary file, and the files are read in reverse.
+        """
         parts: list[BinaryIO] = []
         # The logs are replayed from the newest back. The entries after `listed_after` are covered.
         listed_after: int | None = None

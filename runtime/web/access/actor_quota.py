@@ -8,6 +8,14 @@ any kind of command that has created such actors for it. The same reports name t
 which count as new again.
 
 Guarantee: a caller whom a command's guard refuses cannot tell from the quota whether its target exists.
+
+`charge` treats a command's target in one of three ways:
+
+    known to exist      It is free.
+    found missing       It is charged now, and counted in `prepaid_targets`, so that the cluster's
+                        report does not charge it again.
+    not found missing   It passes for free, and is counted in `unpaid_targets`. If a report shows
+                        that it was new after all, it is charged then.
 """
 
 import asyncio

@@ -99,6 +99,7 @@ class Policy:
         calls = active.calls
         readers = active.events
         exposed = set(active.exposed)
+        # This has an item for every event that is served, so its keys also act as their list.
         needs_key = {
             (actor_type, id): id in active.need_key
             or active.readers(actor_type, id) is Admits.CURRENT
@@ -221,6 +222,12 @@ class Policy:
         The result stays marked as coming from the actor's class only if a replica has to check the
         readers. It is None if the event was public when it was emitted, but the class now names its
         readers, since nobody can tell whom it would have named then.
+
+        The cases, in order: an audience that the event has named itself stays as it is. So does any
+        audience under a rule that lists readers (LISTED or CURRENT). Nobody gets an event that left
+        its readers to a rule which is now gone, or whose class has no rule. Under OWNER, only the
+        caller whose name is the actor's key remains. Any other rule leaves the stored audience,
+        without the mark.
         """
         stored, rule = event.audience, self._readers_of(event.actor_type, event.message_id)
         if stored and not is_from_class(stored):

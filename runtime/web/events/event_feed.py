@@ -5,6 +5,11 @@ read. No page may move past that event before the web server has had the chance 
 that wrote it. It also pauses at each activation of a build, and on each new connection, which may
 have missed one. Otherwise a page could get an event that neither build would give it: the old build
 might expose the event to the web, and the new build put the page's caller in its audience.
+
+A stream goes through three states: unsubscribed (its `number` is 0), catching up, and `live`. The
+cluster answers a subscription with `Subscribed`, which says how many past (*retained*) events
+follow it. If that answer is partial, the stream subscribes again from where it ended. Otherwise the
+stream is live, and takes new events as they come.
 """
 
 import asyncio
@@ -131,6 +136,8 @@ class EventFeed:
                 pass
 
     def _take_event(self, event: frames.EventFrame) -> None:
+        """Handle a new event, or else one of the past events that `Subscribed` has announced. Those
+        are counted even if their stream no longer wants them, to know where they end."""
         stream = self.streams.get(event.actor_type)
         if not self._retained_left:
             if stream is not None and stream.live:

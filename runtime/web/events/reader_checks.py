@@ -98,6 +98,9 @@ class ReaderChecks:
                 await self._answer_oldest()
 
     async def _answer_oldest(self) -> None:
+        """Put the oldest questions to the cluster together, and pass on the verdicts. A question
+        with an undecided actor goes to the back of the queue. If the policy is outdated, all stay
+        in their places."""
         questions: dict[object, Question] = {}
         readers: Readers = defaultdict(set)
         for reader, question in self._waiting.items():

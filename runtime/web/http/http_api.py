@@ -113,7 +113,13 @@ class HttpApi:
         return request.remote, request.headers.get("Authorization") or request.header_list("Cookie")
 
     async def call(self, request: Request, verb: str, names: list[str]) -> Response:
-        """A command if the verb is "ask", else a query."""
+        """A command if the verb is "ask", else a query.
+
+        After the login, the request is refused if the server is overloaded, or if it is a browser's
+        command without an idempotency key. It then waits for a connection to the cluster, is
+        refused if too many others wait, and runs. `room` is the waiting room
+        (runtime/web/load/waiting_room.py), which `is_limited` during an overload.
+        """
         overload, room = self._overload, self._overload.http
         try:
             client = await log_in(self._gate, request)

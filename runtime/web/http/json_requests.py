@@ -187,6 +187,8 @@ def _parsed(text: str, kind: inspect.Type) -> object:
     has_nested = any(isinstance(member, NESTED) for member in members)
     if is_json(kind) or (has_nested and text.startswith(("[", "{")) and not _takes_text(members)):
         return _decoded(decode_exactly, _validated(text.encode))
+    # A Literal may list values that are not text, such as 1, which the text "1" stands for. That
+    # does not apply if the field takes any string.
     for member in () if _takes_text(members) else members:
         if isinstance(member, inspect.LiteralType) and text not in member.values:
             for value in member.values:
@@ -215,6 +217,7 @@ def _validated(decode: Callable[P, Any], *arguments: P.args, **options: P.kwargs
 
 def _check_fields(plain: Any, cls: type) -> None:
     """Raise Problem if the plain values have a field, at any depth, that their class lacks."""
+    # The common case needs no search: nothing is nested, and all names are known.
     is_flat = plain.__class__ is dict and NESTING.isdisjoint(map(type, plain.values()))
     if is_flat and plain.keys() <= parameter_forms(cls).keys():
         return

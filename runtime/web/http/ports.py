@@ -49,7 +49,12 @@ async def listening(
     end_streams: Callable[[], None],
     metrics: ServerMetrics | None = None,
 ) -> AsyncGenerator[int]:
-    """Serve during the block. Yields the main port, and sets `api_port`. Raises OperatorError."""
+    """Serve during the block. Yields the main port, and sets `api_port`. Raises OperatorError.
+
+    Stopping has this order: the sockets that this process has bound refuse new connections,
+    handshakes get LAST_ARRIVALS_S to finish, each listener accepts its backlog and closes, and then
+    the server stops.
+    """
     proxies = TrustedProxies(config.trusted_proxies)
     server = HttpServer(routes, config.limits, proxies, metrics or ServerMetrics())
     protocol = partial(HttpConnection, server)

@@ -140,7 +140,8 @@ class ServerSentEvents:
         with contextlib.suppress(TimeoutError, ConnectionError), contextlib.ExitStack() as cleanup:
             cleanup.callback(gate.disconnect, client)
             async with asyncio.timeout(None) as streaming:
-
+                # This timeout has no deadline. It serves to cancel the stream from outside: `end`
+                # makes it expire, and the TimeoutError is suppressed above.
                 def end(_why: str = "") -> None:
                     if not streaming.expired():
                         streaming.reschedule(0)
@@ -172,6 +173,9 @@ class ServerSentEvents:
         after: Position,
         has_gap: bool,
     ) -> None:
+        """Write events until cancelled. Each round collects a gap, events and progress, and sends
+        them. With nothing to send, it lets other tasks run if the cursor has more to scan, and
+        otherwise waits for an event."""
         arrived = wakeup.arrived
         cursor.watch(arrived.set)
         try:
@@ -256,6 +260,8 @@ def _resumption(last_id: str, cluster: str) -> tuple[Position | None, bool]:
         index, ordinal, number = map(int, numbers.split("."))
     except ValueError:
         return None, bool(last_id)
+    # An id is `CLUSTER:INDEX.ORDINAL.NUMBER`. `shared` is how far this cluster's log is known to
+    # equal the log that the id comes from, as after a restore, or 0.
     shared = index if prefix == cluster[:8] else 0
     if prefix != cluster[:8] and re.fullmatch("[0-9a-f]{8}", prefix):
         shared = last_shared_index(bytes.fromhex(cluster), bytes.fromhex(prefix))

@@ -11,6 +11,10 @@ A report costs nothing for a result that has read nothing near its changes.
 
 Answers and reports arrive on one connection, in the order of their indexes. Only a large answer can
 be overtaken by reports, and it is compared with those reports when it arrives.
+
+A *live query* is one whose answer a page is sent again whenever it changes. "Index" has two senses
+here. `Result.index`, `Results.index` and `Report.after` are positions in the log. An index with a
+*number*, *entries* and *ranges* is one of the app's sorted indexes of actors.
 """
 
 from bisect import bisect_left
@@ -164,7 +168,11 @@ class Results:
 
     def _is_overtaken(self, result: Result) -> bool:
         """Return whether a report that arrived before this result may have changed what the result
-        has read."""
+        has read.
+
+        The search goes back until a report reaches the result's index. If the kept reports do not
+        reach that far, the result counts as overtaken.
+        """
         if result.index >= self.index:
             return False
         for report in reversed(self._reports):
@@ -211,6 +219,9 @@ class Results:
         return self._outdate_each(each for each, at_s in self._expiring.items() if at_s <= now_s)
 
     def _concerned_by(self, report: Report) -> set[Result]:
+        """Return the results that a report affects. A shared dependency settles that. A shared
+        prefix only makes a result a candidate, whose ranges are then compared with the changed
+        entries."""
         concerned = set[Result]().union(*(self._readers.get(key, ()) for key in report.touched))
         prefixes = report.lookup_keys() - report.touched
         near = {each for key in prefixes for each in self._readers.get(key, ())} - concerned

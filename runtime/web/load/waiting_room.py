@@ -67,7 +67,11 @@ class WaitingRoom:
 
     def will_be_crowded_for(self, sender: Hashable, *, is_hurried: bool) -> bool:
         """Whether this user's next request would wait long, once the expected requests have
-        arrived. Thousands may be read before the first of them gets here."""
+        arrived. Thousands may be read before the first of them gets here.
+
+        The estimate of the requests ahead is that of `is_crowded_for`, plus the same estimate among
+        the expected requests, less the free places in flight.
+        """
         turns = 1 + len(self._lines.get(sender, ()))
         waiting = min(self.waiting, turns * len(self._lines))
         turns += self._expected.get(sender, 0)

@@ -164,7 +164,12 @@ class Exposure:
     def current(self, id: int, version: int, body: bytes) -> bytes:
         """Return a body as this build declares it. It gains the defaults of the fields that it
         lacked, and loses the extra fields of a subclass, an actor or a dict. Id 0 is None. Raises
-        Unreadable."""
+        Unreadable.
+
+        There are three routes. C re-encodes a body of the current version, if it can. Otherwise
+        Python decodes and encodes it. If pages need another form (`_differs_for_pages`), that
+        result is converted to plain values, gets its computed fields, and is encoded once more.
+        """
         if id == 0:
             return body
         if id in self.app.messages and version == self.app.versions.get(id, 0):

@@ -44,6 +44,9 @@ KINDS = {"handler": "command", "query": "query"}
 SAME_IN_JSON = (str, int, float, bool)
 
 
+# The steps: get the app's full schema, and add computed fields and former names of fields to it.
+# Pick out the rejections, the listed messages with their actors, and their replies. Then collect
+# the classes and enums that all of those use.
 def web_schema(app: App, *, for_script: bool = False) -> dict[str, Any]:
     """The schema. Raises OperatorError if the App lists nothing."""
     if not app.web:
@@ -51,6 +54,8 @@ def web_schema(app: App, *, for_script: bool = False) -> dict[str, Any]:
             f"App {app.name!r} exposes nothing to browsers: list its commands, queries and events, as in "
             "App(actors=[...], web=[...]), or mark them, as in @command(web=True)."
         )
+    # Each field of a rejection has a *box*, a message with that one field. The boxes get ids beyond
+    # those of real messages, so that the app's schema describes their types too.
     boxes = {name: boxes_of(cls) for name, cls in app.web_rejections.items()}
     all_boxes = (box for fields in boxes.values() for box in fields.values())
     ids = {box: id for id, box in enumerate(all_boxes, ID_MAX + 1)}
@@ -71,6 +76,7 @@ def web_schema(app: App, *, for_script: bool = False) -> dict[str, Any]:
     for cls in app.web:
         id = str(app.id_of(cls))
         message = messages[id] = _message(schema["messages"][id])
+        # `taken` describes the method that handles this message. An event has none.
         taken = schema["messages"][id].get("taken")
         if taken is not None and taken["kind"] in KINDS and not taken["internal"]:
             name = _actor(schema, taken["actor"], actors)

@@ -88,7 +88,12 @@ class Presence:
     def will_for(
         self, kind: int, command: EncodedCommand, owner: bytes, page: tuple[bytes, bytes] | None
     ) -> SetWill:
-        """The request for a frame of this kind, from a page with these owners. Raises Violation."""
+        """The request for a frame of this kind, from a page with these owners. Raises Violation.
+
+        WILL and CANCEL_WILL concern the will of `owner`. The other kinds concern the page's
+        presence: PRESENT moves that will to the first of the `page_owners`, and ABSENT moves it to
+        the second, with no grace period.
+        """
         if kind in (WILL, CANCEL_WILL):
             return SetWill(owner, self.grace_ns, command, cancel=kind == CANCEL_WILL)
         if page is None:

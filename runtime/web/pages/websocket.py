@@ -34,7 +34,8 @@ CORKED_BYTES_MAX = 4 * 1024
 """Once this much output is collected, it is written at once, so that `draining` is up to date."""
 
 SILENCE_CHECKS, PING_AT_CHECK = 6, 4
-"""A browser is dropped at this many checks in a row without a message from it."""
+"""After how many checks in a row without a message a browser is dropped, and after how many it is
+pinged."""
 SILENCE_GROUPS = 100
 LAST_DATA_MS = Struct("52xI")
 """tcpi_last_data_recv, in the kernel's struct tcp_info."""
@@ -84,6 +85,7 @@ class WebSocket:
     draining: asyncio.Task[None] | None = field(default=None, init=False)
     """Set while the browser has too much unread output."""
     _corked: bytes | None = field(default=None, init=False)
+    """The output collected since `cork`, or None while messages are written at once."""
     _silent_checks: int | None = field(default=None, init=False)
     """How many checks have found the browser silent, or None unless the web server is waiting for a
     message."""
