@@ -77,6 +77,7 @@ class ErrorLog:
     _waiting: deque[ErrorReport] = field(factory=deque[ErrorReport], init=False)
     _alike: Counter[ErrorReport] = field(factory=Counter[ErrorReport], init=False)
     _is_draining: bool = field(default=False, init=False)
+    """Whether the thread is running."""
     _lock: threading.Lock = field(factory=threading.Lock, init=False)
     """Guards the three fields above. It is never held while a tracker runs."""
     _warning_due_s: float = field(default=0, init=False)

@@ -18,8 +18,8 @@ REFUSAL_REASONS = {
 NO_LEADER = (
     "the last replica tried is not the leader, which is busy or absent: see `leftfold status`"
 )
-"""Why a command has no answer after NOT_LEADER. The leader may be "busy", since a client also
-leaves a leader that is silent."""
+"""Why a command has no answer after NOT_LEADER. The text says "busy", since a client also
+leaves a leader that is only silent. It then tries a follower, which refuses with NOT_LEADER."""
 
 
 def why(refusal: frames.Refused) -> str:

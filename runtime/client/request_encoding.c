@@ -176,6 +176,8 @@ static PyObject *new_encoded(PyObject *routes, const struct call *call)
     return request;
 }
 
+/* encode_request(routes, key, message, is_query, caller): return the Request for one call, or None
+ * to leave the call to Python. */
 PyObject *encode_request(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_ssize_t count)
 {
     if (!has_arguments(count, 5))
@@ -218,6 +220,10 @@ static void hand_over_error(PyObject *function)
     Py_XDECREF(traceback);
 }
 
+/* submit_pairs(routes, iterator, append, submit, fail, caller): encode each (key, command) of the
+ * iterator, and pass its Request to `append` and `submit`. An Exception from the iterator goes to
+ * `fail`. Returns a tuple that holds the first item that C cannot encode, or an empty tuple once
+ * the iterator has ended. */
 PyObject *submit_pairs(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_ssize_t count)
 {
     if (!has_arguments(count, 6))

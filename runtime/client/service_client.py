@@ -93,6 +93,7 @@ class Outage:
     report: Report
     patience_s: float = inf
     _reason: str = ""
+    """The last failure that was reported; empty while the server is reachable."""
     _since_s: float = 0.0
 
     async def wait(self, error: BaseException) -> None:
@@ -242,6 +243,7 @@ class ServiceClient:
             except ClientError as error:
                 if isinstance(error, SessionExpired) and client.session.dead is None:
                     continue  # The client has a new session, and the cluster is there.
+                # Several tasks may see the same client fail. Only the first closes it.
                 if client is self._client:
                     self._client, was_paused = None, time.monotonic() > deadline_s + PAUSED_S
                     await client.aclose()

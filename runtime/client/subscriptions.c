@@ -5,7 +5,8 @@
  */
 #include "client_request.h"
 
-/* The fields that EventFrame and Event share, and the last one of each. */
+/* The fields that EventFrame and Event share. Each class has one more, at the same position: an EventFrame has the
+ * AUDIENCE, and an Event the decoded MESSAGE. */
 enum { MESSAGE_ID, POSITION, ACTOR_TYPE, TIME_NS, KEY, BODY, VERSION, SHARED_FIELDS };
 enum { AUDIENCE = SHARED_FIELDS, MESSAGE = SHARED_FIELDS };
 static const char *const names[SHARED_FIELDS] = {"message_id", "position", "actor_type", "time_ns",

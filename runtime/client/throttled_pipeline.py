@@ -11,6 +11,22 @@ when its deadline is near:
 
 Once requests begin to fail this way, an asyncio call that is too far back in line fails at once. If
 it waited out its deadline, its caller's retries would prolong the overload by several deadlines.
+
+A request gets its *number* when it is first due to be sent. Until then it waits in `_backlog` or
+`_query_backlog`, and afterwards it is in `_commands` or `_queries`. `pace` does the work, in this
+order:
+
+1. It sets `limit`, the number of requests that may be in flight.
+2. `_fail_late_commands` and `_fail_late_queries` fail the unsent requests that are late.
+3. `_shed` fails the calls that are too far back in line.
+4. `_recall_commands` and `_recall_queries` ask the leader to return the requests that are late or
+   in excess. `_take_refused` queues a returned request again, so that step 2 can fail it.
+
+The throttle supplies three durations:
+
+    recall_s   a request with less time than this left is withdrawn from the leader's queue
+    send_s     `recall_s` plus the expected wait: the least time that an unsent request needs
+    round_s    how long it takes until `limit` requests are answered
 """
 
 from bisect import insort
@@ -114,6 +130,8 @@ class ThrottledPipeline(Pipeline):
         self, now_s: float, numbered: dict[int, Request], backlog: list[Request]
     ) -> float:
         """Return the cutoff: unsent requests whose deadline is no later than this are given up."""
+        # The margin is `send_s`, but shrinks toward `recall_s` if even the newest request has
+        # little time left (FRESH_SHARE).
         newest = backlog[-1:] or islice(reversed(numbered.values()), 1)
         fresh_s = max((FRESH_SHARE * (each.deadline_s - now_s) for each in newest), default=0)
         return now_s + max(self.throttle.recall_s, min(self.throttle.send_s, fresh_s))
@@ -130,6 +148,7 @@ class ThrottledPipeline(Pipeline):
         return late
 
     def _fail_late_commands(self, now_s: float) -> None:
+        """Fail the late commands that are held back, and all unsent ones that are due no later."""
         cutoff_s = self._cutoff_s(now_s, self._commands, self._backlog)
         cutoff_s = max(cutoff_s, self.missed_deadline_s)
         numbered = self._late_numbered(cutoff_s)
@@ -155,6 +174,8 @@ class ThrottledPipeline(Pipeline):
         may still run.
         """
         late: list[Request] = []
+        # The deadlines of the commands that may still run. The loop goes from the newest command
+        # back, so each such command protects the earlier ones with the same deadline.
         unsure_deadlines_s = set[float]()
         for command in reversed(self._commands.values()):
             if command.deadline_s > cutoff_s or command.deadline_s in unsure_deadlines_s:
@@ -174,6 +195,7 @@ class ThrottledPipeline(Pipeline):
     def _fail_late_queries(self, now_s: float) -> None:
         cutoff_s = self._cutoff_s(now_s, self._queries, self._query_backlog)
         unsent = filter(None, map(self._queries.get, self._unsent_queries))
+        # A query with a `reason` was refused, and waits to be sent again.
         late = [query for query in unsent if query.reason and query.deadline_s <= cutoff_s]
         for query in late + self._late_in(self._query_backlog, self.query_room, cutoff_s):
             query.settle(None, overloaded(is_query=True))
@@ -186,6 +208,8 @@ class ThrottledPipeline(Pipeline):
         if not any(request.loop for request in backlog[-1:]):
             return  # Skip a blocking client, whose threads may change the backlog at any time.
         throttle = self.throttle
+        # `answered_s` predicts when the next request in line would be answered, and advances with
+        # each request that stays. The prediction is trusted only up to `horizon_s`.
         horizon_s = now_s + throttle.horizon_s(now_s)
         answered_s = now_s + throttle.round_s + throttle.send_s
         each_s = 1 / throttle.replies_per_s

@@ -101,6 +101,7 @@ def note_position(span: Any, reply: frames.Reply | frames.Answer | bytes | None)
     if span is not None and reply is not None and span.is_recording():
         frame = frame_of(reply)
         is_command = isinstance(frame, frames.Reply)
+        # The position is "index.ordinal" for a command, and "index" for a query.
         span.set_attribute(POSITION, f"{frame.index}{f'.{frame.ordinal}' * is_command}")
 
 

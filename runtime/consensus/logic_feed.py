@@ -15,6 +15,10 @@ that does not fit in `apply` is retried in a later iteration, so that consensus 
 
 A follower marks entries SILENT, so that logic emits nothing for them, unless a client has
 subscribed to this replica.
+
+Three indexes say how far this has got: `applied_index` (logic has applied it) <= `fed` (logic was
+given it) <= `feedable` (logic may be given it). The entries after `fed` up to `asked_through` are
+on their way from the journal, and `forward` passes them on when they arrive.
 """
 
 from collections import deque
@@ -203,6 +207,8 @@ class LogicFeed:
     def forward(self, run: memoryview) -> int:
         """Pass on entries that the journal has read, unchanged. Returns the number of bytes
         consumed."""
+        # `run[start:done]` collects consecutive entries for one write, and `index` is the last of
+        # them. The bytes before `start` hold entries that are skipped.
         start = done = 0
         index = self.fed
         for kind, tag, slot in slots.slots_of(run):

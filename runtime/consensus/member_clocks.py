@@ -135,6 +135,8 @@ class MemberClocks:
         clocks = sorted([0, *(self.ahead_ns[id] for id in known)])
         # These are the two middle offsets, which coincide for an odd number of clocks.
         lower, upper = clocks[(len(clocks) - 1) // 2], clocks[len(clocks) // 2]
+        # If the middle clocks agree, the range is one instant: the local clock's time if that
+        # agrees with them too, and otherwise the lower middle clock's.
         if upper - lower <= WRONG_NS:  # The local clock is the most precise, if it is right.
             lower = upper = 0 if abs(lower) <= WRONG_NS else lower
         return WallTime(own_ns + lower, own_ns + upper)

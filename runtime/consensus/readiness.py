@@ -88,6 +88,8 @@ class Readiness:
             return applied >= serve_from
         if not self._follows():
             return False
+        # A follower catches up in two steps: to the commit index that the leader has named, and
+        # then to `_checked_at`, since those later entries hold the digests.
         committed = self.peers.leader_commit.index(now_ns)
         if committed is None or applied < max(committed, self.feed.replay_through):
             return False

@@ -188,6 +188,8 @@ def log_of(recovered: slots.Recovered) -> Log:
     one."""
     # Each boundary is the (first index, term) of a term.
     boundaries = list(recovered.boundaries)
+    # Let the first boundary begin one entry earlier if that entry has the same term. Otherwise the
+    # entry gets a boundary of its own.
     if recovered.first > 1:
         if boundaries and boundaries[0][1] == recovered.origin_term:
             del boundaries[0]

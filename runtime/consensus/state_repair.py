@@ -68,6 +68,8 @@ class StateRepair:
     _part: SnapshotPart | None = field(default=None, init=False)
     """The last part that was stored."""
     _stored_ns: int = field(default=0, init=False)
+    """When that part was stored. After PART_LATE_NS without another, the missing parts are
+    requested again. After SOURCE_SILENT_NS, the transfer starts over."""
     _transfer_ns: int = field(default=0, init=False)
     """The earliest time for the next attempt to hand over the leadership."""
     _asked_bytes: int = field(default=0, init=False)

@@ -110,9 +110,11 @@ class Upgrades:
         """Return whether the offered build, its data files or a newer cluster version needs
         activating."""
         current = self.active
+        # The offered build was rolled back, aborted or refused, so it is not proposed again.
         if any(map(self.offered.is_called, (current.withdrawn, current.refused))):
             return False
         active, offered = Build.read(current.names), Build.read(self.offered.names)
+        # New data files count only once all voters offer the same ones.
         data = {offer.build.data for offer in self.offers_of_voters().values()}
         has_new_data = data == {offered.data} and offered.data != active.data
         return not active.strictly_matches(offered) or has_new_data or rules > current.rules

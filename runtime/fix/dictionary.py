@@ -62,10 +62,14 @@ class Dictionary:
     """The messages and fields of one file."""
 
     messages: dict[str, Part] = field(factory=dict[str, Part])
+    """What each message may hold, by its MsgType."""
     data_tags: dict[int, int] = field(factory=dict[int, int])
+    """The tag of each DATA field, by the tag of the LENGTH field that precedes it."""
     _types: dict[int, str] = field(factory=dict[int, str])
     _choices: dict[int, set[str]] = field(factory=dict[int, set[str]])
+    """The permitted values of the tags that list any."""
     _numbers: dict[str, int] = field(factory=dict[str, int])
+    """The tag of each field, by its name."""
     _components: dict[str, ElementTree.Element] = field(factory=dict[str, ElementTree.Element])
 
     @classmethod
@@ -99,6 +103,8 @@ class Dictionary:
                 self._add(part, section, is_required=True)
 
     def _add(self, part: Part, parent: ElementTree.Element, *, is_required: bool) -> Part:
+        """Add the fields, groups and components of an XML element to `part`, and return `part`.
+        Within an optional component, `is_required` is False, and no field is required."""
         for element in parent:
             name, is_needed = element.attrib["name"], is_required and element.get("required") == "Y"
             if element.tag == "component":
@@ -125,6 +131,7 @@ class Dictionary:
         seen: set[int] = set()
         while at < len(fields):
             tag, text = fields[at]
+            # A group's entry ends at a tag that is not the group's, or where the next entry begins.
             if delimiter is not None and (tag not in part.tags or (seen and tag == delimiter)):
                 break
             if tag not in part.tags:
@@ -135,6 +142,8 @@ class Dictionary:
             seen.add(tag)
             self._check_value(tag, text)
             at += 1
+            # This tag is a group's count. Check the entries that follow, each of which begins with
+            # the tag `first`.
             if (entry := part.tags[tag]) is not None:
                 first, count = next(iter(entry.tags), 0), 0
                 while at < len(fields) and fields[at][0] == first:

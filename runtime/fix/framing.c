@@ -30,6 +30,8 @@ static struct date date_of(int64_t days_since_1970)
     int64_t days = days_since_1970 + FROM_YEAR_0_TO_1970;
     int64_t year = 400 * (days / IN_400_YEARS);
     days %= IN_400_YEARS;
+    /* The last century of a cycle, and below the last year of four, have one day more. Without the
+     * limit of 3, that leap day would begin a fifth. */
     int64_t centuries = Py_MIN(days / IN_100_YEARS, 3);
     days -= centuries * IN_100_YEARS;
     year += 100 * centuries + 4 * (days / IN_4_YEARS);

@@ -75,6 +75,7 @@ class Members:
         `password` is as it came from the wire. `certified` has the names in the client's
         certificate, if the acceptor asks for one.
         """
+        # Prefer the table COMPID/SUBID to the table COMPID.
         key = own if (own := f"{comp_id}/{sub_id}") in self._members else comp_id
         if key not in self:
             raise Refused(f"{comp_id[:64]!r} is not a member")
@@ -119,7 +120,8 @@ def _member(path: Path, comp_id: str, table: object) -> Member:
     if not isinstance(table, dict) or not is_comp_id(comp_id):
         raise OperatorError(f"{path}: {comp_id!r} is not a member's table, such as [BANK].")
     settings = cast(dict[str, Any], table)
-    # The first name makes the password required, unless there is a certificate.
+    # Check each setting that is given, and first the one that is required: the password, unless
+    # there is a certificate. If it is missing, its value is None, which fails the check of types.
     for name in ("certificate" if settings.get("certificate") else "password", *settings):
         if name not in KINDS:
             raise OperatorError(

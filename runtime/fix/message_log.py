@@ -49,6 +49,7 @@ MASK = b"***"
 def masked(message: bytes) -> bytes:
     """Return a message, or any other bytes, with its passwords masked."""
     if (raw := RAW_DATA.search(message)) and HAS_CREDENTIALS.search(message):
+        # RawData may contain the delimiter, so first skip its announced length (tag 95).
         end = message.find(b"\x01", raw.end() + int(raw[1] or 0))
         message = message[: raw.end()] + MASK + (message[end:] if end >= 0 else b"")
     return PASSWORD.sub(rb"\1=" + MASK, message)
@@ -69,6 +70,8 @@ class Transcript:
             data = data[: STRANGER_BYTES - self._stranger_bytes]
             self._stranger_bytes += len(data)
         data, start, messages = self._unread + data, 0, list[bytes]()
+        # The old bytes were searched before, except for a trailer that was cut off. A trailer has
+        # at most 8 bytes.
         for trailer in TRAILER.finditer(data, max(0, len(self._unread) - 8)):
             messages.append(masked(data[start : trailer.end()]))
             start = trailer.end()
@@ -175,6 +178,7 @@ class MessageLog:
             with self._lock:
                 return self._lose(len(lines), error.strerror or str(error))
         with self._lock:
+            # The losses are over if nothing more was lost during this write.
             if self._lost_before is not None and self.lost == lost:
                 count, self._lost_before = self.lost - self._lost_before, None
                 self._news.append(

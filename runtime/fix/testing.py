@@ -113,6 +113,7 @@ class FixMember:
         id = len(self._fold.log)
         conversation = Conversation(translator, id)
         self._connection = FoldedConnection(self._fold, conversation)
+        # Send a Logon (A), without encryption (98) and without heartbeats (108).
         self._send("A", f"98=0{SOH}108=0{SOH}")
 
     def disconnect(self) -> None:
@@ -146,6 +147,8 @@ class FixMember:
         self._exchange(frame(type, self._next_out - 1, self._comp_id, VENUE, time_ns, body))
 
     def _exchange(self, data: bytes = b"") -> None:
+        """Send `data`, and take and answer all that the venue has written. An answer calls this
+        method again."""
         if (connection := self._connection) is None:
             return
         if (

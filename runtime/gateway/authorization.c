@@ -76,6 +76,8 @@ static uint32_t needs_of(const struct gateway_limits *limits, const uint8_t *fra
     switch (wire_type(frame)) {
     case WIRE_COMMAND:
         return message_id ? RIGHT_COMMANDS : system_needs(limits->system_command_needs, frame);
+    /* A query that names a caller has WIRE_CALLER_FOLLOWS plus the name's length in its
+     * `unanswered` field. */
     case WIRE_QUERY:
         return (wire_u32(frame + WIRE_UNANSWERED_AT) > WIRE_CALLER_FOLLOWS ? RIGHT_CALLERS : 0) |
                (message_id ? 0 : system_needs(limits->system_query_needs, frame));
@@ -140,6 +142,9 @@ enum verdict authorize(struct gateway *gateway, struct connection *connection, c
         audit(&gateway->report, connection, frame, permitted);
     if (permitted)
         return VERDICT_PERMITTED;
+    /* A forbidden command is replaced by the system request `Denied`, with the same session and
+     * request number, and no key. A forbidden subscription ends the connection, and any other
+     * request is answered here. */
     if (wire_type(frame) == WIRE_COMMAND) {
         memcpy(denial, frame, WIRE_KEY_LENGTH_AT);
         wire_header(denial, WIRE_COMMAND_BYTES + token->denial_length, WIRE_COMMAND, 0);

@@ -183,6 +183,9 @@ static void record_latencies(struct gateway *gateway, struct loop *loop)
     report->measured = 0;
 }
 
+/* Run one iteration: wait, deliver what consensus has sent, receive from other replicas, deliver
+ * logic's replies and events, receive from clients, and flush the sockets. Then collect the reasons
+ * to return to Python. */
 static int64_t turn(struct gateway *gateway, struct loop *loop)
 {
     int64_t reasons = wait_for_work(gateway, loop);

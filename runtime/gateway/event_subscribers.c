@@ -79,6 +79,8 @@ int subscriptions_add(struct subscriptions *set, uint32_t connection, const uint
     uint32_t caller_bytes = wire_length(frame) - WIRE_SUBSCRIBE_BYTES - key_bytes;
     if (caller_bytes > CALLER_BYTES_MAX)
         caller_bytes = 0; /* no session can have it */
+    /* The key and the caller follow the struct. The caller lies between two separators, as
+     * `may_receive` needs. */
     struct subscription *subscription = malloc(sizeof *subscription + key_bytes + caller_bytes + 2);
     if (!subscription)
         return -1;
@@ -94,6 +96,8 @@ int subscriptions_add(struct subscriptions *set, uint32_t connection, const uint
     uint8_t *caller = subscription->key + key_bytes;
     caller[0] = caller[caller_bytes + 1] = SEPARATOR;
     memcpy(caller + 1, frame + WIRE_SUBSCRIBE_BYTES + key_bytes, caller_bytes);
+    /* Insert it into the three lists: by filter (`chain`), by name (`named`), and of its connection
+     * (`next`). `link` is the pointer that points to it in that last list. */
     struct subscription **bucket = bucket_of(set, subscription->actor, subscription->key, key_bytes);
     subscription->chain = *bucket;
     *bucket = subscription;
@@ -184,6 +188,8 @@ void subscriptions_match(const struct subscriptions *set, const uint8_t *event,
     if (set->live == 0)
         return;
     uint16_t actor = wire_u16(event + WIRE_EVENT_ACTOR_AT), key_bytes = wire_u16(event + WIRE_EVENT_KEY_LENGTH_AT);
+    /* In a filter, the actor type 0 and the empty key match anything. So up to four filters fit an
+     * event. */
     match_filter(set, event, 0, 0, visit, context);
     match_filter(set, event, actor, 0, visit, context);
     if (key_bytes) {

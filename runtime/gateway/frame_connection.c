@@ -176,6 +176,9 @@ static int take_frame(struct gateway *gateway, struct connection *connection, co
     return WIRE_FINE;
 }
 
+/* Process the complete frames among the `bytes` in `gateway->scratch`, and return how many bytes
+ * they had. Each frame goes through `take_frame`, which answers it here, or else passes it through
+ * `forward_permitted` (if the client has a token) and `forward` to the replica. */
 static uint64_t take(struct gateway *gateway, struct connection *connection, uint64_t bytes,
                      struct destination *to)
 {

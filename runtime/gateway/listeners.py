@@ -67,6 +67,7 @@ def listen_address(peer_address: str) -> tuple[str, int]:
         # Item 4 of getaddrinfo's result is the socket address, which begins with the host.
         resolved = str(_resolve(host, port)[4][0])
         if not is_loopback(resolved):
+            # Binding succeeds only if the address is one of this machine's.
             _bind(resolved, 0, "--peer-address").close()
             return resolved, port
     except OSError, UnicodeError, OperatorError:

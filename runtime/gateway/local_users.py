@@ -104,6 +104,7 @@ def _user_by_tables(connection: socket.socket) -> int | None:
                     continue
                 _, local, remote, _, _, _, _, user, _, inode, *_ = line.split()
                 is_client = (_listed_endpoint(local), _listed_endpoint(remote)) == (client, own)
+                # A socket that its process has closed has no inode, and its user is not reliable.
                 if is_client and inode != "0":
                     return int(user)
     return None

@@ -61,6 +61,7 @@ def _validity(server: ssl.SSLContext, client: ssl.SSLContext) -> Validity:
         int(ssl.cert_time_to_seconds(str(authority["notAfter"])))
         for authority in client.get_ca_certs()
     ]
+    # The CA file may hold several certificates. The one that lasts longest counts.
     return Validity(min(client_side.end_s(), max(authorities, default=client_side.end_s())))
 
 

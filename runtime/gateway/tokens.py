@@ -133,6 +133,7 @@ class Tokens:
     _loaded: tuple[int, int, int] | None = field(default=None, init=False)
     """The stamp of the file when it was last read. A stamp changes when the file does."""
     _polled: tuple[int, int, int] | None = field(default=None, init=False)
+    """The stamp of the file at the last poll."""
     _poll_ns: int = field(default=0, init=False)
     _repeated: dict[str, Any] = field(factory=dict[str, Any], init=False)
     """The record of the last bulk request, which `_repeats` further requests have equaled."""
@@ -260,6 +261,7 @@ def describe(frame: bytes) -> str:
     if cls in ATTRIBUTED:
         action, by, reason = (_text_in(body, name) for name in ("action", "by", "reason"))
         return f"{action or cls.__name__} by {by}: {reason}"
+    # A request that names no role is an operator's command, so record its fields too.
     if cls is not None and number not in requests.ROLES:
         # The request may be cut off, or malformed.
         with contextlib.suppress(msgspec.MsgspecError, ValueError):

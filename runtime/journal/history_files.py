@@ -100,6 +100,9 @@ def link_into_history(replica: Path, files: Sequence[Path]) -> None:
     sync_directory(directory)
 
 
+# This works in three steps: find the segments that lead up to the journal without a gap, find the
+# starts among them, and call all other files of the history useless. `snapshots` maps an index to a
+# path, and `segments` an id; the `own_` ones are those that the replica still uses.
 def read_history_files(replica: Path, owner: Owner, *, give_up: bool = False) -> HistoryFiles:
     """Read the headers of the history and of the replica's own files.
 

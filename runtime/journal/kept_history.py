@@ -63,6 +63,7 @@ class KeptHistory:
     size_bytes: int = field(default=0, init=False)
     _files: HistoryFiles = field(factory=lambda: HistoryFiles([], [], []), init=False)
     _own_files: object = field(default=None, init=False)
+    """The argument of the last reload, or None to force the next one."""
     _is_thin: bool = field(default=True, init=False)
     """Whether no snapshot is close to its neighbors."""
     _unreadable_ns: int | None = field(default=None, init=False)
@@ -106,6 +107,8 @@ class KeptHistory:
         a wrong clock uses it up.
         """
         starts, limits = self._files.starts, self.limits
+        # Delete close snapshots first, and then the oldest start. Stop if, without that start, the
+        # history would not reach back by the requested age.
         while self.size_bytes > max(0, limits.allowance_bytes - journal_bytes):
             close = [] if self._is_thin else self._close_snapshots()
             self._is_thin = not close

@@ -86,9 +86,11 @@ class KeptStates:
             # Link only closed segments, since a recovery may truncate the current one.
             journal.start_segment()
         closed = [segment for _, segment in sorted(journal.closed.items())]
+        # Drop the segments that end before the entry `first`.
         while len(closed) > 1 and closed[1].header.first <= first:
             del closed[0]
         if journal.first_in_current <= release.index:
+            # `start_segment` has not begun a new segment.
             self._warn_not_kept(release, "the disk is nearly full")
         elif not closed or closed[0].header.first > first:
             self._warn_not_kept(release, "the leader's snapshot has replaced this replica's log")

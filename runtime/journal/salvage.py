@@ -104,6 +104,8 @@ def salvage(
     # Whether the damage has been reached. From there on, readable records are collected in `rest`.
     gap = False
     for at, (path, header) in enumerate(segments):
+        # The next segment's header records where this segment's records end. For the last segment
+        # that is unknown, so it always counts as damaged after its last good record.
         sealed = segments[at + 1][1].sealed if at + 1 < len(segments) else None
         content, _ = read_segment(path, disk)
         if not gap:

@@ -90,6 +90,8 @@ class BacklogReports:
             self._reported = summary
             self.report({"backlogs": summary})
         self._warn_of_backlogs(counts, now_ns)
+        # Warn of given-up effects only if no `@on_result` method learns of them. If the last
+        # warning is too recent, keep the count for a later one.
         unannounced, self._unannounced = self._unannounced, Counter()
         for count in counts:
             id = count.message_id

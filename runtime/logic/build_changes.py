@@ -1,6 +1,8 @@
 """Follows which build of the app is active, and tells consensus and the operator when that changes.
 
-The machine decides whether an entry activates a build. This module only reports the outcome.
+A *build* is one version of the app's code, and its *record* is what the log holds of it. The
+*offered* build is the one that this replica was started with. The *machine* applies the entries to
+the actors, and decides whether an entry activates a build. This module only reports the outcome.
 """
 
 import gc
@@ -97,6 +99,9 @@ class BuildChanges:
         is_replayed: bool,
     ) -> None:
         """Tell consensus and the operator if the entry has activated or refused a build."""
+        # Three things may have changed, each on its own: the state object, if it was converted; the
+        # app, if other code runs now; and the record, which also names the data files and the
+        # cluster version.
         if machine.state is not former.state:
             self.preparer.retire(former.state, former.indexes)
         build = machine.build

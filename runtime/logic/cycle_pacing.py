@@ -59,11 +59,14 @@ class CyclePacer:
     _searching_ns: int = field(default=0, init=False)
     """How long the slices of the current search have taken."""
     _rest_until_ns: int = field(default=0, init=False)
+    """Until when nearly full memory alone starts no search."""
     _resident_after_slice: int = field(default=0, init=False)
+    """The resident size after the current search's last slice; 0 before its first slice."""
     _measured_resident: int = field(default=0, init=False)
     """The resident size at the last measurement."""
     _live_objects: int = field(default=0, init=False)
-    """How many objects the graphs had after the last search."""
+    """How many objects the *graphs* had after the last search. These are the actors that share
+    objects or hold undeclared values, and `count_owned` counts their objects."""
     _object_bytes: float = field(default=0, init=False)
     """The growth of the memory in use per new object, at the last measurement."""
 
@@ -92,8 +95,10 @@ class CyclePacer:
         base_bytes = 2 * self._live_bytes if holds_copy else self._live_bytes
         growth_bytes = self._allowed_growth_bytes(base_bytes)
         due_bytes, resident = base_bytes + growth_bytes, self.resident_bytes()
+        # The memory in use cannot exceed the resident size, so no search can be due yet.
         if resident < due_bytes:
             return
+        # Measure only if one of the two cheap signs calls for it.
         new_objects = _native.count_owned() - self._live_objects
         has_grown = resident - self._measured_resident >= resident // GROWTH_SHARE_MIN
         if not has_grown and self._live_bytes + new_objects * self._object_bytes < due_bytes:

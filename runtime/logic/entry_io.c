@@ -1,5 +1,8 @@
 /* Takes committed entries from the `apply` ring for the machine, and writes their outputs and logic's progress to the
- * other rings. entry_io.h describes the fields, and which entries take this fast path. */
+ * other rings. entry_io.h describes the fields, and which entries take this fast path.
+ *
+ * A *run* is several consecutive entries in the ring. The machine's loop calls `take_next` for each entry, applies it,
+ * and calls `give` with its outputs. After a run's last entry, `end_run` releases the run and reports to consensus. */
 #include "entry_io.h"
 
 #include "crc32.h"
@@ -56,6 +59,8 @@ int entry_io_take(struct entry_io *io)
     io->source.time_ns = (int64_t)wire_u64(slot + WIRE_ENTRY_TIME_AT);
     io->source.body = slot + WIRE_ENTRY_BYTES;
     io->source.body_bytes = wire_length(slot) - WIRE_ENTRY_BYTES;
+    /* The only tag that `is_fast_path` lets through is ENTRY_SILENT. So `silent_count` is nonzero
+     * exactly if this entry is silent. */
     io->silent_count = wire_u16(slot + WIRE_TAG_AT) ? io->silent_count + 1 : 0;
     set(io->running, 1);
     if (io->costs)

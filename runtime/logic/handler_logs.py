@@ -79,6 +79,8 @@ class HandlerLogs:
         actor = context._actor  # pyright: ignore[reportPrivateUsage]
         index, ordinal = context.position
         is_query = self.words[RUNNING] != APPLYING
+        # Find the handler by the running message's id: a command, a timer, or an effect's result.
+        # No handler is named for a query.
         id = 0 if is_query or actor is None else self.words[MESSAGE]
         route = app.commands.get(id) or app.timers.get(id)
         route = route or (actor and app.results.get((actor.id, id)))

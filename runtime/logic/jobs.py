@@ -104,6 +104,7 @@ class JobDriver:
         return pack_offer(state.index, offer)
 
     def _report(self, machine: Machine) -> None:
+        # If it is too early for a report, it stays owed.
         self._owes_report = (now_ns := self.clock_ns()) < self._report_due_ns
         if self._owes_report:
             return

@@ -114,6 +114,7 @@ class LongPolls:
         if isinstance(request, ReadyEffects):
             wanted = _Effects(tuple(request.message_ids), frozenset(request.full_hosts or ()))
             self._end_wait_of(session)
+        # An exporter is answered at once if events that it has not read are gone, or are waiting.
         elif state.events.floor > request.after or state.events.kept.bytes_after(request.after):
             return False
         else:
@@ -132,6 +133,8 @@ class LongPolls:
     def has_due(self, state: State) -> bool:
         """Return whether `take_due` has something to do. This runs after every entry."""
         for wanted, queue in self._queues.items():
+            # Something is due unless `find` gives what it gave last time: the effect that a worker
+            # was already woken for, or None.
             if wanted.find(state) != (queue.offered or None):
                 return True
         return self.clock_ns() >= self.due_ns

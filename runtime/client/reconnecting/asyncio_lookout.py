@@ -24,7 +24,8 @@ from .lookout import SCOUT_S, Lookout, Scout
 from .reconnect import Address
 
 Check = Callable[[float], tuple[Departure | None, bool, float]]
-"""A function that takes the time, and returns the result of `Lookout.check`."""
+"""A function that takes the time, and returns the result of `Lookout.check`: why to leave the
+connection (None to stay), whether to ping, and the seconds until the next check."""
 
 HANDSHAKES_PER_TURN_MAX = 8
 
@@ -104,6 +105,8 @@ class Watcher:
             lookup = look_up(address)
             await asyncio.wrap_future(lookup.done)
             hosts = lookup.take()
+        # A `Connection` does its own TLS, so asyncio is given none. Any other protocol, such as a
+        # scout's, uses asyncio's TLS.
         tls = self.tls
         if tls is not None and isinstance(protocol, Connection):
             protocol.encryption, tls = Encryption(tls, name), None

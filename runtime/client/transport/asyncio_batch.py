@@ -46,6 +46,8 @@ class Replies(Coroutine[Any, Any, list[Reply | Exception]]):
         self._stream: AsyncGenerator[Reply | Exception] | None = None
 
     def __aiter__(self) -> AsyncGenerator[Reply | Exception]:
+        # The coroutine `_list` has no frame once it has finished or was closed, and is suspended
+        # while it is being awaited.
         if self._list.cr_frame is None or self._list.cr_suspended:  # pyright: ignore
             raise RuntimeError("the replies of ask_many can be read only once")
         self._list.close()
@@ -158,6 +160,8 @@ async def _from_async(
 ) -> AsyncGenerator[None]:
     """Feed the batch from an async iterable. A separate task reads it, so that replies are not held
     up while the input is idle."""
+    # One event serves both directions. The reader sets it when it has added a request or has ended,
+    # and the loop below when it has made room.
     changed = asyncio.Event()
 
     async def read() -> None:

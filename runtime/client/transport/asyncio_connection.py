@@ -91,6 +91,7 @@ class Connection(asyncio.BufferedProtocol):
             except ssl.SSLError as error:
                 self.leave(on_exception(error))
                 return
+            # `count` is 0 at the end of the stream, and None if the record is incomplete.
             if count:
                 self._pass_on(count)
             elif count == 0:

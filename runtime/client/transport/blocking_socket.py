@@ -70,6 +70,7 @@ def waiter(connected: socket.socket) -> Wait:
     def by_poll(to_write: bool, timeout_s: float) -> bool:
         poll.register(connected, select.POLLIN | (select.POLLOUT if to_write else 0))
         ready = poll.poll(timeout_s * 1000)
+        # Any event but POLLOUT counts, since a read also reveals an error or a hang-up.
         return bool(ready and ready[0][1] & ~select.POLLOUT)
 
     if not hasattr(select, "poll"):

@@ -66,6 +66,7 @@ class Request:
     position: Position
     term: int
     stopped_ns: int = 0
+    """When the wait for logic to stop began; 0 until the request's first poll."""
     index: int = 0
     """The index of its SKIP entry, once proposed."""
 
@@ -178,6 +179,7 @@ class Skips:
         self.admin_replies.refuse(control, self.feed.fed, reason)
 
     def _refusal(self, position: Position, checked: Any) -> str:
+        """Return why this replica cannot skip the command now, or "" if it can."""
         raft, running = self.raft, self._running_position()
         if raft.role is not Role.LEADER:
             return f"Replica {raft.id} is not the leader: try again."
@@ -219,6 +221,8 @@ class Skips:
             reason = "The leader cannot append to its log now: try again."
         if reason:
             self.admin_replies.refuse(request.control, self.feed.fed, reason)
+        # The request ends here. If no SKIP entry was proposed, logic simply goes on. If the entry
+        # is committed, `_add` has already scheduled the restart.
         if not request.index:
             self._signal(signal.SIGCONT)
         elif reason:  # Logic stays stopped: only the replay knows what has become of the entry.

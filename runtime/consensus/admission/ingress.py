@@ -18,6 +18,19 @@ logic catches up faster with a few large entries. Both limits grow by what is on
 (windows.py). After a slow sync, the leader briefly waits for the next commands of the clients that
 it has just answered, which is called *group commit* (fast_path/group_commit.h).
 fast_path/leader_loop.c follows the same rules.
+
+`wanted_bytes` decides when the ring is read, and `take` reads it. `take` first computes the room
+for an entry and for queries, and then chooses one of these cases:
+
+1. The replica is stopping, or logic is stalled and there is no room (`refuses_all`). Commands and
+   queries are taken, and all are refused.
+2. There is no room. Nothing is taken, except that admission still sees the clients' recalls while
+   it has a queue.
+3. `queries.refusal()` names a reason, such as a full disk or another leader. All commands are
+   refused, and the queries are left to queries.py.
+4. Memory is full (`is_selective`). The commands are taken, and memory_refusal.py sorts out those
+   that are refused.
+5. Otherwise, what fits is returned to the caller, to be proposed.
 """
 
 from functools import partial

@@ -55,6 +55,7 @@ static const struct admitted_batch *oldest(const struct work_ahead *ahead)
     return ahead->commands.count && commands->since_ns <= queries->since_ns ? commands : queries;
 }
 
+/* Return the time after which a batch is so late that logic counts as paused rather than slow. */
 static int64_t overdue_after_ns(const struct work_ahead *ahead, const struct admitted_batch *batch)
 {
     return OVERDUE_FACTOR * (ahead->budget_ns + batch->cost_ns);
@@ -102,6 +103,8 @@ int64_t work_ahead_room_ns(struct work_ahead *ahead, int64_t now_ns)
     finish(ahead, &ahead->commands, request_costs_read(&ahead->costs->applied_index), now_ns);
     finish(ahead, &ahead->queries, answered_bytes, now_ns);
     const struct admitted_batch *running = oldest(ahead);
+    /* With nothing ahead, the whole budget is free. Otherwise the room is the budget less the work
+     * that logic has yet to do. */
     if (!running)
         return ahead->budget_ns;
     if (running->expensive_ns > ahead->costliest_ns)

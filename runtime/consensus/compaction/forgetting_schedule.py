@@ -91,6 +91,7 @@ class ForgettingSchedule:
         0."""
         state, raft = self.state, self.raft
         period_ns = state.period_ns if self.wanted_ns is None else self.wanted_ns
+        # Wait until the last sweep is applied, since `state` is out of date before then.
         if raft.applied_index < min(self._proposed, raft.log.last):
             return
         is_time = period_ns and log_ns - state.swept.time_ns >= self._sweep_interval_ns
@@ -155,6 +156,8 @@ class ForgettingSchedule:
         copies = self._copies()
         if not copies:
             return None
+        # Copies compare by time. The keeper is that of the oldest cause, if there is one, and the
+        # time is always that of the oldest copy.
         return min(self._causes(copies) or copies)._replace(time_ns=min(copies).time_ns)
 
     def _copies(self) -> list[Copy]:
@@ -193,6 +196,8 @@ class ForgettingSchedule:
         state = self.state
         if not state.period_ns:
             return [Copy(self._log_begin_ns(), Keeper.STALLED_LOG)] if self.period_ns else []
+        # The state's oldest data is blamed on the first of these obstacles that exists. The log
+        # counts as stalled if no sweep has been applied for a while.
         keeper, detail = Keeper.STATE, ""
         if self.clock.wall_ns() - state.swept.time_ns > state.period_ns // SNAPSHOTS_PER_PERIOD:
             keeper = Keeper.STALLED_LOG
@@ -215,6 +220,7 @@ class ForgettingSchedule:
         return copies
 
     def _files(self) -> list[Copy]:
+        """Return how far back the log and the oldest snapshot reach."""
         failure = self.compaction.snapshots.failure and "the last snapshot failed"
         copies = [Copy(self._log_begin_ns(), Keeper.LOG, failure)]
         if index := self.journal_counters["oldest_snapshot_index"].value:

@@ -65,7 +65,7 @@ class LogCompaction:
     # Snapshots
 
     def take_snapshot(self, now_ns: int, *, allows_interim: bool = False) -> int:
-        """Tell logic to write a snapshot, if one is due."""
+        """Tell logic to write a snapshot, if one is due. Return 1 if it was told, or else 0."""
         self.counters.counters["restart_estimate_ms"].set(self.snapshots.restart_ns // 1_000_000)
         reason = self.due()
         if reason is None and allows_interim and self._is_interim_due(now_ns):
@@ -166,6 +166,7 @@ class LogCompaction:
         """Discard the entries, in memory and on disk, that neither a snapshot nor a reachable
         replica needs."""
         keep_from = min(self.snapshots.keep_from, self.feed.fed + 1)
+        # Keep what a slow peer needs, unless the disk is full or the log is too old.
         if self.refusal is None and not self.is_log_too_old:
             keep_from = min(keep_from, self.raft.needed_from())
         if keep_from <= self.raft.log.first or self.journal.room() < 4 * slots.ENTRY_OVERHEAD_BYTES:

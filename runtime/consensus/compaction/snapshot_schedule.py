@@ -67,6 +67,7 @@ class SnapshotSchedule:
     is_interim: bool = field(default=False, init=False)
     """Whether the newest verified snapshot is an interim one."""
     running: slots.TakeSnapshot | None = field(default=None, init=False)
+    """The request for the snapshot that is being written or verified, if any."""
     wanted: int | None = field(default=None, init=False)
     """Why a snapshot was requested outside the schedule, if one was."""
     last_requested: int = field(default=0, init=False)
@@ -114,6 +115,7 @@ class SnapshotSchedule:
         if not self.replay_ns or self.busy or now_ns < self._held_until_ns or not self.has_room():
             return False
         costs = self.costs
+        # Until a snapshot has been written, the time that loading one took stands in for its cost.
         cost_ns = (costs[SNAPSHOT_CPU_NS] or costs[LOAD_NS]) + costs[COPYING_NS]
         limit_ns = max(self.replay_ns, COST_FACTOR * cost_ns)
         # Apply only half of the stagger between replicas, since any extra wait lengthens a restart.

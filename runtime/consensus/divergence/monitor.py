@@ -16,6 +16,13 @@ others, because its notices to them may be lost and have to be repeated.
 
 A `Verdict` (outputs.py) says at which entry which replicas differ. *Logic* is the process that
 applies the log.
+
+`compare` is the main routine. Every replica stops there if the leader has told it to, and sends its
+new digests. A follower then only passes the leader's question on to logic. The leader goes on:
+
+1. `_settle` returns a verdict only for a difference that no actor has caused.
+2. For a difference of outputs, it finds the first command that differs, over several ticks.
+3. It tells the divergent followers to stop, and stops itself (`_stop`) if it is divergent.
 """
 
 from collections.abc import Callable
@@ -126,6 +133,7 @@ class DivergenceMonitor:
         verdict = self.settlement.poll(now_ns, has_room=not self.peers.disk_low)
         if self.settlement.asks_ordinals:
             self._ask_for_ordinals()
+        # `expected` is the majority's digest, or None if no digest has a majority.
         if verdict is None or verdict.expected is not None:
             return verdict
         raft = self.raft
@@ -176,6 +184,7 @@ class DivergenceMonitor:
         """
         if self.raft.role is not Role.LEADER:
             return True
+        # The last CHECK is no newer than the last snapshot, so this snapshot needs a new one.
         if self.state_checks.proposed <= max(self.snapshots.taken, self.snapshots.last_requested):
             if propose_check is None:
                 return True

@@ -19,6 +19,16 @@ such as differing sessions, are left to monitor.py. Nothing here needs prompt or
 if a step is lost, or undone by a new leader, the divergence is detected again. A leader repeats a
 CHECK that a serving replica has skipped (check_timer.py), or a difference would stay hidden until
 the next comparison. It does not repeat the CHECKs of earlier leaders.
+
+`poll` takes one step at a time:
+
+1. It waits while an entry of this settlement has yet to be proposed or applied.
+2. If nothing differs, it proposes a CHECK if one is due or has to be repeated.
+3. If states differ, it first gets a *table*, which has a digest for each group of actors
+   (`_has_table`). A CHECK with an empty body asks for one digest, and one with a `Group` for a
+   table.
+4. `_locate` finds the first ordinal or group that differs, and asks logic for the *culprit*. Logic
+   answers with the next entry to propose, which `take` receives.
 """
 
 from collections import deque
@@ -173,6 +183,8 @@ class Settlement:
         If it is not, take the next step towards such a table.
         """
         is_table = verdict.index in self._tables
+        # The four cases: a later comparison has found no difference; a later entry was proposed, so
+        # a fresh table is needed; this is the table; or this CHECK had only one digest.
         if self.state_checks.is_outdated(verdict):
             self.state_checks.settle(verdict.index + 1)
             self._check_again |= is_table  # Other groups may still differ.
@@ -227,6 +239,8 @@ class Settlement:
         if first is None:
             return AskCulprit(Difference.UNKNOWN, index, 0)
         if verdict.of_state:
+            # Here the ordinal is a row of the table. The row REST is for the state outside all
+            # actors.
             is_in_actor = first.ordinal != REST
             return AskCulprit(Difference.OF_STATE, index, first.ordinal) if is_in_actor else None
         # The lowest byte of an ordinal's digest says what produced the output (`OutputOrigin`).

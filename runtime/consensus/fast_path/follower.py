@@ -159,6 +159,8 @@ class FollowerLoop:
         return max(next_bytes, self._follow.apply_bytes // REFILL_SHARE)
 
     def _copy_entries(self, first: int, last: int) -> bool:
+        """Pack these entries into `_slots`, and note their offsets in `begins`. Return False if
+        they are too large, or not in memory."""
         entries = self.consensus.raft.log.entries(first, last)
         if entries is None:
             return False
@@ -236,6 +238,8 @@ class FollowerLoop:
                 self._initial,
                 packed=packed,
                 entries=entries,
+                # A write is (bytes handed over, sequence, log's end, commit index). Raft takes the
+                # last three fields, and the journal below the first two.
                 writes=[write[1:] for write in writes],
                 replies=self._replies(now),
                 election_elapsed=now.elapsed,

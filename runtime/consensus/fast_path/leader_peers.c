@@ -38,6 +38,8 @@ static int reply_qualifies(struct leader_loop *l, const uint8_t *slot)
            number(slot, 2) == l->term;
 }
 
+/* Whether C can handle this message. Each case lists its fields from number 3 on. So a reply to AppendEntries qualifies
+ * only if it reports success (6), from a peer that is not being repaired (7). */
 static int message_qualifies(struct leader_loop *l, const uint8_t *slot, uint64_t *peer_digests_bytes)
 {
     uint32_t length = wire_length(slot);
@@ -226,6 +228,8 @@ int leader_tick(struct leader_loop *l)
         l->heartbeat_elapsed = 0;
         sent = send_heartbeats(l);
     }
+    /* By the next tick, this leader's own disk should have all that is committed or that any peer
+     * has. `leader_tick_is_quiet` checks that. */
     l->awaited = l->commit;
     for (uint64_t at = 0; at < l->peers_count; at++)
         if (l->peers[at].match > l->awaited)
@@ -252,6 +256,7 @@ void leader_replicate(struct leader_loop *l)
 {
     for (uint64_t at = 0; at < l->peers_count; at++) {
         struct leader_peer *peer = &l->peers[at];
+        /* `next == last` means that the peer has been sent all but the newest entry. */
         if (peer->keeps_up && peer->next == l->last && may_send(l, peer))
             send_append(l, peer, 1);
     }

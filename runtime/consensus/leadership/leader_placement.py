@@ -10,6 +10,9 @@ clients wait for about four round trips, and these rules keep it rare:
 * A leader that the operator has chosen stays for TENURE_NS, or until its predecessor has restarted.
 * A replica that was handed the lead and lost it within TENURE_NS declines it for a while, and twice as
   long each time. A leader whose transfer has failed waits in the same way.
+
+A *tenure* is one term of this replica as the leader. A replica that was handed the lead for being
+better placed is *on trial* for its first TENURE_NS.
 """
 
 from collections.abc import Callable, Mapping
@@ -164,6 +167,8 @@ class LeaderPlacement:
         self._candidacies.pop(replica, None)
 
     def _own(self, target: int) -> Candidacy:
+        """Return this replica's candidacy, addressed to `target`. That is 0 if the candidacy is
+        only compared."""
         raft = self.raft
         distance_ns = self.network.quorum_round_trip_ns
         return Candidacy(raft.id, target, raft.term, self.priority, distance_ns, self._is_willing)
@@ -185,6 +190,8 @@ class LeaderPlacement:
         if leads and self._tenure is None:
             self._tenure = Tenure(raft.term, now_ns, is_operators_choice=False, is_on_trial=False)
             transfer = self._transfer
+            # A transfer elects its target in the very next term, so an older announcement does not
+            # explain this election.
             if transfer is not None and transfer.term + 1 == raft.term:
                 self._tenure.is_operators_choice = transfer.by_operator
                 self._tenure.is_on_trial = not transfer.by_operator

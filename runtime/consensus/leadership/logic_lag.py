@@ -16,6 +16,15 @@ Four things keep leadership steady on a busy machine. Time in which consensus it
 not counted. Nor is time spent on queries, since the queries would move to the new leader. A leader
 that fell behind in its own term gets GRACE_NS to draw level. And if it is slow rather than stuck,
 each handover doubles the pause before the next.
+
+Two durations are measured. `lag_ns` is how long the oldest unfinished work has waited, and
+`stalled_ns` how long logic has made no progress at all. For a handover, logic is:
+
+    stuck    if `stalled_ns` has reached `stuck_ns`; until the replica serves, `lag_ns` counts
+    behind   if it is stuck, or if `lag_ns` has reached SLOW_FACTOR times `stuck_ns`
+    slow     if it is behind, but not stuck
+
+A replica that was behind already when it was elected gets neither the grace nor the pause.
 """
 
 from collections import deque
@@ -125,7 +134,10 @@ class LagHandover:
     _overtaken_ns: int | None = field(default=None, init=False)
     """Since when this leader has been behind while some follower had caught up."""
     _retry_ns: int = field(default=0, init=False)
+    """The earliest time for any further handover."""
     _slow_retry_ns: int = field(default=0, init=False)
+    """The earliest time for a further handover for being slow. `_slow_pause_ns` is the next
+    pause."""
     _slow_pause_ns: int = field(default=SLOW_PAUSE_NS, init=False)
     _reported_term: int = field(default=0, init=False)
 

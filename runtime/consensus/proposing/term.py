@@ -9,6 +9,10 @@ request.
 A leader that steps down refuses the commands that it has proposed and not seen applied, and the
 queries that wait. Clients send them again to the next leader under the same numbers; a command that
 was committed after all is applied only once.
+
+A term starts in two steps. `start` writes the first entries at once. `finish_start` writes those
+that depend on the applied log: a build that had to be screened, or the entries that raise the
+cluster version to the *floor*, the oldest version that may serve.
 """
 
 from collections.abc import Sequence

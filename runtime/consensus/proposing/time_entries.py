@@ -19,6 +19,12 @@ unless a request has waited for long, and some entries end sessions as usual.
 
 While timers wait for memory (../admission/memory_room.py), every entry but the rare kinds above is
 a `MemoryWait`. The deadline then stays due, so these entries are written only at intervals.
+
+The body of an entry for timers has one of three classes, which `_usual_body` chooses:
+
+    Paced        the ordinary entry, which fires timers and also ends sessions
+    TimersOnly   fires only timers, while requests wait for a backlog
+    MemoryWait   while timers wait for memory
 """
 
 from collections import Counter

@@ -64,6 +64,7 @@ class Link:
     dialled: bool
     tls: TlsStream | None = field(default=None, init=False)
     hello: Hello | None = field(default=None, init=False)
+    """The other side's HELLO, once it has arrived."""
     received_ns: int = field(default=0, init=False)
     sent_ns: int = field(default=0, init=False)
     paused: bool = field(default=False, init=False)
@@ -71,6 +72,7 @@ class Link:
     missing_bytes: int = field(default=0, init=False)
     """The size of the message for which `bulk_receive` had no room."""
     alive_frames: int = field(default=0, init=False)
+    """How many ALIVE frames have arrived. receive.py detects a flood by this count and the next."""
     dropped_in_a_row: int = field(default=0, init=False)
     input: bytearray = field(factory=bytearray, init=False)
     events: int = field(default=0, init=False)

@@ -95,6 +95,7 @@ class Forwarding:
         lost."""
         forwarder = link.forwarder
         assert forwarder is not None
+        # Remember whether C has lost the connection, and clear both of C's flags.
         lost, forwarder.lost, forwarder.needs_python = forwarder.lost, 0, 0
         link.input += ffi.buffer(forwarder.input, forwarder.input_bytes)
         forwarder.input_bytes = 0

@@ -62,6 +62,8 @@ class PeerReceiver:
         When `bulk_receive` is full, the link is paused at the first message that does not fit.
         """
         data = bytes(link.input)
+        # Both lists hold the (start, end) of frames in `data`. Raft's messages go to consensus, and
+        # the link's own control frames are handled here.
         messages: list[tuple[int, int]] = []
         control_frames: list[tuple[int, int]] = []
         at = 0
@@ -81,6 +83,7 @@ class PeerReceiver:
                 raise NotAPeer(f"it sent a slot of type {kind}")
             at = end
         left = self._deliver(link, data, messages)
+        # The input from the first message that must wait stays, with any control frames in it.
         taken = at if left is None else left
         for start, end in control_frames:
             if start < taken:
@@ -116,6 +119,8 @@ class PeerReceiver:
         ring = self.receive if link.kind == RAFT_LINK else self.bulk_receive
         view = memoryview(data)
         first, last = messages[0][0], messages[-1][1]
+        # Try a single write for all messages. Otherwise write them one by one: if the ring is full,
+        # a message link drops the message, and a bulk link waits.
         is_contiguous = sum(end - start for start, end in messages) == last - first
         if is_contiguous and last - first <= ring.run_bytes_max and ring.write(view[first:last]):
             self.messages += len(messages)

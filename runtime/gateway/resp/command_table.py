@@ -35,7 +35,8 @@ REQUESTS_BYTES_MAX = 256 << 20
 ACTOR = 0
 """The key of the cache's actor, which has all databases."""
 
-# Name, arity as Redis counts it, and whether the command is allowed in a transaction.
+# Name, arity, and whether the command is allowed in a transaction. As in Redis, the arity is the
+# number of words including the name, and -N means at least N.
 BUILTINS = (
     ("PING", -1, True),
     ("ECHO", 2, True),
@@ -180,6 +181,7 @@ def _app_row(command: RespCommand) -> dict[str, Any]:
     ]
     return _row(
         command.name,
+        # The two words before the fields are the command's name and the actor's key.
         -(2 + command.required),
         kind=lib.RESP_APP,
         reads=command.reads,

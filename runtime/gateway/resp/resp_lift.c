@@ -104,6 +104,12 @@ static int write_head(struct resp_lift *lift, struct text *to, const struct text
     return 0;
 }
 
+/* Each pass of the loop is in one of three states:
+ *
+ * - `raw_left` or `in_line`: the rest of a bulk string, or of a one-line reply, is copied
+ *   unchanged.
+ * - `line_bytes` is 0: a value begins, and with it perhaps a reply or a pair.
+ * - Otherwise the head of a string or an array is collected in `line`, for `write_head`. */
 int resp_lift_add(struct resp_lift *lift, struct text *to, const struct text *commands,
                   const uint8_t *at, uint64_t length)
 {

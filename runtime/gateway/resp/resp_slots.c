@@ -1,7 +1,9 @@
 /* resp_slots: writes the parts of a batch as slots for the replica. See resp_connection.h.
  *
  * A *slot* is one message in a ring, the shared-memory queue between two processes. A *part* is one request's worth of
- * a Redis client's pipeline. The hexadecimal constants are msgpack's type bytes: 0x8N begins a map of N fields.
+ * a Redis client's pipeline. The hexadecimal constants are msgpack's type bytes: 0x8N begins a map of N fields,
+ * 0x9N an array of N items, and 0xaN a string of N bytes. 0xc2 and 0xc3 are false and true. 0xcc, 0xce and 0xcf begin
+ * an unsigned number of 1, 4 and 8 bytes. 0xc6 begins a binary and 0xdd an array, each with a length of 4 bytes.
  *
  * The bodies are msgpack, as actors/cache/__init__.py defines the messages.
  */
@@ -93,7 +95,9 @@ static uint8_t *put_commands(const struct resp_part *part, uint8_t *at)
     return at + part->payload.length;
 }
 
-/* Write the body after the actor's key, and set the ids of its message. */
+/* Write the body after the actor's key, and set the ids of its message. The four cases are: INFO, to ask for the
+ * status; More, to fetch the rest of a long reply; Piece, to upload a part that is too large for one slot; and the
+ * usual Execute or Read. */
 static uint8_t *put_body(const struct gateway *gateway, const struct resp_client *client,
                          struct resp_part *part, uint8_t *at)
 {
