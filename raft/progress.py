@@ -77,7 +77,8 @@ class Progress:
     round_goal: int = 0
     round_ticks: int = 0
     caught_up: bool = False
-    # The highest read round that this peer has confirmed.
+    # The highest read round that this peer has confirmed. Such a round numbers a batch of queries
+    # (`Heartbeat.round`), and has nothing to do with the catch-up rounds above.
     round: int = 0
     # A window for a snapshot or a catch-up that is wider than the configured one. The program
     # around the core may set it.

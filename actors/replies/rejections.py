@@ -55,10 +55,12 @@ class FieldCodec(NamedTuple):
     def encode(self, value: object, is_filtered: bool) -> msgspec.Raw:
         """Encode a value of the field. Raises if the value is not of the field's type."""
         boxed = self.box(value)
-        body = self.in_c and self.in_c.encode(boxed)  # C writes no wrong value.
+        # `body` is None if the field has no codec in C, or if C declines this value. C writes only
+        # values of the right type, so its result needs no further check.
+        body = self.in_c and self.in_c.encode(boxed)
         if body is None:
             body = encode_sorted(boxed, output_form)
-            self.decode_box(body)
+            self.decode_box(body)  # This is the check: it raises for a value of another type.
             if is_filtered and (reply_filter := filter_for(self.box)):
                 body = reply_filter.filtered(boxed, body)
         return msgspec.Raw(body.removeprefix(_BOX_HEAD))
@@ -72,7 +74,9 @@ def _codec(module: str, name: str, hint: object) -> FieldCodec:
     body = {"__module__": module, "__annotations__": {"value": hint}, "__boxed__": True}
     body["__of_rejection__"] = True
     # Whether a field can be sent must not depend on where this replica got the code, or on when the
-    # codec is first needed. So always check it as code from a log.
+    # codec is first needed. So the box is always defined as code from a log is, without the extra
+    # checks that only new code gets. `on_trial` raises a refusal of the type at once, without
+    # counting it against the app. `is_last_try` makes a type that is not defined yet an error.
     with code_of_a_log(), on_trial():
         box = make_message(type(name, (), body), None, (name,))
         check_types(box, is_last_try=True)
@@ -159,8 +163,9 @@ def encode_rejection(
     is_exact: bool = False,
 ) -> bytes:
     """Return the body of the reply for a rejection. With `is_filtered`, the records in its fields
-    lose what they do not declare. With `is_exact`, raise WrongReply if a field has to be left out,
-    and a client would then see its default instead of its value."""
+    lose what they do not declare. A field that cannot be sent is left out with a warning. But with
+    `is_exact`, that raises WrongReply if the class has a default for the field which differs from
+    the value, since a client would take the default for the value."""
     supply_reason(error)
     reason, cls = encoded_text(reason_of(error), reason_bytes_max), type(error)
     if cls is Rejected:

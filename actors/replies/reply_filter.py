@@ -82,6 +82,8 @@ class ReplyFilter:
         if self._shape and not self._shape.deviations_of_checked(message) & MAY_HAVE_OTHER_FIELDS:
             return body
         out = bytearray()
+        # Walk the bytes depth first. `waiting` has the remaining parts of each open container. A
+        # part that can hold no record is copied. Any other is opened, and its parts come next.
         waiting: list[Iterator[Part]] = [iter([(body, self._root)])]
         while waiting:
             for value, place in waiting[-1]:

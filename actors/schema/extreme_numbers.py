@@ -116,6 +116,8 @@ def _find(value: Any, hint: Any = None) -> tuple[str, float | Decimal] | None:
             if found := _find(value.get(name), declared):
                 return f".{name}{found[0]}", found[1]
         return None
+    # The hints repeat in step with the parts: key and value for a mapping, one for each position of
+    # a tuple, or one for all items.
     inner = [part for part in get_args(hint) if part is not ...] or [None]
     parts: Iterable[object] = chain.from_iterable(value.items()) if is_mapping else value
     return next(filter(None, map(_find, parts, cycle(inner))), None)
@@ -147,6 +149,7 @@ def _alternatives(hint: Any) -> Iterable[Any]:
 def _is_extreme(number: float | Decimal) -> bool:
     if not isinstance(number, Decimal):
         return not math.isfinite(number)
+    # The exponent of a NaN or an infinity is a letter.
     exponent = number.as_tuple().exponent
     return isinstance(exponent, str) or exponent < -EXPONENT_MAX or number.adjusted() > EXPONENT_MAX
 

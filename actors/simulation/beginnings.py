@@ -207,6 +207,8 @@ class _Follower:
             self._renaming.learn(step, self._run.history[-1])
 
     def _ask(self, original: Ask, shares: bool, redraws: bool) -> Choices:
+        """Yield the attempts at one command of the way. If it `shares`, and its actor has already
+        had a command of this name, yield nothing, and use the ids of that earlier command."""
         route = self._run.setup.route_of(original)
         self._choose_actor(route, original, shares)
         step = self._adapted(original)
@@ -221,7 +223,12 @@ class _Follower:
         yield from self._walk.insist()
 
     def _choose_actor(self, route: Route, step: Ask, shares: bool) -> None:
-        """Decide, at an actor's first command, whether to use an actor that the run already has."""
+        """Decide, at an actor's first command, which actor of this run takes its place.
+
+        If the step `shares`, prefer an actor that an earlier argument has named but that does not
+        exist yet. Failing that, use the last existing actor, unless the way's own exists. If the
+        step does not share, but its key is taken, a step that created its actor may get a new key.
+        """
         actor = route.actor
         arguments = self._walk.arguments
         if (actor.name, step.key) in self._met:

@@ -151,6 +151,7 @@ def way_to(run: Run, also: Iterable[Address] = ()) -> list[Step]:
     way: list[Step] = []
     for change in reversed(run.changes):
         step = change.step
+        # `way` is built backward. It is empty only for the last change, which is always needed.
         is_needed = not way or not needed.isdisjoint(change.written)
         if is_needed:
             needed.update(change.read)

@@ -37,6 +37,8 @@ class _Refusal:
 
     attempt: Ask
     lines_count: int
+    """How many lines the attempt ran before it was refused, or FORBIDDEN (-1) if a guard refused
+    it."""
     way: list[Step]
     count: int = 0
     """How many attempts have been refused since one first got this far."""
@@ -123,6 +125,8 @@ class Logins:
             attempt = renaming.apply(refusal.attempt)
             for caller in self._callers(run, code):
                 run.take(evolve(attempt, caller=caller), is_checked=False)
+                # `max` turns FORBIDDEN into 0, so that a refused attempt counts only if it has run
+                # a line.
                 if not run.is_refused() or lines_before_refusal(run) > max(refusal.lines_count, 0):
                     return [*run.history[: len(set_up)], run.history[-1]]
         except PauseTooBusy:

@@ -50,6 +50,7 @@ class _Shrinker:
         """Continue with the candidate if it fails, as it is or with the ids that it now produces."""
         if not self.fails(candidate):
             current = self.generator.with_current_ids(candidate)
+            # If no id has changed, the history is only a prefix of the one that has just passed.
             if current == candidate[: len(current)] or not self.fails(current):
                 return False
             candidate = current

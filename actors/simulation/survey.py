@@ -98,12 +98,16 @@ class Surveyor:
     def describe(self, actor: object, pending: Sequence[str], now: datetime) -> Description:
         """Describe an actor. `pending` names its timers and effects."""
         content = type(actor), encode_unfolded(actor), *pending
+        # The description of an actor that holds dates is valid only at one time, so its key in the
+        # cache includes `now`.
         known = self._known.get(content) or self._known.get((content, now))
         if known is None:
             if len(self._known) == REMEMBERED_MAX:
                 self._known.clear()
             known = self._describe(actor, pending, now)
             self._known[(content, now) if known.is_dated else content] = known
+        # Actors with the same content share their facts, but each gets its own `promises` and
+        # `repeats`.
         shared = known.outline, known.details, known.values, known.roles, known.sizes
         return Description(*shared, {}, {}, known.kind, known.facts, content, pending)
 
@@ -175,6 +179,7 @@ class Surveyor:
         """Survey the last items of a collection. An item is identified by itself, by its key or by
         its first field, and that id gets the item's outline as its roles."""
         is_mapping = hasattr(items, "keys")
+        # Only a set has `isdisjoint`. It is sorted, since its order depends on the hash seed.
         ordered = sorted(items, key=encode_unfolded) if hasattr(items, "isdisjoint") else items
         for item in islice(ordered, max(0, len(items) - ITEMS_MAX), None):
             own: dict[str, None] = {}

@@ -122,6 +122,9 @@ def table(app: App, state: State, group: Group) -> Table:
 
 
 def _table(app: App, state: State, group: Group) -> Table:
+    # A subgroup's checksum is the sum of the CRCs of its actors and their timers, so that their
+    # order does not matter. A quarantined actor contributes only its quarantine. All remaining
+    # state is chained into the checksum at REST.
     result = Table()
     values = result.values
     shift = HASH_BITS - group.bits - GROUP_BITS

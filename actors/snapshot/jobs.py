@@ -3,6 +3,9 @@
 A job's keys may be many, so they follow it in records of their own. Like a timer's message, those of
 a running job are upcast when they are read, and a build that cannot take them is refused. An ended job
 keeps no build from removing its methods.
+
+A *job* sends a command to many actors, one *visit* at a time (machine_state/jobs.py). A job that
+has ended with work still owed is a *debt*. The version numbers in this file are cluster versions.
 """
 
 from collections.abc import Iterator

@@ -69,8 +69,9 @@ class Layout:
         self.place = self._place(inspect.type_info(hint), has_tags=True)
 
     def _place(self, info: inspect.Type, has_tags: bool) -> Place:
-        """Describe what a value of this type may hold. `has_tags` says whether `tagged` of
-        codec/unions.py reaches the value."""
+        """Describe what a value of this type may hold. A *tag* is the name of its class that a
+        record in a union is written with. `has_tags` says whether `tagged` of codec/unions.py,
+        which adds the tags, reaches the value."""
         plain_kinds = 0
         forms: dict[type, Form] = {}
         for member, _ in members(info):
@@ -145,6 +146,7 @@ class Layout:
             return None
         encoded_tag = encode_64_bits(TAG) + encode_64_bits(tag) if tag else b""
         fields: list[Field] = []
+        # The last detail says whether instances have a `__dict__`. `fields` is filled below.
         details = encoded_tag, fields, cls.__dictoffset__ != 0
         form = Form(Kind.RECORD, details, is_mutable=not is_frozen(cls))
         self._records[info.cls, has_tags] = form  # The record may hold itself.
@@ -185,6 +187,7 @@ def _written_order(cls: type) -> list[str]:
     """The fields of a record, in the order in which msgspec writes them; empty if it repeats one."""
     if not attrs.has(cls):
         return field_names(cls)
+    # Find the order by encoding an instance whose fields are all None.
     empty = cast(Any, object).__new__(cls)
     for name in field_names(cls):
         object.__setattr__(empty, name, None)

@@ -55,7 +55,8 @@ class Seen:
     def add(self, column: list[Any], holders: int) -> bool:
         """Add the objects of a column. False if one was added before.
 
-        `holders`: how many columns the caller keeps them in.
+        `holders` is the number of columns in which the caller keeps these objects. Each column adds
+        a reference, which must not be mistaken for sharing.
         """
         references = list(map(getrefcount, column))
         sole = SOLE_REFERENCES + holders - 1

@@ -89,7 +89,10 @@ class RowProgress(NamedTuple):
     previous: StreamPosition
     position: StreamPosition
     checksum: Uint32
+    """The checksum of the last of these rows. It shows if another file takes over the source's
+    name."""
     digest: Count
+    """The running hash of all rows that the source has consumed, including these."""
     rows: Uint32
     skipped: Uint32
     """How many of these rows are left undone."""
@@ -121,9 +124,10 @@ class PassRows(Command[Done]):
 @system_message()
 class PreparedCall:
     command: EncodedCommand | None
-    """The encoded command, or None if the words name no method. In that case, `method` holds the
-    class that the words name, if any."""
+    """The encoded command, or None if the words name no method."""
     method: str
+    """The method's name. If `command` is None, this is instead the name of the class that the words
+    name, if any."""
     is_query: bool = False
     is_internal: bool = False
     unbuilt_arguments: list[str] | None = None
@@ -139,8 +143,8 @@ class PrepareCall(Command[PreparedCall]):
     """Whether the words include a key. They do not for a job."""
     builds_models: bool = False
     """Whether the sender builds the arguments of a method that takes a pydantic class. A validator
-    may be slow, or draw a salt, so it does not belong in the logic process. Only the tools of 0.12.0
-    leave this out."""
+    may be slow, or draw a salt, so it does not belong in the logic process. `leftfold call` always
+    sets this field, but the tools of 0.12.0 do not send it."""
 
 
 @system_message()

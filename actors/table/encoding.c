@@ -69,7 +69,7 @@ static int write_instance(uint8_t **at, const uint8_t *end, const struct table *
 static int write_record_value(uint8_t **at, const uint8_t *end, const struct table *table, const struct record *record,
                               const struct declared *declared)
 {
-    if (record->value & 1)
+    if (record->value & 1) /* the record holds an integer itself, shifted left by one bit */
         return write_field(at, end, (union row_field){.integer = (int64_t)record->value >> 1}, FIELD_INT, declared->values);
     if (declared->codec)
         return write_instance(at, end, table, record, declared->codec);
@@ -80,6 +80,8 @@ static int write_record_value(uint8_t **at, const uint8_t *end, const struct tab
     return write_field(at, end, (union row_field){object_in(record->value)}, FIELD_OBJECT, declared->values);
 }
 
+/* Encode `count` items, beginning at the record `position`. Return the pair of the encoded keys and the encoded values,
+ * each of at most `bytes_max` bytes, or None. */
 PyObject *table_encode(PyObject *self, PyObject *arguments)
 {
     const struct table *table = (struct table *)self;

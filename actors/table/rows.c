@@ -11,7 +11,9 @@
 
 #include <math.h>
 
-/* Fewer objects than ROWS_MIN stay in the CPU cache, and are faster than rows. */
+/* Fewer objects than ROWS_MIN stay in the CPU cache, and are faster than rows. A Table considers switching to rows at
+ * every CONSIDER_EVERY-th record. Each sweep looks at SWEEP_STEPS records, and runs only while more than one in
+ * SWEEP_FROM_ONE_IN values is unpacked, not counting those in the ring. */
 enum { ROWS_MIN = 32768, CONSIDER_EVERY = 4096, SWEEP_STEPS = 2, SWEEP_FROM_ONE_IN = 16 };
 
 /* Turn the value at this position into a row. Returns its instance, without fields, as a new reference. Returns NULL
@@ -27,6 +29,8 @@ static PyObject *pack(struct table *table, uint32_t position)
     if (!instance || Py_TYPE(instance) != codec->type || Py_REFCNT(instance) != 1 || owner_number(instance) != owner_number(table))
         return NULL;
     union row_field *row = row_of(&table->items, record);
+    /* The first loop fills the row, and may still give up. It notes each field's kind in `value`, in two bits for each
+     * field. The second loop then empties the instance, whose references to objects pass to the row. */
     uint64_t value = VALUE_IS_ROW;
     for (size_t at = 0; at < codec->count; at++) {
         PyObject *field = *field_address(instance, &codec->fields[at]);

@@ -63,6 +63,8 @@ static void end_iterator(PyObject *object)
     plain_end(object);
 }
 
+/* Handle an iterator that is spoiled, or that takes its first step. Raise for a spoiled one, and list a new one if a
+ * handler is running. Returns 0 with an exception. */
 __attribute__((noinline)) static int begin_or_refuse(struct dict_iterator *iterator, int is_forward)
 {
     PyObject *dict = iterator->dict;
@@ -84,6 +86,7 @@ __attribute__((noinline)) static int begin_or_refuse(struct dict_iterator *itera
 static inline PyObject *next_of(PyObject *object, size_t kind)
 {
     struct dict_iterator *iterator = (struct dict_iterator *)object;
+    /* All keys remain only before the first step. */
     int is_special = iterator->remaining == iterator->size || iterator->size == SPOILED;
     if (is_special && !begin_or_refuse(iterator, kind < FORWARD_KINDS_COUNT))
         return NULL;

@@ -170,6 +170,7 @@ class Counts(Counter[Any]):
             for key, count in Counter[Any](items, **named).items():
                 self[key] = count + self[key]
             return
+        # The original bypasses the log only when it copies a mapping into an empty Counter.
         if self or not isinstance(items, Mapping):
             Counter[Any].update(self, items)
         else:

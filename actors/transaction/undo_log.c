@@ -1,5 +1,9 @@
 /* Grows, rolls back, checks and commits the undo log. undo_log.h explains the log, and documents the exported
  * functions.
+ *
+ * A transaction ends in one of two ways. `roll_back_to` undoes its changes, newest first. Or `check_changes` checks
+ * the *pending* changes, which may still fail the command, and `commit_changes` then *adopts* the values that they
+ * have written: it makes them a part of the state, whose later writes are logged.
  */
 #include "graph.h"
 

@@ -149,6 +149,9 @@ class ArchiveFinder(MetaPathFinder, InspectLoader):
     ) -> ModuleSpec | None:
         """The module's spec, if it belongs to the build."""
         module = self.archive.modules.get(fullname)
+        # A name that the archive lacks may be a moved module of leftfold, a compiled module, or a
+        # package without a source. Such a package comes from the import path if a namespace package
+        # of its name is there, and is otherwise made below, with an empty source.
         if module is None and fullname in MOVED_MODULES:
             self.imported.add(fullname)
             return ModuleSpec(fullname, self)

@@ -138,6 +138,7 @@ def find_data_files(sources: list[AppModule], directory: Path, read: Iterable[Pa
                 wanted[name] = path
             elif prefix:
                 others[name] = path
+    # Finally drop code and folders, and count a wanted file that may be a secret among the others.
     files = {
         name: path
         for name, path in (wanted | others).items()

@@ -75,6 +75,8 @@ def _share_metrics() -> None:
         try:
             original(self, collector)
         except ValueError:
+            # The name is taken. If the first metric has the same class and labels, make both
+            # objects share their state.
             for name in self._get_names(collector):
                 first = self._names_to_collectors.get(name)
                 labels = (getattr(metric, "_labelnames", None) for metric in (first, collector))

@@ -86,6 +86,7 @@ def settings_as_defaults(app: App, code: Code) -> Iterator[str]:
 
 def _names_of_settings(statements: list[ast.stmt]) -> set[str]:
     """`setting` itself, and the globals that are computed from it in any module."""
+    # Each pair has the names that a statement binds, and the names that their value uses.
     origins: list[tuple[set[str], set[str]]] = []
     for statement in statements:
         match statement:
@@ -163,6 +164,8 @@ def unused_functions(app: App, code: Code) -> Iterator[UnusedFunction]:
     for file in _files_near(code.sources):
         statements = _statements_if_marked(file)
         names = {name for statement in statements for name in _names_in(statement)}
+        # A file outside of the build probably belongs to another app if it names `App`, or names
+        # none of this app's actors.
         if file not in own and ("App" in names or names.isdisjoint(actors)):
             continue
         for function in (each for each in statements if isinstance(each, ast.FunctionDef)):

@@ -3,6 +3,11 @@
 The *window* is the number of requests that a session may have in flight. A batch reads no more of
 its input than fits into the window, so its memory use is constant. However the call ends, each
 command that it took from its input has an outcome. No I/O; both clients use it.
+
+A client calls `add` with as many commands as there is `room` for, and `take` whenever replies have
+arrived. It ends with `close`. A *stream* is a batch without a deadline for the whole call
+(`deadline_s` is infinite). Calling a request, as in `request(None, error)`, settles it with that
+error.
 """
 
 from collections import deque
@@ -167,6 +172,8 @@ class Batch:
             try:
                 outcome = request.outcome() if request.is_ready else self.outcome(request)
             except Overloaded as error:
+                # A stream goes on after an overload, since each of its commands has its own
+                # deadline.
                 outcome, self._is_given_up = error, self.deadline_s < inf
             except (Rejected, ClientError) as error:
                 outcome = error

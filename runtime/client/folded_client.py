@@ -161,6 +161,9 @@ class FoldedClient:
                 return True
             if self.caller not in event.to:
                 return False
+            # The caller is in the event's audience. But if the event is older than the
+            # subscription, and its audience came from the actor's class, the machine decides
+            # whether the caller may still read it.
             if event.position > now or not event.is_from_class:
                 return True
             audience = frame.actor_type, frame.key, frame.message_id, event.stored_sender

@@ -67,6 +67,7 @@ class Recording:
 
     def ended(self, error: BaseException) -> None:
         """Record that the operation ended with this error, which may leave its outcome unknown."""
+        # Only `applied=False` says that the command has certainly changed nothing.
         if getattr(error, "applied", None) is False:
             self.recorder.write(self, "fail", self.value)
             self._end()

@@ -120,6 +120,7 @@ def _changes(old: ActorType, new: ActorType) -> dict[type, dict[str, Change]]:
     changes = defaultdict[type, dict[str, Change]](dict)
     for name, old_class in former.classes.items():
         cls = names.heir_of(name, former)
+        # Skip a class that is gone, and a declared class, whose types the schema compares.
         if not isinstance(cls, type) or cls in new.graph_codec.shapes.classes:
             continue
         if issubclass(cls, tuple(filter(None, upcast))):
@@ -134,6 +135,8 @@ def _changes(old: ActorType, new: ActorType) -> dict[type, dict[str, Change]]:
 def _mistake_in(
     actor: object, new: ActorType, changes: dict[type, dict[str, Change]], *, is_rollback: bool
 ) -> str | None:
+    """Describe the first value in a converted actor that is of an attribute's former type, with the
+    remedy. Return None if there is no such value."""
     anatomy = Anatomy(new.graph_codec.shapes)
     for holder in (each for each in new.graph_codec.entries_of(actor) if each.__class__ in changes):
         attributes = dict(anatomy.attributes(holder))
@@ -185,6 +188,7 @@ class _Reader:
 def _note(
     found: Assignments, value: ast.expr | None, annotation: ast.expr | None, module: ModuleType
 ) -> None:
+    """Add one assignment to `found`. `value` is None for an annotation without a value."""
     found.annotated.update(_classes_in(annotation, module) if annotation else ())
     if value is None or (type(value) is ast.Constant and value.value is None):
         return
@@ -209,6 +213,9 @@ def _assigned_in(definition: ast.ClassDef) -> Iterator[Assigned]:
 
 
 def _assigned_by(method: ast.FunctionDef, parameters: dict[str, Any]) -> Iterator[Assigned]:
+    """Yield a method's assignments to attributes of its first parameter, usually `self`.
+    `parameters` has the annotation of each parameter. In `self.n = n`, the annotation of `n` serves
+    as that of the attribute."""
     own = next(iter(parameters))
     for target, value, annotation in (
         each for node in ast.walk(method) for each in _targets_of(node)
@@ -236,6 +243,8 @@ def _unpacked(target: ast.expr, value: ast.expr) -> Iterator[tuple[ast.expr, ast
     elif type(value) is ast.Tuple and len(value.elts) == len(target.elts):
         yield from zip(target.elts, value.elts, strict=True)
     else:
+        # The source does not show which part each target gets. `Starred` serves as an expression
+        # whose class is unknown.
         yield from ((each, ast.Starred(value)) for each in target.elts)
 
 

@@ -10,6 +10,11 @@ The replicated verdict may not depend on source, so it accepts these releases, a
 and `upgrade --check` report them. Most findings are warnings. A conversion that would certainly run
 twice is an error. So is one that would overtake a conversion of an earlier release, which
 screening.py refuses too.
+
+A `Step` identifies a conversion, and a `Record` has its name, a hash of its code, and the number of
+the release that added it (conversion_history.py). `from_version` is None in both for a migration.
+`running` lists the migrations that the release would run. The third argument of an
+`Incompatibility` is true for an error, and false for a warning.
 """
 
 from collections.abc import Collection, Iterator
@@ -160,6 +165,9 @@ def reordered_conversions(
     dated = dated_conversions(saved, app.numbered(saved.get("ids", {})) if saved else app)
     by_name = {record.name: record for record in dated.values()}
     steps = {step: by_name[record.name] for step, record in conversions_of(app).items()}
+    # `due` has the conversions that this release runs, in order: the new upcasters of actor classes
+    # that the cluster already has, and then the migrations. `done` has those that the cluster is
+    # past. So in each pair below, `first` runs before `second`.
     due = [step for step in steps if step.kind == "actor" and not has_step(active, step)]
     due = [step for step in due if str(step.id) in active["actors"]]
     due += (_step_of(app, name) for name in running)
@@ -189,6 +197,9 @@ def overtaken_migrations(saved: Schema, app: App) -> Iterator[Incompatibility]:
     refuse the build anyway."""
     steps = dated_conversions(saved, app)
     added = [step for step in steps if not has_step(saved, step)]
+    # A cluster refuses the build unless it has run the `required` migrations. So a cluster that
+    # accepts the build has `reached` the latest of their releases, and can have skipped only the
+    # migrations of later ones.
     required = set(app.past_migrations)
     for step in (each for each in added if each.kind == "actor"):
         versions = app.actor_types[step.id].versions

@@ -44,9 +44,11 @@ class Permission(msgspec.Struct, frozen=True, omit_defaults=True):
     or the function's name."""
     code: str = ""
     """The digest of that function (guard_digests.py)."""
+    # Whether the App offers the message to web clients, to Redis clients, and to importers.
     web: bool = False
     redis: bool = False
     imports: bool = False
+    # The method's options of the same names.
     creates: bool = False
     leaves: bool = False
     needs_key: bool = False

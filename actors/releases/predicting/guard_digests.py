@@ -9,6 +9,11 @@ handler's own checks of access get a digest in the same way.
 
 Types are not inferred. An attribute such as `.admins` is looked up in every class and module that
 the code leads to, so the digest may cover too much.
+
+`_Reach` does the work in two phases. `text_of` describes the guard, and recursively each value that
+it names. Meanwhile it collects the attribute names that the code uses, and the *owners*: the
+classes and modules that the code leads to. `members` then describes what each of those attributes
+means in each owner.
 """
 
 import ast
@@ -190,6 +195,7 @@ class _Reach:
         """Describe a value with a text that is equal for values that behave alike, in any
         process."""
         if id(value) not in self._texts:
+            # A value that leads back to itself meets this placeholder, which ends the recursion.
             self._texts[id(value)] = value, "a cycle"
             self._texts[id(value)] = value, self._describe(function_of(value))
         return self._texts[id(value)][1]
@@ -197,6 +203,7 @@ class _Reach:
     def _describe(self, value: Any) -> str:
         if isinstance(value, type | ModuleType):
             self._add_owner(value)
+            # The message class of a query stands for the code of the method that answers it.
             if route := self._queries.get(value):
                 self._add_owner(route.actor.cls)
                 return self.text_of(route.method.function)
@@ -234,6 +241,8 @@ class _Reach:
         return [cls, {name: getattr(value, name, None) for name in names}]
 
     def _words_of(self, function: FunctionType) -> list[str]:
+        """Describe a whole function: by its source if that is available, or else by its
+        bytecode."""
         code, definition = function.__code__, definition_of(function)
         parameters = code.co_varnames[: code.co_argcount]
         if definition is not None:

@@ -4,6 +4,10 @@ of the old schema.
 schema/compatibility.py asks whether new code can read old bytes. This file asks whether an old
 client can read new replies, events and effects, and whether the new code still takes what that
 client sends. All findings are warnings.
+
+`was` and `now` are the schemas of one class in the old and the new build. A field's *heir* is the
+field of the new class that takes its value. `names_of` lists a field's current name first and its
+oldest name last, and messages carry the field under the oldest name.
 """
 
 from collections.abc import Iterator
@@ -143,6 +147,8 @@ class _Walk:
             )
 
     def _names(self, was: list[str], now: list[str], owner: str) -> Iterator[str]:
+        """Warn if a field's oldest name has changed, or if a rename was reverted. Each list has the
+        field's names in one build, from the current one to the oldest."""
         if was[-1] != now[-1]:
             former = ", ".join(f'"{name}"' for name in was if name != now[0])
             remedy = "Do not revert the rename" if now[0] == was[-1] else f"Write Was({former})"
@@ -154,6 +160,8 @@ class _Walk:
             yield _reverted_rename(owner, was[0], now[0])
 
     def _types(self, old: Type, new: Type, where: str) -> Iterator[str]:
+        """Yield the warnings about one type and the types inside it. The members of the old and the
+        new union are paired first, so a new member that is left over widens the type."""
         pairs = list(FieldComparison(self._old, self._new).pairs(old, new))
         has_more = len(pairs) < len(alternatives(self._new, new))
         if self._is_read and (has_more or any(self._is_wider(*pair) for pair in pairs)):
@@ -185,6 +193,7 @@ class _Walk:
             return len(others) > len(inner)
         if kind in (*CONTAINERS, "dict", "class") or kind == other == "enum":
             return False
+        # Compare the schemas the other way round: could the old type not read the new one's values?
         return any(FieldComparison(self._new, self._old).types(new, old, ""))
 
     def _new_members(self, old: str, new: str) -> Iterator[str]:

@@ -6,6 +6,11 @@ the switch from the new build to the old one (judging/type_changes.py). It cover
 stored messages, but looks at no data. A schema shows that a class has a validator or a hook, but
 not what that accepts. So it is noticed if a release removes a validator, but not if it only relaxes
 one.
+
+The release is imagined as done, so `active` and `now` belong to the new build, and `previous` and
+`was` to the old build, to which the rollback returns. A *risk* is a change of type that harms some
+values. It is a *loss* if a field's value disappears, while the rest of the object is read
+correctly. An *inverse* undoes an upcaster or a migration.
 """
 
 from collections.abc import Iterator
@@ -132,6 +137,9 @@ def rollback_conditions(old: Schema, new: Schema) -> list[Condition]:
 
 
 def _of_actors(active: StoredClasses, previous: StoredClasses) -> Iterator[Condition]:
+    """Yield the conditions for each actor class. If a new migration has an inverse (`is_undone`),
+    that inverse may move the data back, so new classes and removed fields are not counted as
+    losses."""
     migrations = _new_migrations(previous.schema, active.schema)
     is_undone = any("has_inverse" in each for each in migrations)
     for id, actor in active.schema["actors"].items():
@@ -211,6 +219,10 @@ def _risks(changes: TypeChanges) -> set[Problem]:
 
 
 def _of_messages(active: StoredClasses, previous: StoredClasses) -> Iterator[Condition]:
+    """Yield the conditions for stored messages. A *part* is a part of the state that holds
+    messages, such as the timers. A SPARE part is left out, since a rollback simply gives up its
+    items. The message classes that the old build cannot read at all are collected in
+    `new_messages`, by their holders and their flag, so that they share one sentence."""
     parts = {part: part.classes(active.schema) for part in PARTS if part.stake is not Stake.SPARE}
     events = {id for actor in active.schema["actors"].values() for id in actor["emits"]}
     # A schema does not say which classes are results of effects. An event rarely is one, so leave
@@ -258,6 +270,8 @@ def _risks_of_message(active: StoredClasses, previous: StoredClasses, id: str) -
 
 
 def _flag_for(part: Part, risk: Problem) -> str | None:
+    """Return the option that overcomes a risk, or None. An operator may consent to the loss of a
+    field in any part, but to the loss of a whole item only in a part that is OWED."""
     return DROP_VALUES if risk.is_loss or part.stake is Stake.OWED else None
 
 

@@ -6,6 +6,14 @@ replay may depend on it.
 
 Instead, the leader screens a build before it proposes the build's entry. If it objects, it writes a
 plain refusal into the log, which replays without screening anything.
+
+The *judge* is the replicated check that every replica runs at the build's entry
+(releases/judging/). `mistakes_in` loads the new build, and looks at three things in turn:
+
+1. The upcasters, which it tries on samples, and whose code it reads.
+2. The migrations: whether one is repeated, out of order, or missing from the App.
+3. The stored objects: whether a hook or a constructor now assigns something that they lack, or a
+   value of another type.
 """
 
 from collections.abc import Callable, Generator, Iterator, Mapping
@@ -58,6 +66,7 @@ def mistakes_in(machine: Upgradable, record: BuildRecord, saved: Schema | None =
     mistakes: list[str] = []
     # Any other error is left to the entry, which refuses the build for it.
     with suppress(ActorsError), _loaded(machine, record) as new:
+        # There is nothing to screen if the App is the same, or if the older checks judge it.
         if new.written is old.written or not new.is_strict_under(rules):
             return []
         new = new.numbered(ids_with(new, old, state))

@@ -86,6 +86,8 @@ def invert(
             map(census.has, ObjectGraph([fields[name]], anatomy, census.has).values.values())
         )
 
+    # A step without a class is an inverse of the actor itself. Only then are there returned fields,
+    # which travel either with the copy (`linked`) or as plain values.
     has_own_step = not all(map(versions.class_upcast_from, steps))
     linked = {name: fields[name] for name in fields if has_own_step and holds_objects(name)}
     plain = {name: fields[name] for name in fields if has_own_step and name not in linked}

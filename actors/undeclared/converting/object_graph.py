@@ -75,7 +75,9 @@ class Anatomy:
         return self._have_parts[cls] and id(value) not in self._shapes.names.constants
 
     def can_change(self, value: object) -> bool:
-        """Return whether a program can tell two references to this value from two copies of it."""
+        """Return whether it matters that this value is shared, because a program can tell two
+        references to it from two copies of it. That is so if the value is mutable, and also if it
+        is frozen but compared by identity."""
         cls = type(value)
         if issubclass(cls, tuple | frozenset | MethodType):
             return False
@@ -138,6 +140,7 @@ class ObjectGraph:
         self.parts: dict[int, Parts] = {}
         """The parts of each value, limited to the parts that have parts themselves."""
         self.locations = Counter([id(root)])
+        """How many references lead to each value. The root begins with one."""
         waiting = [root]
         for holder in waiting:  # The list grows during the loop.
             found = () if is_opaque and is_opaque(holder) else anatomy.parts_of(holder).items()

@@ -122,6 +122,8 @@ class PlainFields:
     def lowered(self, fields: Fields) -> Fields:
         """Return the stored fields in the form in which the first upcaster gets them."""
         self._objects = fields
+        # Decode twice: the upcasters may change their copy in place, and `replaced` must keep the
+        # stored values for comparison.
         self.replaced = {name: decode_any(body) for name, body in self.bodies.items()}
         return fields | {name: decode_any(body) for name, body in self.bodies.items()}
 
@@ -169,14 +171,19 @@ class PlainFields:
             return False
         graph = ObjectGraph([value], anatomy, is_stored)
         _, *inner = graph.values.values()
+        # A copy of an object that the actor already had would lose its other references.
         if any(map(is_stored, inner)):
             return False
+        # A field with an undeclared location is decoded only if it is all plain values, and nothing
+        # in it is shared.
         if self.shapes.is_open(self.actor, field):
             parts = (
                 part for each in graph.values.values() for part in anatomy.parts_of(each).values()
             )
             is_plain = PLAIN.issuperset(map(type, parts))
             return is_plain and not any(locations()[id(each)] > 1 for each in inner)
+        # A declared field is decoded, unless that would lose a subclass or separate a shared
+        # record. Sharing does not count in an actor that was a tree.
         records = (each for each in inner if is_record(each.__class__) and anatomy.can_change(each))
         shares_records = any(locations()[id(each)] > 1 for each in records)
         is_copy_wrong = shares_records and not self.is_tree

@@ -70,6 +70,8 @@ class Sharing:
         successions, unexplained = self._successions(after)
         for identity in displaced:
             original, found = self._shared[identity], successions[identity]
+            # All references are to get `successors[0]`. That is the original if the actor still
+            # holds it, and otherwise its first successor.
             kept = [original] if identity in after.values else []
             successors = [*kept, *(each.successor for each in found)]
             # A reference without a successor may simply have been deleted. But if a new object of
@@ -93,6 +95,8 @@ class Sharing:
         moved."""
         before = self._before
         successions = defaultdict[int, list[Succession]](list)
+        # Walk both graphs side by side. A pair has the ids of an old object and of the object that
+        # has its place now, which may be the same one.
         pairs = {(id(before.root), id(before.root))}
         waiting = [*pairs]
         for old, new in waiting:  # The list grows during the loop.
@@ -179,6 +183,9 @@ class Replacements:
         has each object that an upcaster got, with its attributes from before and after."""
         changes = self._changes_in(upcast)
         for original, lost in self._displaced:
+            # `lost` counts the references that the original has lost. Decline unless the upcast
+            # attributes account for all of them. Also decline if one has no successor while a new
+            # object of the same class exists, which may be that successor.
             found = [each for each in changes[id(original)] if self._is_successor(each.value)]
             is_doubtful = len(found) < lost and type(original) in self._new_classes
             if is_doubtful or len(changes[id(original)]) != lost:

@@ -13,6 +13,10 @@ So there are up to two attempts:
    it raises `SharingAtRisk`.
 2. The caller then reads the graph again, since the first attempt has changed it, and calls
    `run_following_sharing`, which follows each object.
+
+An `Adaptation` (adaptation.py) fits the loaded objects of one class to the new build. Its `objects`
+map each object's `id` to a pair, whose item 1 has the object's attributes, and `give` replaces
+those attributes. A *homeless* attribute is a stored one that the class no longer has.
 """
 
 import decimal
@@ -134,6 +138,7 @@ class Upcasting:
         classes = [*map(self.versions.class_upcast_from, self.steps)]
         declared = self.loading.shapes.classes
         for step, cls in zip(self.steps, classes, strict=True):
+            # None in `classes` stands for an upcaster of the actor itself.
             if cls and None in classes and any(issubclass(each, cls) for each in declared):
                 first = step if step > self.steps.start else self.steps[classes.index(None)]
                 raise UpcastFailed(

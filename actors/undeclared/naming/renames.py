@@ -95,13 +95,18 @@ class Renames:
         `is_older` tells whether this build is known to be the older one."""
         own = self._of_class(cls)
         applied = leaving._of_class(former) if former else {}
+        # First apply the renames that only this build declares. The loop then undoes the renames
+        # that only the leaving build declares, if this build is older or has reverted them. It
+        # undoes no others.
         names = {old: new for old, new in own.items() if old not in applied}
-        # A later build may also lack a declaration, because its author has tidied up.
+        # A missing declaration alone proves nothing: a later build may have tidied it away.
         for old, new in applied.items():
             assert former is not None
             known = _attributes_of(cls)
             if old in own or new in own or new in known:
                 continue
+            # The rename counts as reverted if the leaving build's class named the new attribute,
+            # this class does not, and the App does not declare its values as dropped.
             was_named = new in _attributes_of(former)
             is_reverted = was_named and not self.is_discarded(cls, new)
             if old in known and (is_older or is_reverted):

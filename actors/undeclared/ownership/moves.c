@@ -19,6 +19,9 @@
  *
  * Invariant: no reference is counted twice, since that could hide a shared object. Counting too few is harmless. The
  * proof then fails, and conflict_search.c decides by visiting the actors in full.
+ *
+ * The proof for one receiver has four steps: `list_parcel` tags the parcel, `explain_parcel` and `explain_log` count
+ * the explained references, and `is_any_moved_object_reached` follows the unexplained ones.
  */
 #include "graph.h"
 #include "used_items.h"

@@ -17,6 +17,9 @@
  *
  * machine/dropped_cycles.py drives the search, and gives each slice a budget of *steps*. A step reads one reference
  * or a few marks. A slice exceeds its budget to finish a container, or all that one unmarked object leads to.
+ *
+ * The side table divides memory into *regions*, and those into *grains* of 32 bytes, each with one mark. A *link* is a
+ * value without a mark that may lead to marked objects, such as a tuple or an object's __dict__.
  */
 #include "graph.h"
 

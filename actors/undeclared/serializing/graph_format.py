@@ -129,6 +129,9 @@ class Forms(dict[type | None, Form]):
 
     def _describe(self, cls: Any) -> tuple[Kind, object, str]:
         """Return the kind, the detail and the stored name for a class's `Form`."""
+        # The first case that fits wins. A class with `__shape__` is a tracked container, and one
+        # with `__actor__` is the actor's own class. `shapes.classes` has the declared records, and
+        # any class that is left at the end is an undeclared object.
         if cls is FunctionType:
             return Kind.FUNCTION, self._names.name_of, FUNCTION
         if cls in (None, *SENTINELS, MethodType) or issubclass(cls, CODE):

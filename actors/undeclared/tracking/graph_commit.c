@@ -142,8 +142,10 @@ int commit_graphs(struct transaction *self)
     int has_new_class = log->has_new_class, gives_serials = log->gives_serials && log->undeclared_dict;
     adoption.is_commit = 1;
     adoption.undeclared_location = gives_serials ? log->undeclared_dict->parts[0].shape : NULL;
+    /* First adopt what the command has written. */
     int done = prepare_keys(log);
     done = commit_changes(log) && done;
+    /* Then adopt a whole actor if it was a tree, which has no owner number, or if an object has changed its class. */
     copies_constants = 1;
     for (size_t at = 0; done && at < live.count; at++) {
         PyObject *instance = live.instances[at];
@@ -155,6 +157,7 @@ int commit_graphs(struct transaction *self)
             forget_object(instance);
         adoption.former_owner = 0;
     }
+    /* Finally give serials (serials.c) to the new objects, and to all objects of an actor that has none yet. */
     done = number_arrivals(end_adoption(done), live.instances, live.count);
     copies_constants = 0;
     for (size_t at = 0; done && gives_serials && at < live.count; at++)

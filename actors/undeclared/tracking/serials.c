@@ -49,6 +49,8 @@ int brings_nothing_new(struct change *change)
 
 int pass_serial(PyObject *object, PyObject *original)
 {
+    /* An object keeps its serial if the adoption keeps all serials, or if its own actor is being adopted again.
+     * Otherwise it is new to its actor, and waits in `arrivals` if this commit gives serials. */
     int stays = adoption.keeps_serials || (adoption.former_owner && owner_number(original) == adoption.former_owner);
     if (stays) {
         set_serial(object, serial_of(original));
