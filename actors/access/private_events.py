@@ -26,6 +26,14 @@ second check. No page and no export gets the sender.
 An encoded audience is the callers in UTF-8, sorted, with SEPARATOR before, between and after them.
 That byte never occurs in UTF-8, so membership is a substring search. A mark may precede the first
 separator, where older versions of leftfold ignore it.
+
+With "|" for SEPARATOR, these are all the forms:
+
+    (empty)          a public event
+    |ann|bob|        the callers that `to=` has named
+    c|ann|bob|       the callers that the class has named (FROM_CLASS)
+    cseve|ann|bob|   the same, with the sender "eve" (WITH_SENDER)
+    n|               whoever is in the actor's audience at the time of reading (CURRENT_AUDIENCE)
 """
 
 import inspect

@@ -81,6 +81,8 @@ def _bit_range(options: list[bytes], length: int) -> tuple[int, int] | bytes | N
 def _number(text: bytes, begin: int, end: int) -> int:
     """Return the bits from `begin` up to, but not including, `end` as one number."""
     whole = int.from_bytes(text[begin // 8 : (end + 7) // 8], "big")
+    # `-end % 8` bits follow `end` in its byte. Shift those out, and mask off the bits before
+    # `begin`.
     return whole >> -end % 8 & ((1 << (end - begin)) - 1)
 
 
@@ -120,6 +122,7 @@ def bitpos(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
     begin, end = bounds
     size = end - begin
     number = _number(text, begin, end)
+    # To find a 0, invert the bits. The first match is then the highest 1 in either case.
     sought = number if bit else ~number & ((1 << size) - 1)
     if sought:
         return resp.integer(end - sought.bit_length())
@@ -175,6 +178,7 @@ class Operation:
     def fit(self, number: int) -> int | None:
         """Fit a number into this type's range by the overflow policy. Returns None if it overflows
         and the policy is FAIL."""
+        # The type holds the numbers from `low` up to, but not including, `high`.
         low, high = (
             (-1 << self.bits - 1, 1 << self.bits - 1) if self.signed else (0, 1 << self.bits)
         )
@@ -208,6 +212,7 @@ def _operations(words: Iterator[bytes]) -> Iterator[Operation | bytes]:
             yield BAD_TYPE
             return
         offset = parse_integer(argument.removeprefix(b"#"))
+        # "#2" counts in fields of this width, and not in bits.
         if offset is not None and argument[:1] == b"#":
             offset *= bits
         if offset is None or not 0 <= offset <= BITS_MAX - bits:
@@ -250,10 +255,13 @@ def bitfield(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
 def _apply(operation: Operation, text: bytearray) -> bytes:
     """Apply one operation to the bytes of a string, and return its reply."""
     begin, end = operation.offset, operation.offset + operation.bits
+    # Read the bytes that the field touches as one number, `whole`. The field lies `shift` bits
+    # above its lowest bit.
     covered = bytes(text[begin // 8 : (end + 7) // 8]).ljust((end + 7) // 8 - begin // 8, b"\0")
     whole, shift = int.from_bytes(covered, "big"), -end % 8
     mask = (1 << operation.bits) - 1
     old = whole >> shift & mask
+    # In two's complement, a field whose highest bit is set is negative.
     if operation.signed and old >> operation.bits - 1:
         old -= mask + 1
     if operation.name == b"GET":

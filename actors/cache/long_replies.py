@@ -63,8 +63,9 @@ class Rest:
     size: int
     used_ms: int
     parts: Iterator[bytes] = field(factory=lambda: iter(()))
+    """What is left of the reply that was last taken from `replies`."""
     current: bytes = b""
-    """The reply that is being sent, from `at` on."""
+    """The piece that was last taken from `parts`. Its bytes from `at` on are still unsent."""
     at: int = 0
     ended: bool = False
 
@@ -101,6 +102,7 @@ class Rests:
     by_number: dict[int, Rest] = field(factory=dict[int, Rest])
     size: int = 0
     queries: int = QUERIES
+    """The number that was last given to a query's remainder."""
 
     def begin(self, replies: list[Reply], size: int, now_ms: int, number: int) -> tuple[bytes, int]:
         """Return the first part of these replies, and the number under which the remainder is kept,

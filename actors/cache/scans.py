@@ -48,6 +48,7 @@ def _page(
     # Start anew (-1) unless the cursor was made for this dict.
     end = cursor & ((1 << POSITION_BITS) - 1) if cursor and cursor >> POSITION_BITS == mark else -1
     keys, start = _native.keys_before(table, end, count)
+    # A `start` of 0 means that the oldest key was reached, and gives the cursor 0.
     return keys, start and mark << POSITION_BITS | start
 
 
@@ -169,6 +170,7 @@ def randomkey(execution: Execution, arguments: list[bytes]) -> bytes:
     for key in islice(space.values, at, at + KEYS_STEP):
         if space.has(key, now_ms):
             return resp.bulk(key)
+    # The keys from the drawn position on have expired, so try those before it.
     live = (key for key in islice(space.values, at) if space.has(key, now_ms))
     return resp.bulk(next(live, None))
 

@@ -178,6 +178,8 @@ def _moved_run_ns(
         return match_ns if match_ns - due_ns <= SHIFT_MAX_NS else due_ns
     old_time, zone = datetime_of(due_ns).astimezone(old_zone), _zone(schedule.zone, build)
     is_unmoved = old_time.utcoffset() == old_time.astimezone(zone).utcoffset()
+    # The run keeps its instant if the zone's offset at that instant has not changed, or if the
+    # expression follows elapsed time and still matches then. Otherwise it keeps its local time.
     if is_unmoved or (match_ns == due_ns and not _has_fixed_times(schedule.cron)):
         return due_ns
     return instant_ns(_first_occurrence(old_time, zone), "cron")

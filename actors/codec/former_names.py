@@ -211,6 +211,7 @@ def _renamed(value: Any, place: _Place, naming: Naming) -> Any:
 
 
 def _renamed_items(items: Any, place: _Place, naming: Naming) -> Iterable[Any]:
+    """Rename within the items of a list or a tuple, or within a dict's (key, value) pairs."""
     is_array = items.__class__ in (list, tuple)
     if is_array and place.item:
         return [_renamed(item, place.item, naming) for item in items]

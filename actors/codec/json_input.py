@@ -11,6 +11,24 @@ then translates. The format STATE is the JSON that operators see and type (json_
 `decode_json` tries msgspec alone, and falls back on `from_plain`. There, `_translated` walks the
 data along its type, with `_from_array`, `_from_object` or `_from_scalar`, and `_convert` lets
 msgspec build the message from the result.
+
+Three switches select among the conversions:
+
+- `is_typed` means "typed in by an operator", and has nothing to do with declared types. Such input
+  is logged as it is, and each replica reads it. So its reading may change only with a new rule
+  (protocol/rules.py), or else old log entries would replay with other outcomes.
+- Without `strict`, a scalar that fits none of its types is coerced, as "7" is to an `int`.
+- `RUNNING_ENTRY.keeps_zones` says that a datetime keeps its time zone, instead of becoming UTC.
+
+A scalar value passes these steps, in order:
+
+1. `_from_scalar` makes a fraction a float, unless only a Decimal can take it. It also turns a string
+   such as "nan" or "0x1f" into its number, unless the string may be meant as text.
+2. A whole float becomes an `int` where no float is allowed, except in an operator's input.
+3. `_finished` converts bytes and times, coerces, and looks up the names of enum members.
+
+A dict's key that is a name in a JSON object is always a string. `_from_name` decides what that
+string stands for, in place of steps 1 and 2. A key in an array of pairs is read like any value.
 """
 
 import re
@@ -66,6 +84,7 @@ type_info = lru_cache(CLASSES_MAX)(inspect.type_info)
 
 def decode_json(text: bytes | msgspec.Raw, cls: type[T]) -> T:
     """Decode a message from a JSON document. Raises msgspec's errors."""
+    # msgspec alone would lose the sign of "-0", and does not know the former names of fields.
     if not NEGATIVE_ZERO.search(text) and renamer_for(cls) is None:
         try:
             return _decoder(cls).decode(text)
@@ -80,6 +99,8 @@ def _decoder(cls: type[T]) -> msgspec.json.Decoder[T]:
 
 
 def _decode_union(hint: Any, value: object) -> object:
+    """Decode a union of classes for msgspec's fast attempt. A collection, a zone or a model's text
+    ends that attempt, so that `decode_json` falls back on the exact way."""
     if is_collection(hint) or hint is ZoneInfo or is_model_text(hint):
         raise ValueError("it is read in the exact way")
     convert = partial(msgspec.convert, str_keys=True, dec_hook=_decode_union)
@@ -97,6 +118,7 @@ class _Reading(NamedTuple):
 
     strict: bool
     is_typed: bool
+    """Whether an operator has typed the data in."""
     skips_pydantic: bool = False
 
 
@@ -126,9 +148,13 @@ def validating_classes(data: Any, members: list[inspect.Type]) -> tuple[Any, ...
     if not classes:
         return ()
     if data.__class__ is not dict:
+        # This is no object. pydantic gets it, unless the union has a member that is neither a
+        # record nor None (`has_other`), or the value is a None that the union allows.
         has_none = _find(members, inspect.NoneType) is not None
         has_other = len(members) > len(records) + has_none
         return () if has_other or (has_none and data is None) else classes
+    # This is an object. Among several records, its `$type` chooses one. Failing that, pydantic gets
+    # the object only if all the records are pydantic's.
     if len(records) > 1 and (record := record_type(data, members)):
         return (record.cls,) if record.cls in classes else ()
     return classes if len(classes) == len(records) else ()
@@ -144,6 +170,8 @@ def from_bare_text(text: str, info: inspect.Type) -> object:
     """Read text without quotes, as in a query string. It becomes a number wherever it can be one,
     unless the type also allows a `str`. Raises msgspec's errors."""
     members = alternatives(info)
+    # Text such as "nan" or "0x1f" stands for a number by the rules of this file. It is returned
+    # unchanged, since `translated` converts it later.
     is_translated = _from_scalar(text, members) is not text
     return text if is_translated else coerced(text, members, prefers_text=False)
 
@@ -166,12 +194,16 @@ def _convert(value: object, hint: Any) -> Any:
 
 
 def alternatives(info: inspect.Type) -> list[inspect.Type]:
-    """Return the members of a union, or else just the type."""
+    """Return the members of a union, or else just the type, as a flat list. Each is *expanded*
+    (unions.py): where msgspec sees only one of leftfold's stand-in classes, such as that for a
+    union of classes or a deque, the result describes the real type. A Table appears as its dict
+    type."""
+    # The usual case is one type that needs no expansion.
     if is_expanded(info) and type(info) is not inspect.UnionType:
         return [info]
     if isinstance(info, inspect.CustomType):
         info = _expanded_class(info.cls)
-    elif not isinstance(info, inspect.Metadata):
+    elif not isinstance(info, inspect.Metadata):  # Metadata may mark a Table, so it stays for now.
         info = expanded(info)
     if hint := table_hint(info):
         return [type_info(hint)]
@@ -207,6 +239,9 @@ def _translated(data: Any, info: inspect.Type, how: _Reading, *, is_key: bool = 
     """Translate data to what msgspec accepts for its type. Data that does not fit is left for
     msgspec to refuse. `is_key` says that the result must be hashable."""
     members = alternatives(info)
+    # A value that is declared as `Any` has no type to follow, so only its fractions are converted.
+    # An operator's input is read so only since the rule `models_sent`, which has allowed `Any` in
+    # messages. In older log entries, it takes the general route below.
     may_be_untyped = not how.is_typed or RUNNING_ENTRY.rules.models_sent
     if isinstance(members[0], inspect.AnyType) and may_be_untyped:
         return _with_floats(data)
@@ -242,8 +277,10 @@ def _stands_for_integer(number: float, sent: object, members: list[inspect.Type]
 
 
 def _finished(scalar: object, members: list[inspect.Type], how: _Reading) -> object:
-    """Apply the last conversions to a scalar or a key: bytes in hexadecimal, times, coercion, and
-    the names of enum members."""
+    """Apply the last conversions to a scalar or a key. In order: an operator's bytes are read as
+    hexadecimal; anyone else's time gets its missing seconds, and loses digits beyond microseconds;
+    a datetime gets the zone that its text names, if zones are kept; the scalar is coerced, unless
+    `strict`; and an operator's name of an enum member becomes that member's value."""
     if how.is_typed and type(scalar) is str and _find(members, inspect.BytesType):
         try:
             return bytes.fromhex(scalar)
@@ -268,6 +305,7 @@ def _from_enum_name(scalar: object, members: list[inspect.Type]) -> object:
     named = enum.cls.__members__
     if isinstance(scalar, str) and scalar in named and not _find(members, inspect.StrType):
         return named[scalar].value
+    # Nothing but the enum can take the scalar. If it is invalid, list the members in the error.
     if all(member is enum or isinstance(member, inspect.NoneType) for member in members):
         try:
             msgspec.convert(scalar, enum.cls)  # It may be a combination of flags.
@@ -293,8 +331,10 @@ def _from_scalar(data: object, members: list[inspect.Type]) -> object:
 
 
 def _types_that_write(text: str) -> tuple[type, ...]:
-    """Return the textual types that this text may be a value of. For any other textual type in a
-    union, the text stands for a number."""
+    """Return the types that may have written this string as ordinary text. Usually those are all
+    the types that JSON writes as strings. But "nan" is also how a float is written, and a very long
+    "0x..." is how a huge integer is. Only a `str` can be either of those too, and a Decimal can be
+    "nan". So "nan" stays text in `float | str`, and becomes a float in `float | date`."""
     if text in NON_FINITE:
         return _FREE_TEXTS
     if len(text) > HUGE_CHARACTERS_MIN and HEXADECIMAL.fullmatch(text):
@@ -307,6 +347,8 @@ def _float(number: Decimal) -> float:
 
 
 def _from_text(text: str, members: list[inspect.Type]) -> object:
+    """Return the non-finite float or the hexadecimal integer that a string stands for, or else the
+    string. A fraction that coercion would round to a declared `int` is refused."""
     if _find(members, inspect.FloatType) and text in NON_FINITE:
         return float(text)
     if _find(members, inspect.IntType) and HEXADECIMAL.fullmatch(text):
@@ -346,11 +388,14 @@ def record_type(fields: Any, members: list[inspect.Type]) -> inspect.DataclassTy
 def _from_array(
     items: list[Any], members: list[inspect.Type], how: _Reading, is_key: bool
 ) -> object:
+    """Translate a JSON array, which stands either for a collection, or for a dict that is written
+    as [key, value] pairs. An array that fits neither is returned unchanged."""
     mapping = _find(members, inspect.DictType)
     are_pairs = mapping is not None and all(map(_is_pair, items))
     types = item_types(members)
-    # A union may allow both an array and a dict. The data is then a dict only if it consists of
-    # pairs that the array could not hold.
+    # Read the array as a collection, if the type allows one. The exception is for a union that also
+    # allows a dict, such as `list[int] | dict[int, int]`. There, `[[1, 2]]` is the dict, because it
+    # consists of pairs, and the list could not hold a pair. `[]` is the list.
     if types and not (are_pairs and items and _takes_no_array(members)):
         typed = zip(items, types, strict=False)
         return tuple(_translated(item, info, how, is_key=is_key) for item, info in typed)
@@ -383,6 +428,8 @@ def _is_pair(item: Any) -> bool:
 def _from_object(
     fields: dict[str, Any], members: list[inspect.Type], how: _Reading, is_key: bool
 ) -> object:
+    """Translate a JSON object, which stands for a dict if the type allows one, and otherwise for a
+    record. A record that is a key is built at once, since a dict of its fields has no hash."""
     if mapping := _find(members, inspect.DictType):
         keys = alternatives(mapping.key_type)
         pairs = ((_from_name(name, keys, how), item) for name, item in fields.items())
@@ -402,8 +449,10 @@ def _from_object(
 
 
 def _from_name(name: str, members: list[inspect.Type], how: _Reading) -> object:
-    """Convert a name in a JSON object to a dict's key. As in msgspec, the key is a number if it can
-    be, unless it can be a `str`."""
+    """Convert a name in a JSON object to a dict's key. The first of these that the key's type
+    allows and the name fits is chosen: a `str`, an integer, a float, another type that is written
+    as text (such as a date), a bool, and the special numbers of `_from_text`. So, as in msgspec,
+    the key is a number if it can be, unless it can be a `str`."""
     if _find(members, inspect.StrType):
         return name
     has_integers = _find(members, inspect.IntType) or any(map(_is_flag, members))
@@ -415,7 +464,9 @@ def _from_name(name: str, members: list[inspect.Type], how: _Reading) -> object:
     if _find(members, inspect.FloatType):
         with suppress(msgspec.ValidationError):
             return _number_of_name(name, float)
-    # "True" and "true" are valid base64 too. Where the key may be bytes, it stays text.
+    # A textual type keeps the name as text, but leaves the spellings of a bool to the test after
+    # this one. The exception is a key that may be bytes: "True" and "true" are valid base64 too,
+    # and stay text. An operator writes bytes in hexadecimal, so there they are not base64.
     is_base64 = not how.is_typed and len(name) % BASE64_GROUP == 0
     may_be_base64 = is_base64 and _find(members, inspect.BytesType)
     if _find(members, _types_that_write(name)) and (name not in BOOLEAN_KEYS or may_be_base64):
@@ -444,5 +495,6 @@ def is_read_back(key: object, info: inspect.Type) -> bool:
 
 
 def _number_of_name(name: str, cls: Any) -> object:
+    """Parse a name as an `int` or a `float`, exactly as msgspec parses the key of a dict."""
     (number,) = msgspec.convert({name: None}, dict[cls, None], str_keys=True)
     return number

@@ -141,6 +141,8 @@ def _with_tags(value: object) -> bytes:
 
 
 def _plain(value: Any, format: JsonFormat, may_have_tag: bool, depth: int) -> Any:
+    """Convert one value. `may_have_tag` says whether a record here may be a member of a union, and
+    then gets its `$type`. `depth` is the number of values that enclose this one."""
     cls = cast("type[Any]", type(value))
     if cls is str:
         return value if value.isascii() else value.encode(errors="backslashreplace").decode()
@@ -216,6 +218,8 @@ def _encoded_order(cls: type) -> list[str]:
 
 
 def _plain_dict(mapping: Any, format: JsonFormat, may_have_tag: bool, depth: int) -> Any:
+    """Convert a dict to a JSON object if its keys allow that, and otherwise to a list of pairs. A
+    `Given` is a model's hidden note of which fields were set, and is left out."""
     if format.is_for_state and id(mapping) not in format.as_pairs and _has_names(mapping):
         return {
             key: _plain(item, format, may_have_tag, depth)

@@ -13,6 +13,10 @@ Two things are kept beside such a set, until the set is freed or the transaction
 Both depend only on what the handler has done, so they are the same on all replicas.
 determinism/local_sets.c reports the members that enter such a set, and pops it. It puts
 the common kinds of members into the queue itself, and leaves the others to a heap here.
+
+A pop takes its member from the heap if there is one, and otherwise from the queue. If neither has a
+member that is still in the set, the set is sorted into a new queue. A member that leaves the set is
+not removed from either, and is skipped when its turn comes.
 """
 
 from functools import partial
@@ -81,6 +85,7 @@ class LocalOrder:
         return self.queue.pop()
 
     def _move_to_heap(self) -> None:
+        """Move the queued and the added members into the heap, which then replaces the queue."""
         if len(self._ranks) < len(self.inherited):
             self._ranks = {member: rank for rank, member in enumerate(self.inherited)}
             self.inherited = [*self._ranks]
@@ -110,6 +115,7 @@ class LocalOrder:
                 found[self._present.get(member, member)] = None
         if len(found) < 2:
             return [*found]
+        # Several members share the least key. Sort them fully, and put back all but the first.
         first, *others = member_order.in_total_order([*found])
         for other in others:
             heappush(self.heap, (key, next(self._numbers), other))

@@ -9,6 +9,10 @@ that is hashed by its address is sorted by its serial number (undeclared/trackin
 comes before the others. Any other object is sorted by those of its own attributes that are plain
 values, and then by its serial. If two members are alike in all that, nothing but their addresses
 could decide, so that is an error.
+
+`in_total_order` first splits off the objects that have serials, which C sorts. For the other
+members, it tries the fast `_sorted_by_columns`, and falls back on `_sorted_by_keys`. The latter
+defines the order, by the sort key that `key_of` computes for each member.
 """
 
 # pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
@@ -88,6 +92,8 @@ def _sorted_by_columns(members: list[Any]) -> list[Any] | None:
             keys = column if len(columns) == 1 else [*zip(*columns, strict=True)]
             if len(set(keys)) == len(members):
                 return [*map(members.__getitem__, sorted(range(len(keys)), key=keys.__getitem__))]
+        # This column cannot be compared directly. Give up if it may be a part of the sort key.
+        # Otherwise it is an attribute that is not plain, which the sort key skips too.
         elif cls is tuple or _is_frozen_record(cls) or any(map(_may_be_plain, kinds)):
             break
     return None
@@ -178,7 +184,9 @@ def _key_of_parts(value: Any) -> Key:
         )
     plain = [(name, part) for name, part in _attributes(value) if _is_plain(part)]
     serial = _native.serial_of(value)
-    last = [("", ("", serial))] if serial else []  # It sorts as the end of the key does.
+    # The serial is added as a last attribute with an empty name. That sorts before any real
+    # attribute, just as the end of a shorter key does.
+    last = [("", ("", serial))] if serial else []
     return cls.__name__, *((name, _key(part)) for name, part in plain), *last
 
 

@@ -109,6 +109,8 @@ def read_shown(shown: Any) -> Any:
     if type(shown) is not dict:
         return shown
     fields: dict[str, Any] = shown  # pyright: ignore
+    # A key with one "$" is a mark, such as `$class`. A dict's own key that begins with "$" is
+    # written with a second one.
     marks = [key for key in fields if key.startswith("$") and not key.startswith("$$")]
     if not marks:
         return {key.removeprefix("$"): read_shown(item) for key, item in fields.items()}

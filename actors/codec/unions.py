@@ -122,6 +122,7 @@ def _tagged(value: Any, above: set[int], is_member: bool = True) -> Any:
     elif issubclass(cls, dict | Table):
         result = {key: _tagged(item, above) for key, item in value.items()}
     else:
+        # A record becomes a dict only if it needs a tag itself, or has fields that hold unions.
         notes = vars(cls)
         tag = notes.get("__union_tag__") if is_member else None
         holding = notes.get("__union_fields__", ())

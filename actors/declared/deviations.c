@@ -9,6 +9,11 @@
  *
  * Invariant: the answer never omits a deviation in the locations that were asked for. It may name one that the
  * message lacks, which only costs time.
+ *
+ * A *shape* describes a declared type (shape.h). A *location* is the shape of a place that holds a value, such as a
+ * field or a list's item, and its parts are the shapes that the value may have. The walk repeats three steps:
+ * `search_location` skips what needs no search, `search_value` finds the shape that the value has, and `search_inside`
+ * goes through the locations within that value.
  */
 #include "local_times.h"
 #include "shape.h"

@@ -42,6 +42,7 @@ static struct intercepted functions[INTERCEPTED_MAX];
 static size_t functions_count;
 static hashfunc original_hash;
 static ternaryfunc original_power;
+/* The substitutes of `**` and of `sum`. That of `sum` computes nothing, and only chooses a version of Python. */
 static PyObject *power_substitute, *choose_sum;
 
 static THREAD_LOCAL struct running_handler running;
@@ -71,6 +72,9 @@ PyObject *call_in_mode(int mode, PyObject *call, PyObject *const *arguments, siz
     return new_result;
 }
 
+/* End a handler that has made a forbidden call. The exception of that call is its *refusal*, which `fail_handler` has
+ * stored. The handler fails with it even if it has caught it, so the result is dropped. Only a pending MemoryError or
+ * KeyboardInterrupt takes precedence. */
 PyObject *end_refused(PyObject *new_result)
 {
     PyObject *new_refusal = running.refusal;
@@ -169,7 +173,17 @@ static int is_given_time(const struct intercepted *function, PyObject *arguments
     return Py_SIZE(arguments) > position && PyTuple_GET_ITEM(arguments, position) != Py_None;
 }
 
-/* Decide what becomes of a call of the clock or of randomness. */
+/* Decide what becomes of a call of the clock or of randomness. The first of these cases applies:
+ *
+ * 1. Code that only one replica runs, such as a client's query, may draw real random numbers (DRAWS_FREELY).
+ * 2. A `Random` of the app's own is *fresh* if the running command has seeded it. It then gives the same numbers on
+ *    every replica, so the original runs. Any other one has a state that depends on the process's past.
+ * 3. Code that must not advance the log's generator, such as a query within a command, gets no random numbers from
+ *    the log (DRAWS_NOTHING).
+ * 4. A call by the app's own code is answered from the log.
+ * 5. A call by other code, such as a library, goes to the substitute if calls are checked.
+ *
+ * In each case without an answer or the original, the substitute decides whether to refuse the call. */
 static enum source_use use_of_source(const struct intercepted *function, PyObject *self)
 {
     enum drawing drawing = drawing_now();
@@ -229,13 +243,14 @@ __attribute__((noinline)) static PyObject *call_simple(struct intercepted *funct
             return divert_source(use, function, self, &PyTuple_GET_ITEM(argument, 0), Py_SIZE(argument), NULL);
         return divert_source(use, function, self, &argument, argument != NULL, NULL);
     }
-    /* For SORTED_SETS, a method with an argument is diverted only if that argument is a set. These methods are
-     * `list.extend`, and `join`, whose substitute is None. */
+    /* The original runs if the mode does not cover the function. It also runs for `list.extend` and `join` if their
+     * argument is no set. They are the only functions of SORTED_SETS that get here with an argument. */
     if (!applies(function, self) || (function->mode == SORTED_SETS && argument && !PyAnySet_Check(argument)))
         return function->original.ml_meth(self, argument);
     PyObject *new_nearest = function->float_function ? try_simple_math(function, self, argument) : NULL;
     if (new_nearest)
         return new_nearest;
+    /* Only `join` gets here without a substitute. It just needs a list in place of the set. */
     if (function->substitute == Py_None)
         return call_with_members(function, self, argument);
     if (!(function->original.ml_flags & METH_VARARGS))
@@ -258,6 +273,8 @@ static inline PyObject *call_original(const struct intercepted *function, PyObje
     return CAST(fast_function, function->original.ml_meth)(self, arguments, count);
 }
 
+/* Ask the substitute of `sum` which version of Python to imitate. Returns a bit of ANY_SUM, or 0 with an
+ * exception. */
 static int choose_sum_version(void)
 {
     PyObject *new_version = call_unintercepted(choose_sum, Py_BuildValue("(i)", running.mode & ANY_SUM), NULL);
@@ -276,7 +293,7 @@ static PyObject *call_sum(const struct intercepted *function, PyObject *self, Py
     if (!count || total > 2 || (total > count && PyUnicode_CompareWithASCIIString(PyTuple_GetItem(names, 0), "start") != 0) ||
         (start && (PyUnicode_Check(start) || PyBytes_Check(start) || PyByteArray_Check(start))))
         return call_original(function, self, arguments, count, names);
-    choose_sum = function->substitute;
+    choose_sum = function->substitute; /* for `choose_sum_version`, a callback that takes no arguments */
     return portable_sum(arguments[0], start, choose_sum_version);
 }
 

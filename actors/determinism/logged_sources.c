@@ -23,7 +23,9 @@ static PyObject *role_of, *seeded_generators, *time_name;
 static Py_ssize_t role_index; /* among the extras of a code object */
 static size_t reading_at;     /* a slot of the state */
 
-/* A library's code may run in two builds, of which one has its modules watched. So a code object keeps a role for each. */
+/* A build's modules are *watched* if a handler's writes to them are undone (module_watch/), and a function's role may
+ * depend on that. A library's code may run in two builds, of which only one is watched. So a code object keeps two
+ * roles in one integer: the unwatched one in the lowest ROLE_BITS bits, and the watched one above them. */
 enum { ROLE_BITS = 8 };
 
 /* Ask Python for the role of a frame's function, and cache it. ROLE_UNKNOWN means that an exception is set. */
@@ -73,6 +75,8 @@ static int may_pass(enum role role, enum role callee)
     }
 }
 
+/* Walk the stack from the call outward. The call is the app's if every function up to the machine may pass, and at
+ * least one of them belongs to the app. */
 int is_called_by_app(void)
 {
     PyThreadState *thread = PyThreadState_Get();

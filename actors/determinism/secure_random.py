@@ -34,6 +34,7 @@ WRAPPERS_MAX = 4
 """How many decorators and descriptors the search unwraps to find a function."""
 REFERENTS_MAX = 256
 """An object with more referents is treated as data, and is not searched for functions."""
+# The bits that give a UUID its version and its variant, and the mask of the 122 other bits.
 UUID_VERSION_4 = 0x4000_8000 << 48
 UUID_RANDOM_BITS = (1 << 128) - 1 - (0xF000_C000 << 48)
 _pack_uuid_origin = Struct("<4s32sQIQ").pack

@@ -130,16 +130,22 @@ def check_validated(message: object) -> None:
 @frozen
 class _Builder:
     """Builds the objects of one request, innermost first. It replaces the data of each class with
-    an instance, which msgspec then accepts as it is."""
+    an instance, which msgspec then accepts as it is. `value` does that in two steps:
+    `_with_instances` walks the data along its type, through `_array` and `_object`, and `_convert`
+    then validates the result. For each class that the walk meets, `_instance` builds the arguments
+    with `value` in turn, and calls the constructor."""
 
     native_types: tuple[type, ...]
     """The types that the request's format can express directly, such as bytes in msgpack. No string
     stands for them."""
     has_pydantic: bool
+    """Whether the request's type holds a pydantic class, at any depth."""
+    # The next three are the options of `built_from_plain`.
     strict: bool = True
     is_typed: bool = False
     uses_aliases: bool = False
     allows_unknown: bool = False
+    """Whether the part that pydantic validates may have fields that its classes lack."""
 
     def whole(self, data: object, hint: Any) -> Any:
         """Build a whole value from its data, and check it if it is a message."""

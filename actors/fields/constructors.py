@@ -92,9 +92,10 @@ def constructor_of(cls: Any) -> Constructor | None:
 
 
 def _matched(cls: type, function: Any, wanted: dict[str, str]) -> Constructor | None:
-    """Match fields to parameters by name. Returns None if a required parameter has no field, or if
-    both a field and a parameter are left over, since nothing says whether or how they belong
-    together."""
+    """Match fields to the parameters of `function` by name. `wanted` maps each field to the
+    parameter that a generated constructor would have for it. Returns None if a required parameter
+    has no field, or if both a field and a parameter are left over, since nothing says whether or
+    how they belong together."""
     _, *declared = signature_of(function).parameters.values()
     named = {each.name: each for each in declared if each.kind not in VARIADIC}
     takes_any = any(each.kind is Parameter.VAR_KEYWORD for each in declared)
@@ -102,6 +103,7 @@ def _matched(cls: type, function: Any, wanted: dict[str, str]) -> Constructor | 
     parameters = {field: name for field, name in wanted.items() if takes_any or name in named}
     parameters |= {field: field for field in fields if field in named}
     optional = frozenset(name for name, each in named.items() if each.default is not each.empty)
+    # `others` are the parameters that no field fills, including any `*args` and `**kwargs`.
     others = {each.name for each in declared} - {*parameters.values()}
     if (others & named.keys()) - optional or (others and wanted.keys() - parameters.keys()):
         return None

@@ -49,6 +49,8 @@ class DefaultValue:
 def _copier(value: Any) -> Callable[[], object]:
     """Return the fastest function that does for this value what `deepcopy` does."""
     cls = value.__class__
+    # From the fastest to the slowest, the ways are a shallow copy, `_new_record` for a record with
+    # only flat fields, `_copy_tree`, and `deepcopy` itself.
     if _is_flat(value):
         return value.copy
     if not _is_tree(value, {}):

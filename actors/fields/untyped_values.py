@@ -92,7 +92,9 @@ def declares_any(info: inspect.Type) -> bool:
 
 @frozen
 class _Lowering:
-    """The lowering of one message."""
+    """The lowering of one message. `declared` follows the declared types, through `_record` and
+    `_mapping`, until it reaches an `Any`. From there on, `_untyped` goes by the class of each
+    value."""
 
     takes_enums: bool
     """Whether any enum's member may be sent as its value, as in a reply or an event."""
@@ -125,6 +127,8 @@ class _Lowering:
         if not records:
             return _refuse(value) if any(map(declares_any, members)) else value
         by_class = {get_origin(record.cls) or record.cls: record for record in records}
+        # A value is copied as the nearest of its bases that is declared. If there is none, it is
+        # sent as a dict of its fields, provided that only one class can be meant.
         base = next((base for base in cls.__mro__ if base in by_class), None)
         fields = {name: getattr(value, name) for name in field_names(base or cls)}
         if base is None:

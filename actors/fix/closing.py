@@ -8,6 +8,13 @@ Both sides restart their numbers at the end of the day, each by its own clock. S
 within a margin of that time. Such a Logon gets no answer, which leaves the member's numbers as they
 are. Meanwhile both sides restart, and the messages that the member has not confirmed are queued for
 the next day.
+
+A day ends in these steps:
+
+1. `_fix_plan_day` sets the timer `fix_close` for the end of the day.
+2. If the member is connected then, `_fix_close` sends a last probe and a Logout. The connection ends
+   when the member answers, or when the timer `fix_give_up` fires.
+3. Once there is no connection, `_fix_end_day_if_due` restarts the numbers and calls `day_ended`.
 """
 
 from datetime import UTC, datetime, timedelta
@@ -153,6 +160,8 @@ class Closing(Outbox):
         if fix.connection or not fix.ends_ns:
             self._fix_plan_day()
         if fix.connection and fix.ends_ns and not fix.is_probing:
+            # Probe after PROBE_AFTER, or when the margin begins if that is sooner. But always wait
+            # at least LAST_PROBES_AFTER.
             last_ns = max(
                 fix.ends_ns - self._fix_margin_ns(), now_ns + duration_ns(LAST_PROBES_AFTER)
             )

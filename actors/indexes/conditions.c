@@ -3,6 +3,10 @@
  * An index narrows a lookup down by some of its conditions, and each actor that it yields is then tested against the
  * rest. This file repeats `Condition.holds_for` in criteria.py for values that Python compares directly. It leaves
  * every other value, and every error, to that method. tests/actors/indexes/test_plans.py compares the two.
+ *
+ * A value is *plain* if C may compare it directly: its class is in `COMPARED_IN_C` (criteria.py), or it is a tuple of
+ * suitable parts. A test gives a *finding*: HOLDS, DOES_NOT_HOLD, FAILED with an exception, or UNDECIDED, which leaves
+ * the test to Python. The first three equal the 1, 0 and -1 of Python's C API, whose results are returned as they are.
  */
 #include "conditions.h"
 #include "local_times.h"
@@ -90,6 +94,8 @@ static enum finding compare(const struct compared_types *types, PyObject *value,
 {
     if (!kind_of(value) && is_outside_utc(value))
         return UNDECIDED;
+    /* A value of the same class as the wanted one needs no lookup among the plain classes. Only a tuple then still
+     * has its parts checked. */
     int is_alike = operation != OPERATION_IN && Py_TYPE(value) == Py_TYPE(wanted);
     int is_plain = is_alike ? !PyTuple_CheckExact(value) || is_plain_value(types, value) > 0 : PySet_Contains(types->plain, (PyObject *)Py_TYPE(value));
     if (is_plain <= 0)

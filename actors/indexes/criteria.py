@@ -75,6 +75,8 @@ class Condition(NamedTuple):
             wanted = comparable(self.value)
             if type(wanted) is type(value):  # The most common case needs no further check.
                 return value == wanted
+        # Comparing a whole collection with a single value, as in `tags="new"`, would never match,
+        # so it is reported as a mistake.
         sample = next(iter(self.value), None) if self.operator == IN else self.value
         if _is_container(value) and not _is_container(sample) and sample is not None:
             if RUNNING_ENTRY.rules.lookups_by_item:
@@ -118,6 +120,8 @@ def matcher(conditions: list[Condition]) -> Callable[[object], bool]:
         field, name, wanted = condition
         if name != IN:
             wanted = comparable(wanted)
+        # C gets a test only if it can compare the wanted value. It gets None only for equality,
+        # whose operator is the empty name.
         is_plain = name == IN or (
             type(wanted) in COMPARED_IN_C
             and (wanted is not None or not name)
@@ -150,6 +154,7 @@ class Order(NamedTuple):
 
     def sorted(self, actors: list[Any], after: Cursor | None = None) -> list[Any]:
         """The actors that follow the cursor, in order."""
+        # There is one column of values for each field of the order, and a last one for the keys.
         columns = [[*map(operator.attrgetter(field), actors)] for field in self.fields]
         if _have_uuid_keys(actors) and (after is None or type(after.key) is UUID):
             # A UUID is made and compared in Python, and its bytes have the same order.
@@ -157,6 +162,8 @@ class Order(NamedTuple):
             after = after and Cursor(after.values, after.key.bytes)
         else:
             columns.append([*map(operator.attrgetter("key"), actors)])
+        # In the fast case, the values are sorted as they are. If they cannot be compared, the
+        # general code below words the error.
         if after is None and self._are_plain(columns):
             ranks = [*zip(*columns, strict=True)] if self.fields else columns[0]
             with suppress(TypeError):
@@ -192,7 +199,7 @@ class Order(NamedTuple):
         for column in values:
             if not ORDERED_AS_THEY_ARE.issuperset(map(type, column)):
                 return False
-        is_uniform = (not self.descending[0]) not in self.descending  # None is the opposite.
+        is_uniform = (not self.descending[0]) not in self.descending  # No direction differs.
         return (
             is_uniform and self.rank_key is text_of_key and PLAIN_KEYS.issuperset(map(type, keys))
         )

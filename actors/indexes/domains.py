@@ -103,12 +103,16 @@ class Domain(NamedTuple):
             return True
         if type(value) in ENCODERS and value in self.choices:
             return True
+        # A datetime is also a `date` to `isinstance`, so the two are told apart here. A naive
+        # datetime can be stored only if datetimes keep their zones.
         if isinstance(value, date):
             cls: type = MOMENT if isinstance(value, MOMENT) else date
             is_naive = getattr(value, "tzinfo", True) is None
             return cls in self.classes and (not is_naive or RUNNING_ENTRY.keeps_zones)
         if isinstance(value, tuple(self.classes)):
             return True
+        # This is a float for a Decimal field, or the reverse. It can equal the field's value only
+        # if both types hold it exactly, as they do 0.5, but not 0.1.
         if isinstance(value, float | Decimal) and self.classes & NUMBERS:
             return float(value) == value == Decimal(str(value))
         if isinstance(value, bytearray):
@@ -153,6 +157,8 @@ def domains_of(cls: type) -> dict[str, Domain]:
 
 
 def _domain(where: str, types: list[inspect.Type], *, has_items: bool = True) -> Domain:
+    """Build the domain of a value that may have any of these types. `has_items` is false for the
+    domain of an item or of a tuple's part, since `__contains` looks only one level deep."""
     classes, choices = set[type](), set[Any]()
     values, others = dict[int, object](), list[inspect.Type]()
     enums = list[type[Enum]]()
@@ -170,6 +176,8 @@ def _domain(where: str, types: list[inspect.Type], *, has_items: bool = True) ->
             classes.add(cls)
         else:
             others.append(info)
+    # Numbers of different classes may be equal. But a float field does not admit every Decimal, nor
+    # the reverse: `admits` tests each such value.
     if classes & {float, Decimal}:
         classes |= {bool, int}
     elif classes & NUMBERS:

@@ -6,6 +6,9 @@
  * `index_fill` makes all entries, sorts them, and appends them to an empty tree, which is much faster than inserting
  * each. `index_update` adds or removes a batch of actors in a tree that has others. Neither fails for a duplicate in
  * a unique index. Both return the pairs of keys, and leave the verdict to the caller.
+ *
+ * An *entry* is the bytes of an indexed value and of an actor's key. A *row* is the value, or the tuple of values, that
+ * one entry is made from. An actor has one row, or one for each item if an indexed field is a collection.
  */
 #include "index.h"
 

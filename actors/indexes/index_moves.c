@@ -85,7 +85,7 @@ static int make_move(struct undo_log *log, const struct index *self, PyObject *k
             free_move(move);
             return 0;
         }
-        log->has_unindexed |= adds;
+        log->has_unindexed |= adds; /* only a new value without an entry counts */
     }
     if (self->changes && !collect_move(self, move)) {
         free_move(move);
@@ -96,6 +96,9 @@ static int make_move(struct undo_log *log, const struct index *self, PyObject *k
 
 /* Deferred moves */
 
+/* The queue is a ring, and its moves are numbered without wrapping. These counters divide it, each at most as high as
+ * the next: `applied`, then `guessed` from its last step down to step 0, `committed`, and `end`. The moves before
+ * `guessed[step]` are past that step of prefetching. Those from `committed` on belong to the running transaction. */
 static struct move *deferred_move(struct index *self, size_t number) { return &self->deferred[number % DEFERRED_MAX]; }
 
 /* Apply the queued moves up to the number `end`. */

@@ -232,6 +232,9 @@ def build(
     built: dict[str, _native.Index] = {}
     rank = None if order_of(actor, rules).parts is None else rank_of_parts
     for name, declared in kept(actor, rules).items():
+        # For each field, C gets the class that has its slot, its name, the codec's number for its
+        # type (or 0), its known encodings, its type, and the function that makes its values
+        # sortable.
         slots = tuple(
             (
                 slot_owner(actor.cls, field.name),

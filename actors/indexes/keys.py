@@ -64,11 +64,16 @@ class KeyOrder(NamedTuple):
     def span(self, key: Any) -> Span:
         """Return the span of ranks where this key is, or would be. Raises TypeError."""
         is_key = type(key) is int and key in INT_KEYS
+        # Among integer keys, any number has a place. One that is out of range lies before or after
+        # all keys. A fraction gets an empty span at the next integer, and a whole number such as
+        # 2.0 gets the span of its integer.
         if self.takes_numbers and not is_key and isinstance(key, NUMBERS) and not is_nan(key):
             if not INT_KEYS.start <= key <= INT_KEYS.stop - 1:
                 return (b"", b"") if key < 0 else (TOP, TOP)
             return self.rank(ceil(key)), max(self.rank(ceil(key)), self.rank(floor(key)) + b"\0")
         rank = self.rank(key)
+        # The span ends just after this key. In an entry, a zero follows a tuple's rank, so the end
+        # must be above that zero.
         return rank, rank + (b"\0" if self.parts is None else b"\1")
 
     def select(self, operator: str, value: Any) -> KeySet:

@@ -67,6 +67,9 @@ def outline_of(
 ) -> Outline:
     """Return the outline of a path through an index. Raises Unplannable for combinations that are
     rare, and whose paths depend on the values."""
+    # Go through the index's fields in order. A field is *fixed* if a condition gives its exact
+    # values. The first field that is not fixed may still be limited to a range, and later ones are
+    # of no use. Conditions on the key help only if all fields are fixed.
     fixed = list[Term]()
     limits = list[Term]()
     for field in declared.fields:
@@ -79,6 +82,7 @@ def outline_of(
             raise Unplannable
     on_keys = [term for term in terms if term.field == KEY and len(fixed) == len(declared.fields)]
     used = len(fixed) + len(limits) + len(on_keys)
+    # The path is narrowed if it uses any condition, and exact if it uses all of them.
     path = Path(keys, declared, index, [], len(fixed), used > 0, used == len(terms))
     return Outline(name, path, tuple(fixed), tuple(limits), tuple(on_keys))
 

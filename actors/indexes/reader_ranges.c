@@ -76,6 +76,8 @@ static PyObject *usual_value(struct lookup *lookup, const struct term *term, PyO
     PyObject *value = keep(lookup, new_with_known_values(types, term->members == Py_None ? NULL : term->members, given));
     if (!value || is_plain_value(types, value) <= 0 || is_nan(types, value))
         return NULL;
+    /* An equality or an `in` compares the whole value, and only those may be given None. For them and for `contains`,
+     * the field must be able to hold the value: either its class is in `classes`, or the value is in `choices`. */
     int is_whole = term->operation == Py_EQ || term->operation == OPERATION_IN;
     if (!is_whole && value == Py_None)
         return NULL;
@@ -153,6 +155,8 @@ static int find_limits(struct lookup *lookup, const struct outline *outline, str
                 return 0;
             continue;
         }
+        /* For `>` and `<=`, the bound lies after all entries with this value, and otherwise before them. An upper
+         * limit also moves the start to PRESENT, which leaves out the entries for None. */
         if (operation == Py_GT || operation == Py_LE)
             bound = prefix_end(lookup, bound);
         if (!(operation == Py_GT || operation == Py_GE ? narrow(limits, bound, end_byte) : narrow(limits, present_byte, bound)))
@@ -193,6 +197,10 @@ static PyObject *points_of(struct lookup *lookup, const struct outline *outline,
     return points && PyList_Sort(points) == 0 ? points : NULL;
 }
 
+/* Return the ranges of one index that hold a lookup's matches. At most one fixed field has an `in` condition, and
+ * `points` are the encodings of its values. `before` and `after` are the joined encodings of the fixed fields on
+ * either side of that field. So each base is `before`, one point, and `after`. Without an `in`, the only base is
+ * `before`. */
 PyObject *ranges_of(struct lookup *lookup, const struct outline *outline)
 {
     PyObject *before = empty_bytes, *points = NULL, *after = empty_bytes;
@@ -213,6 +221,8 @@ PyObject *ranges_of(struct lookup *lookup, const struct outline *outline)
     return ranges;
 }
 
+/* Narrow a span to the entries that come after the cursor, which is the last actor of the page before. Its place in
+ * the index is the base, then its values for the order's fields, and then its key. */
 int skip_to_cursor(struct lookup *lookup, const struct outline *outline, PyObject *base, struct span *span)
 {
     const struct reader *reader = lookup->reader;

@@ -15,6 +15,11 @@ exceptions:
   request of a game beyond its capacity would wait for a round of all its ticks.
 
 While timers wait for memory, timers that are marked `frees=True` overtake the others.
+
+An entry begins at `fire`, `fire_for_requests` or `fire_during_memory_wait`. The first two make a
+`Turn`, which has the entry's limits, and call `_fire_in_order`. That lets C fire as many timers as
+it can, and passes each other one to `run`. `_finish` then records whether a backlog is left. An entry
+is *full* when it has fired `count_max` timers, or when their sizes have used up its *room*.
 """
 
 from typing import NamedTuple
@@ -136,9 +141,12 @@ class DueTimers:
         """Fire timers as `fire` does. In a backlog, however, skipping ticks give way to all other
         timers."""
         turn, room = self._turn(pace, rooms), rooms * ENTRY_ROOM
+        # Without a backlog, first fire in the usual order, which is enough unless it fills the
+        # entry.
         if not self._has_backlog() and not self._fire_in_order(turn, room):
             self._finish(turn, is_full=False)
             return
+        # The other timers get a whole allowance of their own, on top of what has been fired.
         turn = turn._replace(count_max=len(self.fired) + turn.count_max, ticks_give_way=True)
         is_full = self._fire_in_order(turn, room)
         self._finish(turn, is_full=is_full)

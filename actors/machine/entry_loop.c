@@ -152,6 +152,8 @@ PyObject *apply_entries(PyObject *self, PyObject *arguments)
     loop.source = (struct entry_source *)(uintptr_t)address;
     loop.source->digest = digest;
     struct stopwatch *stopwatch = stopwatch_of(loop.commands);
+    /* The source already holds the first entry. The loop also ends once the stopwatch has noted something slow. The
+     * GIL is released while the source takes the next entry. */
     for (int taken = 1; taken && apply_entry(&loop) && !is_done(&loop) && !stopwatch->slow_count;) {
         stopwatch_enter(stopwatch, ACTIVITY_IDLE);
         Py_BEGIN_ALLOW_THREADS

@@ -9,6 +9,11 @@
  *
  * It does not call `note_actor`, since the request itself names the actor. That is where runtime/logic/culprits.py
  * looks after a crash.
+ *
+ * `run_import` reads the request (`read_import`), checks that it is next in its source (`cause_if_next`), runs the
+ * command (`run_command_within`), and advances the source (`consume`). A *dead letter* is a message whose command has
+ * not succeeded. The *cause* tells the command's context where the command comes from. It is a tuple of the source's
+ * name, the position, the checksum, and the `forgotten` attribute of the state's streams.
  */
 #include "command_loop.h"
 #include "for_callers.h"
@@ -70,6 +75,8 @@ static int read_import(const struct execution *execution, struct import *import)
     struct reader reader = {execution->body, execution->body + execution->body_bytes};
     struct for_caller *call = &import->call;
     struct byte_run unreadable;
+    /* In msgpack, 0x8a begins a map of 10 fields, and 0xa0 + n a string of n bytes. 0xc0 is None, and 0xc3 is
+     * True. */
     int is_read = read_number(&reader, "\x8a\xa8" "checksum", &import->checksum, UINT32_MAX) &&
                   read_binary(&reader, BEFORE_BODY, &call->body) && read_binary(&reader, BEFORE_KEY, &call->key) &&
                   read_text(&reader, BEFORE_KEY_TYPE, &call->key_type) &&

@@ -80,6 +80,7 @@ def _values_made_at_import(
 
 
 def _has_suspect(text: str) -> bool:
+    """Return whether a module's text may call the clock or randomness, and so is worth parsing."""
     starts = (match.start() for suspect in SUSPECTS for match in re.finditer(suspect, text))
     preceding = (text[text.rfind("\n", 0, start) + 1 : start] for start in starts)
     return not all(re.search(OWN_METHOD, each) for each in preceding)
@@ -104,6 +105,7 @@ def _member_sources(
     elif isinstance(member, ast.FunctionDef):
         for default in filter(None, (*member.args.defaults, *member.args.kw_defaults)):
             yield from _sources(default, names, tainted)
+        # The body matters only if there is a tainted global, and a handler may call this function.
         if not tainted or all(each.__name__ != member.name for each in code.called):
             return
         if any("query" in ast.unparse(decorator) for decorator in member.decorator_list):
@@ -123,6 +125,8 @@ def _sources(
     if isinstance(node, ast.Name) and node.id in tainted:
         yield node.lineno, tainted[node.id]
     elif isinstance(node, ast.Call) and (source := refused(value_in(node.func, names))):
+        # Of the calls that a handler must not make, only those of the clock and of randomness count
+        # here. They are recognized by their remedies.
         if source[1].startswith((CALENDAR_REMEDY, CLOCK.remedy, RANDOMNESS.remedy, SECRETS_REMEDY)):
             yield node.lineno, source
     elif not isinstance(node, ast.Lambda):

@@ -80,6 +80,9 @@ def _is_left_out(option: str, mark: Mark) -> bool:
 def _check_none_is_hidden(cls: type, name: str, functions: dict[type, Any]) -> None:
     """Refuse an override that would never run. Each class has a copy of the methods that it
     inherits, and that copy can hide a later base's override, even from `super()`."""
+    # Follow a call along the method resolution order, for as long as each function uses `super`. At
+    # each step, `function` is what really runs. `definer` is the next class that has written the
+    # method itself, whose function would run if no class had copies.
     bases = [*functions]
     for at, base in enumerate(bases):
         function = functions[base]
@@ -98,6 +101,7 @@ def _check_none_is_hidden(cls: type, name: str, functions: dict[type, Any]) -> N
 
 
 def _only_inherits(cls: type, functions: dict[type, Any]) -> bool:
+    """Return whether a class's method is just a copy of the method of one of its bases."""
     return any(functions[base] is functions[cls] for base in functions.keys() & cls.__mro__[1:])
 
 

@@ -62,6 +62,8 @@ class _Returned:
     def __init__(self, actor: type) -> None:
         self._actor = actor
         self._followed: set[object] = set()
+        """The functions, and the (function, variable name) pairs, that have been searched. Each is
+        searched only once, so that a cycle ends."""
 
     def by_function(self, function: Any) -> set[str]:
         function = unwrap(function_of(function))

@@ -99,6 +99,8 @@ def _check_tests_for_actors(method: Method) -> None:
     names = (
         node.id for node in nodes if isinstance(node, ast.Name) and type(node.ctx) is ast.Store
     )
+    # A tested variable stands for its assigned value if it is bound only once, as in `account =
+    # Account.at(key)` followed by `if account is None`.
     stores = Counter([*names, *(node.arg for node in nodes if isinstance(node, ast.arg))])
     assigned = {
         node.targets[0].id: node.value
@@ -187,6 +189,7 @@ def _line_that_reads_keywords(wrapper: FunctionType, positional: list[str]) -> i
     if not definition or not (keywords := definition.args.kwarg) or not definition.args.vararg:
         return None
     nodes = [*_own_nodes(definition)]
+    # Any use of `args` other than passing on `*args` counts as inspecting them.
     uses = [node for node in nodes if _is_name(node, definition.args.vararg.arg)]
     forwarded = [node.value for node in nodes if isinstance(node, ast.Starred)]
     if any(use not in forwarded for use in uses):

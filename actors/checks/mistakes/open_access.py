@@ -134,6 +134,8 @@ def _unaddressed(route: Route, code: AppCode) -> Iterator[tuple[type, Place]]:
     emits = [(function, call) for function, call in calls if _is_emit(call, route.actor)]
     arguments = {call.args[0] for _, call in emits}
     built = (each for function in functions for each in _classes_called_by(function))
+    # `events` has each call that constructs an event. The `loose` ones are not directly the
+    # argument of an `emit`, so they may reach one through a variable.
     events = {call: cls for call, cls in built if cls in route.actor.emits}
     loose = [cls for call, cls in events.items() if call not in arguments]
     for function, call in emits:

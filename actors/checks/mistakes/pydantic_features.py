@@ -43,11 +43,16 @@ class Role(Enum):
 
 
 def ignored_features(info: inspect.Type, role: Role) -> Iterator[Finding]:
-    """Yield the ignored features of a class, and of the classes that it holds."""
+    """Yield the ignored features of a class, and of the classes that it holds. In every role, those
+    are a `Field()` as a default, and constraints that nothing checks. A message is also searched
+    for a default of None that its type lacks. An output is searched for serializers and for options
+    that would hide a field, too."""
     owner: Any = info
     name = owner.cls.__qualname__.removesuffix(":reply")
     yield from _fields_as_defaults(info)
     for field in owner.fields:
+        # A *box* is a class that leftfold generates around a method's return value. The author
+        # never sees the name of its field.
         where = name if "__boxed__" in vars(owner.cls) else f"{name}.{field.name}"
         yield from _ignored_checks(where, field.type)
         if role is Role.OUTPUT:

@@ -60,6 +60,7 @@ def _check_annotation(method: Method) -> None:
     try:
         declared = [*_members(evaluated(parameter.annotation, unwrap(function).__globals__, {}))]
     except Exception:  # noqa: BLE001 - only type checkers need to know this annotation
+        # The annotation cannot be evaluated, so require only that its text names GaveUp.
         if "GaveUp" in str(parameter.annotation):
             return
         declared, outcomes = [], [GaveUp]
@@ -95,6 +96,8 @@ def _members(hint: Any) -> Iterator[Any]:
 
 
 def _is_admitted(outcome: type, declared: list[Any]) -> bool:
+    """Return whether one of the declared types may take an outcome of this class. A type that
+    cannot be judged by its class alone is assumed to take any result, but not GaveUp or None."""
     for member in declared:
         if member in (object, Any) or isinstance(member, TypeVar) or member in outcome.__mro__:
             return True

@@ -33,6 +33,9 @@ class Bindings:
         self.augmented = {node.id for node in augmented if isinstance(node, ast.Name)}
         """The variables that are changed with an operator such as `+=`."""
         parameters = [node.arg for node in outer if isinstance(node, ast.arg)]
+        # Count how often each name is bound, other than by an operator such as `+=`. If fewer
+        # assigned values are found below, the variable also gets a value that the source does not
+        # show.
         counts = Counter(parameters)
         names = (node for node in outer if isinstance(node, ast.Name) and node not in augmented)
         counts.update(name.id for name in names if isinstance(name.ctx, ast.Store))
@@ -86,6 +89,7 @@ def _inner_variables(node: ast.AST) -> dict[ast.AST, ast.expr | None]:
 
 
 def _assigned_by(node: ast.AST) -> list[Assignment]:
+    """Return the names that one node binds, each with its expression, as far as that is known."""
     match node:
         case ast.Assign(targets, value):
             return [pair for target in targets for pair in _unpacked(target, value)]

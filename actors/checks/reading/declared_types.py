@@ -92,6 +92,9 @@ class DeclaredTypes:
                 return None
 
     def _of_variable(self, node: ast.Name) -> Typed | None:
+        """Return the type of a name. It is a comprehension's or a lambda's variable, a parameter, a
+        global, or a local variable. A local variable has a type only if all its assigned values
+        agree."""
         bindings, name = self._resolver.bindings, node.id
         if node in bindings.inner:
             origin = bindings.inner[node]
@@ -114,6 +117,8 @@ class DeclaredTypes:
         return Typed(cls, Source.OTHER) if issubclass(cls, Enum) else None
 
     def _of_result(self, call: ast.Call) -> Typed | None:
+        """Return the type of a call's result. A call such as `values()` or `sorted(...)` is
+        described as a list of the container's items, with the path of that container."""
         match call:
             case ast.Call(ast.Attribute(inner, name)) if name in ITEM_METHODS:
                 return self._item_of(inner)

@@ -68,6 +68,9 @@ def check_instance(actor: ActorType, key: bytes, instance: Any) -> None:
     if actor.graph_codec.is_needed(instance):
         _check_graph(actor, key, instance)
         return
+    # There are three tests, from the cheapest to the slowest, and the first that proves the actor
+    # sound ends the check: the walk in C, a round trip that gives the same bytes, and a comparison
+    # of each value.
     layout = _layout_of(actor.cls)
     has_exact_types = _native.fits_in_place(layout.place, instance)
     if has_exact_types and layout.decodes_surely:
