@@ -6,6 +6,13 @@
  *
  * Every actor is created here. The context (transaction_context.py) is called wherever a creation may be refused, or
  * has to be recorded. It also defines `delete`, of which this file has only the common case.
+ *
+ * `create_actor` takes these steps in order:
+ * 1. If the creation might be refused, it asks the context, which raises the refusal.
+ * 2. It makes the instance, and *adopts* its default values, so that writes to them are tracked.
+ * 3. It adds the actor to its Table and to the count, records who has created it, and adds it to the indexes.
+ * 4. It checks the types of the default values.
+ * 5. In a query, or after a deletion, it marks the creation in the undo log for lost_writes.c.
  */
 #include "plain.h"
 #include "tracked.h"
@@ -67,6 +74,8 @@ static PyObject *nested_attribute(PyObject *object, int first, int second)
  * client has sent. */
 static PyObject *running_caller(const struct transaction *self)
 {
+    /* The cause is a str if a client has named the caller (named_callers.c), where "" means nobody. It is None for
+     * an ordinary command of a session, whose caller the table of sessions has. Python resolves any other cause. */
     PyObject *cause = *context_slot(self, self->timers.cause_at);
     if (PyUnicode_CheckExact(cause))
         return Py_NewRef(PyUnicode_GetLength(cause) ? cause : Py_None);
@@ -117,6 +126,7 @@ static int recheck_fields(const struct actors *actors, PyObject *instance)
     return done;
 }
 
+/* Check the types of a new actor's default values. A wrong one is no error yet: it is checked again at the commit. */
 static int check_defaults(const struct actors *actors, const struct shape *shape, PyObject *instance)
 {
     struct check check = {.validates = 1, .is_whole = 1, .is_new = 1};
@@ -226,6 +236,7 @@ PyObject *delete_actor(PyObject *context, PyObject *const *arguments, Py_ssize_t
         return call_context_method(context, "_delete", arguments, count, keywords);
     const struct actors *actors = self->current;
     size_t first = self->log.count;
+    /* The output is (actor type, key, begins), and False says that the actor's life ends. */
     int done = add_output(self, &self->lifetimes.lifetime, (PyObject *[]){Py_NewRef(actors->id), Py_NewRef(key), Py_NewRef(Py_False)}) &&
                (!Py_SIZE(actors->indexes) || index_actor(self, instance, 0)) && PyObject_DelItem(actors->instances, key) == 0 &&
                add_to_count(self, -1);

@@ -7,6 +7,13 @@
  * This file handles a request for one caller who is admitted. It does the same as `track` in
  * requests/tracked_queries.py, and a test compares the two. Python has the requests for several callers, every
  * refusal, and whatever is unusual about the query itself.
+ *
+ * The file reads from the bottom up. `answer_live_query` decodes the request. `track` runs the guard and the query
+ * while the context records what they read, and `report` turns those *reads* into the answer. A read is a tuple that
+ * begins with an actor type. The read of an actor goes on with its key, or with None for all actors of the type. An
+ * actor type counts as *whole* if the report says only that any of its actors may have been read.
+ *
+ * A function that returns Python's None leaves the request to Python, and one that returns NULL has raised.
  */
 #include "guards.h"
 #include "reply_slots.h"
@@ -97,6 +104,9 @@ static PyObject *report(const struct live_calls *live, PyObject *new_outcome)
     PyObject *new_types = new_whole_types ? PyList_New(0) : NULL;
     PyObject *new_actors = new_types ? describe_reads(live, new_reads, hash_of_actor, new_whole_types, new_types) : NULL;
     PyObject *new_ranges = new_actors ? describe_reads(live, live->ranges, followed_range, new_whole_types, new_types) : NULL;
+    /* The fields are outcome, actors, actor_types, whole_types, reads_time, ranges, refusals and is_shared. There
+     * are no refusals, since the only caller was admitted. The answer may be shared unless the query has read its
+     * caller. */
     PyObject *new_tracked = make_output(&live->tracked, (PyObject *[]){
         new_outcome, new_actors, new_types, new_whole_types, Py_NewRef(has_read(live, HAS_READ_TIME)),
         new_ranges ? PyList_AsTuple(new_ranges) : NULL, PyTuple_New(0), PyBool_FromLong(has_read(live, HAS_READ_CALLER) == Py_False),
@@ -113,6 +123,7 @@ static PyObject *answer_with_report(const struct command_loop *self, const struc
         return NULL;
     uint8_t buffer[CODEC_REPLY_BYTES];
     const uint8_t *text = buffer;
+    /* Encode the report in C. A length of 0 means that C cannot, as for a report that exceeds the buffer. */
     Py_ssize_t length = (Py_ssize_t)codec_encode_within(self->live.report_codec, new_tracked, buffer, sizeof buffer, AS_GIVEN);
     PyObject *new_text = length ? NULL : PyObject_Vectorcall(self->live.encode, &new_tracked, 1, NULL);
     if (!length)
@@ -188,6 +199,8 @@ static PyObject *track(struct command_loop *self, const struct execution *execut
         return PyErr_Occurred() ? NULL : Py_NewRef(Py_None);
     begin_timing(self, target, &query, 1);
 
+    /* While the query runs, the context has a subclass that notes each use of the time and the caller in
+     * `has_read`. Its two slots for reads point to the collections that `report` goes through. */
     PyTypeObject *context_class = Py_TYPE(self->context); /* the base of `noting_class`, which keeps it */
     set_class(self->context, live->noting_class);
     set_context_slot(transaction, transaction->reads_at, live->actors);

@@ -7,6 +7,11 @@ That is stored, so that the caller can change it.
 lost_writes.c reads the undo log, and calls these functions with the writes whose owner it cannot
 find. Their verdicts are replicated, so each search is complete, and asks only which objects lead to
 which.
+
+The *undo log* lists a transaction's writes, each with the object that was written to. That object
+may lie deep inside an actor, so this file searches the actors for it. An object's *parts* are the
+records and containers that it leads to. A *plain object* is an instance of an ordinary class, which
+is stored as its attributes.
 """
 
 import gc
@@ -95,6 +100,7 @@ def store_defaults(answer: object, defaults: list[Default]) -> None:
     exposed = _exposed_ids(answer)
     for mapping, key, value in defaults:
         factory = mapping.default_factory
+        # Such a default begins empty, so the query must have added the items.
         if factory in (list, set) and value:
             raise _query_has_written("a default of a defaultdict")
         if exposed and not exposed.isdisjoint(_mutable_ids([value])):
@@ -115,7 +121,11 @@ def _parts(
     roots: Iterable[object], *, enters_state: bool = True, enters_plain: bool = True
 ) -> Iterator[object]:
     """Yield the records and containers that the roots lead to. This follows references as the garbage
-    collector does, since reading a field may be logged."""
+    collector does, since reading a field may be logged.
+
+    Without `enters_state`, an object of the state is yielded, but its own parts are not.
+    `enters_plain` does the same for plain objects.
+    """
     waiting = [*filter(_has_parts, roots)]
     seen = {*map(id, waiting)}
     while waiting:

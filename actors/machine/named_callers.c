@@ -5,6 +5,13 @@
  * or a QueryAs, which adds the user's name. This file takes the message out without making a Python object, and then
  * runs it like any other, with that name as its caller. It repeats requests/operator_commands.py. If anything about
  * the message is unusual, Python gets the whole request instead.
+ *
+ * A system request has the message id 0 in its `tag`, and its own number, such as ASK_AS, in place of a version.
+ * `run_system_request` chooses among four routes by that number:
+ * - a worker's request to lease or finish an effect goes to `run_worker_request`;
+ * - an imported message goes to `run_import`;
+ * - an AskAs is unwrapped, and run here;
+ * - any other request goes to Python, as does one that its fast path has declined.
  */
 #include "command_loop.h"
 #include "for_callers.h"
@@ -110,6 +117,7 @@ int run_system_request(struct command_loop *self, const struct execution *execut
         new_caller = decode_caller(&inner);
     if (!new_caller)
         return run_in_python(self, execution, has_skips);
+    /* While the context's cause is a str, that str is the caller of the running command. */
     set_context_slot(transaction, transaction->timers.cause_at, new_caller);
     int done = run(self, &inner);
     set_context_slot(transaction, transaction->timers.cause_at, Py_None);
@@ -123,6 +131,7 @@ PyObject *answer_system_query(struct command_loop *self, const struct execution 
         return answer_live_query(self, execution);
     struct execution inner;
     struct command query;
+    /* The name is decoded only to check that it is UTF-8. The query takes its caller from `inner`. */
     PyObject *new_caller = unwrap(self, execution, &inner, &query) ? decode_caller(&inner) : NULL;
     if (!new_caller)
         Py_RETURN_NONE;

@@ -102,6 +102,7 @@ static void add_lookups(struct lookups *lookups, struct actor_tables *tables, co
     for (size_t at = 0; at < tables->count; at++) {
         const struct hash_table *table = tables->all[at];
         uint64_t hashes[CODEC_FIELDS_MAX];
+        /* Guess that all keys of this Table are of the same kind as its first, such as str or int. */
         unsigned int kind = table->records[table->first].key.head >> KEY_KIND_SHIFT;
         size_t count = codec_hashes(target->codec, command->body, command->body_bytes, kind, kind, hashes);
         for (size_t number = 0; number < count; number++)
@@ -129,6 +130,7 @@ static inline int read_command(struct command_loop *self, const uint8_t *slots, 
     };
     if (head.type != TYPE_COMMAND && head.type != TYPE_QUERY)
         return 1;
+    /* The tag is the message id. It is 0 for a system request, which may wrap a message for a named caller. */
     if (head.tag) {
         coming->target = target_of(self, head.tag);
         return 1;
@@ -203,6 +205,7 @@ static inline __attribute__((always_inline)) void fetch_fields(const struct look
         PyObject *actor = lookup->actors && lookup->record ? object_in(lookup->record->value) : NULL;
         if (!actor)
             continue;
+        /* The slots follow the object's header. If the actor keeps its key, that is in the first slot. */
         void **slot = (void **)(actor + 1) + (lookup->actors->keeps_key && !with_keys);
         void **end = (void **)((char *)actor + ((struct type_object *)Py_TYPE(actor))->instance_bytes);
         for (int count = 0; count < FIELDS_MAX && slot < end; count++, slot++)
@@ -259,6 +262,9 @@ void prefetch(struct command_loop *self, struct prefetch *ahead, const uint8_t *
     ahead->released = large_tables_released;
     /* The first call takes enough steps to fill the pipeline, and each later call takes one. */
     do {
+        /* `stages` is a ring of four groups of lookups. Each group gets its cells in one step, its records in the
+         * next, then its objects, and then its fields. So `step + 3` is the group that the last step has filled,
+         * `step + 1` is the oldest, and `step` is free for the next commands. */
         size_t step = ahead->steps++;
         fetch_fields(&stages[(step + 1) % PREFETCH_STAGES], 0);
         fetch_objects(&stages[(step + 2) % PREFETCH_STAGES]);

@@ -54,6 +54,7 @@ int begin_call(struct transaction *self, struct savepoint *savepoint, struct act
     savepoint->is_read_only = self->is_read_only;
     savepoint->is_guard = 0;
     copy_decimal_settings(self, savepoint->decimal_settings, decimal_settings(self));
+    /* Keep the undo log from merging this call's writes into earlier changes, which its rollback would not undo. */
     self->log.floor = savepoint->changes;
     self->call_depth++;
     enter_actor(self, actors, key);
@@ -80,6 +81,17 @@ static PyObject *keep_answer(struct transaction *self, const struct savepoint *s
     return new_copy;
 }
 
+/* Leave a nested call, and return what its caller gets. This steals `new_reply`, which is NULL if the call has
+ * failed.
+ *
+ * A failed call is rolled back, and a successful command is kept. A successful query has one of four endings:
+ * - QUERY_UNDONE: it is rolled back, and its answer stands.
+ * - QUERY_COPIED: it is rolled back, but `keep_answer` first saves its answer from that.
+ * - QUERY_KEPT: it is not rolled back, since its answer may consist of what it has written.
+ * - QUERY_FAILED: it has made a write that would be lost, and fails after all.
+ *
+ * lost_writes.c chooses the ending of a query that has written anything. For a guard, and under older rules, that
+ * ending is always QUERY_COPIED. */
 PyObject *end_call(struct transaction *self, struct savepoint *savepoint, PyObject *new_reply, int is_query)
 {
     enum query_ending ending = QUERY_UNDONE;

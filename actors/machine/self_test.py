@@ -2,6 +2,10 @@
 
 ARCHITECTURE.md lists the patches. native/type_object.c has checked the layouts before anything was
 written. This checks the effects, which a new Python can defeat with a shortcut of its own.
+
+Most checks are of two kinds. One kind runs code in a *call mode*, which turns on the patches that
+make a handler deterministic, and compares the result. The other writes to an object in a
+transaction, rolls that back, and expects the object to be as it was.
 """
 
 import _random
@@ -61,6 +65,8 @@ def _power() -> bool:
 
 
 def _sum() -> bool:
+    """Check that each mode sums floats as its version of Python does. Later versions compensate for
+    rounding errors, and 3.11 does not."""
     results = {_native.SUM_3_11: 0.1 + 0.2 + 0.3, _native.SUM_3_14: 0.6}
     return all(_always(mode, lambda: sum([0.1, 0.2, 0.3]), results[mode]) for mode in results)
 
@@ -94,6 +100,8 @@ def _containers() -> bool:
 
 
 def _list_loops() -> bool:
+    """Check that a loop which began before a list was tracked goes on correctly while it is
+    tracked, and afterwards. The transaction takes REPEATS items, which leaves only the last."""
     items = list(range(REPEATS + 2))
 
     def walk() -> Any:
@@ -107,6 +115,8 @@ def _list_loops() -> bool:
 
 
 def _dict_loops() -> bool:
+    """Check that an open loop over a dict keeps its position when a rollback puts back a key that
+    the loop has passed."""
     entries = dict.fromkeys("abcd")
     loop = iter(entries)
     next(loop)
@@ -128,6 +138,7 @@ def _messages() -> bool:
 
 
 def _read_set() -> list[object]:
+    """Read sets in each of the ways that show their order. The first seven results are lists."""
     numbers = {8, 1}  # The set's hash table has them in this order.
     extended, added, assigned = list[int](), list[int](), list[int]()
     extended.extend(numbers)

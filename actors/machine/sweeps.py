@@ -13,6 +13,11 @@ A reply loses only its content. Its request stays answered, so a retry never run
 that an exporter still needs stay. All that is owed stays too: parked timers, jobs that are debts,
 and the dropped items and given-up effects of living actors. The state then records which of these
 is the oldest.
+
+A *debt* is an ended job with undone work. *Dropped items* are the timers and results that their
+method has rejected, which are kept for an operator. The *cutoff* is the log time up to which copies
+have expired. Several functions return the date of the oldest copy that they have left, and `apply`
+records the earliest of these dates in the sweep's mark.
 """
 
 import sys
@@ -85,7 +90,12 @@ def proceed(state: State) -> None:
 
 def _expire_dropped(state: State, cutoff_ns: int, rules: Rules) -> int:
     """Remove expired items, and return the date of the oldest dropped item or given-up effect that
-    is left."""
+    is left.
+
+    Which items expire depends on the cluster version. Under the newest rules, only those of deleted
+    actors do. Under the rules before, all old items do, OWED_PER_ENTRY at a time, and under the
+    oldest rules all at once.
+    """
     timers = state.timers
     if rules.debts_outlast_cleanups:
         timers.expire_orphans(cutoff_ns, OWED_PER_ENTRY)
@@ -142,6 +152,8 @@ def _expire_reasons(state: State, mark: Mark) -> None:
     for name, last in mark.set_aside.items():
         if (source := state.streams.sources.get(name)) is not None:
             letters = source.dead_letters
+            # The letters are oldest first, and `set_aside` is the number of the latest. So the last
+            # `set_aside - last` letters came after the mark, and keep their reasons.
             for at in range(len(letters) - max(0, source.set_aside - last)):
                 letters[at] = evolve(letters[at], reason=EXPIRED_REASON)
 
@@ -158,6 +170,8 @@ def _expire_replies(state: State, cutoff_ns: int) -> int:
         state.sessions.erase_replies(last.index, EXPIRED_TEXT)
         state.receipts.erase_replies(last.clock_ns, EXPIRED_TEXT)
         _expire_reasons(state, last)
+    # The remaining replies are from the entry after `last` or later. That entry has a mark of its
+    # own after a jump of log time (`note_jump`), which then gives a later time.
     return max(mark.time_ns for mark in forgetting.marks if mark.index <= last.index + 1)
 
 
@@ -175,7 +189,9 @@ def _oldest_copy(state: State, replies_ns: int, cutoff_ns: int) -> int:
         ),
         default=(state.time_ns, 0),
     )
+    # A job counts like a parked timer, so from here on `timer` may be the id of a job.
     parked_ns, timer = min([(parked_ns, timer), *((job.started_ns, job.id) for job in state.jobs)])
+    # If an expired event is the oldest of these, name the exporter that is furthest behind.
     if events_ns <= min(parked_ns, cutoff_ns):
         holds = state.streams.holds.items()
         waiting = ((hold.position, name) for name, hold in holds if not hold.dropped)

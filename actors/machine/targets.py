@@ -1,6 +1,10 @@
 """Targets: everything needed to run a message, resolved once for a state and its active rules.
 
 execution.py and execution.c run them.
+
+A *route* says which method of which actor class takes a message (schema/routes.py). A *target* adds
+what depends on the state and on the cluster's rules: the Table of that class's actors, a decoder
+and a function that are wrapped in the checks which the rules call for, and a row of metrics.
 """
 
 from collections.abc import Callable
@@ -209,6 +213,7 @@ def _rows(app: App, metrics: memoryview | None) -> dict[int, int]:
         row = row_by_id.get(id)
         taken[id] = next(free, rows - 1) if row is None else row
         metrics[taken[id] * HANDLER_WORDS] = id
+    # Several messages share the last row, so it gets the id 0 and names none of them.
     if len({*taken.values()}) < len(ids):
         metrics[(rows - 1) * HANDLER_WORDS] = 0
     return taken

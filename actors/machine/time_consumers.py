@@ -3,6 +3,10 @@ entry does to it.
 
 `CONSUMERS` is the only list of these parts, so none can have a deadline that no entry serves. Its
 order is replicated. An entry with a batch of jobs reaches none of them (machine.py).
+
+A machine has no clock, so time passes only when the leader writes an entry. A *TIME entry* is one
+that is written for that purpose. An entry *ahead of requests* has the body `TimersOnly`: it fires
+the timers that waiting requests must not overtake.
 """
 
 from collections.abc import Callable
@@ -107,6 +111,10 @@ def _wills_deadline_ns(state: State) -> int | None:
 
 
 def _run_wills(entry: TimeEntry) -> None:
+    """Run the wills that are due. A will must not overtake the requests that reached the leader
+    before its deadline, so the entry says in `wait_ns` how far to stay behind the clock. Under the
+    rule `wills_wait_for_queue`, an entry that does not say so runs no wills. The wills get the
+    ordinals after those of the entry's timers."""
     wait_ns = entry.body.wait_ns
     if not entry.state.wills.by_owner or (wait_ns is None and entry.rules.wills_wait_for_queue):
         return

@@ -25,6 +25,7 @@ lazy from .timers import Dropped
 
 Name = TypeVar("Name", bound=int | str)
 Owner = tuple[int, bytes]
+"""The actor type and the key of the actor that an item belongs to."""
 
 
 def _key_of(owner: Owner) -> bytes:
@@ -38,6 +39,7 @@ class DeadLetterQueue(MutableMapping[Name, "Dropped"]):
     def __init__(self, decode: Callable[[bytes], tuple[int, Dropped]]) -> None:
         self._decode = decode
         self._encoded = Table[Name, bytes]()
+        """The (serial number, item) of each name, as msgpack, oldest first."""
         self._serial = 0
         self._first_serials = Table[bytes, int]()
         """The serial number of the first item of each living actor that has items."""
@@ -45,6 +47,7 @@ class DeadLetterQueue(MutableMapping[Name, "Dropped"]):
         """The names of each actor's items, including those of deleted actors. Most actors have a
         single item, which needs no table."""
         self._latest_ns = 0
+        """The latest deadline of any item that was ever added."""
         self._out_of_order = Table[Name, int]()
         """The deadlines of the items that were added after one with a later deadline."""
         self._unsorted_owners = Table[bytes, None]()

@@ -6,6 +6,14 @@ effects or groups, and unlike dicts, Tables grow without a stall.
 
 The index is not state: timers.py keeps it in sync with the timers. A replica that has restored a
 snapshot, or has answered workers, has its receivers in another order, so only queries may depend on them.
+
+The queues have four levels: `ready[message id][group name][receiver name]` is a Table of effect
+keys. The groups of a class, and the receivers of a group, are each a `Turns` (effect_turns.py).
+That has two *lines*: `ahead`, which is served first, and `passed`, for those that a worker could
+not take. Its `effects` counts all the keys below it. Empty receivers and groups are removed.
+
+A *pause* limits the attempts of a class, a group or a receiver. While it allows a group or a
+receiver none, that one moves from `ready` to `held`.
 """
 
 from collections import Counter, defaultdict
@@ -113,6 +121,8 @@ class EffectIndex:
         groups, group_name = self.ready[effect.message_id], name
         if name and (self.limits or name.startswith(RECEIVER_MARK)):
             groups, group_name = self._place_of(effect.message_id, name)
+        # Take the group and the receiver out of whichever line they are in. If they have effects
+        # left, they rejoin at the end of the first line, which makes them take turns.
         group = groups.ahead.pop(group_name, None) or groups.passed.pop(group_name)
         receiver = group.ahead.pop(name, None) or group.passed.pop(name)
         del receiver[effect.key]
@@ -151,7 +161,12 @@ class EffectIndex:
     # Pauses
 
     def set_limit(self, id: int, name: str, attempts: int | None) -> None:
-        """Record how many attempts a pause allows. None: it has ended."""
+        """Record how many attempts a pause allows. None: it has ended.
+
+        Queues move only if the limit becomes 0 or stops being 0. A receiver is taken out before the
+        limit changes and put back afterwards, since `_place_of` goes by the limits. A group moves
+        as a whole between `ready` and `held`.
+        """
         is_held = attempts == 0
         if is_held == (self.limit_of(id, name) == 0):
             self._keep_limit(id, name, attempts)

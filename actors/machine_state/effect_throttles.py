@@ -65,7 +65,7 @@ class Pause:
     name: str
     until_ns: int
     allowed: int = 0
-    """How many attempts may start in this step."""
+    """How many attempts may start in this step. It is 0 only in the first step, the wait."""
     used: int = 0
     ramp: Ramp | UnsetType = UNSET
     """Missing before the rule `pauses_resume_near_limit`, since older snapshots must not have it."""
@@ -87,6 +87,8 @@ class Pause:
         """The step that follows if no attempt is refused."""
         if self.ramp is UNSET:
             return Pause(self.message_id, self.name, until_ns, max(1, 2 * self.allowed))
+        # `least` doubles with each step. The step after the wait resumes at what the provider has
+        # accepted, and each later step adds a part of `least` to the previous allowance.
         least = max(1, 2 * self.ramp.least)
         grown = self.allowed + least // GROWTH_DIVISOR if self.allowed else self.ramp.accepted
         ramp = Ramp(self.used, least)
@@ -111,6 +113,7 @@ class Throttles:
 
     _index: EffectIndex = field(eq=False, repr=False)
     not_before_ns: dict[int, int] = field(factory=dict[int, int], init=False)
+    """The earliest log time for the next attempt of each class that has a rate."""
     pauses: dict[int, Table[str, Pause]] = field(factory=dict[int, Table[str, Pause]], init=False)
     """The pauses of each effect class, by name. No class has an empty table."""
     _steps: list[tuple[int, int, str]] = field(

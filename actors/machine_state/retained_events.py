@@ -9,6 +9,17 @@ subscribers that asked for all private events (private_events.py).
 
 While an exporter has a hold (streams.py), all events after it are kept, plus 16 MiB before it, to
 refill a sink that has lost its tail.
+
+A *slot* is one encoded message, and a *run* is several of them back to back. A *guard* is the app's
+`allow=`, which says who may receive an actor's events. A *step* is one try at answering a
+subscriber. If the guards take too long, the step ends without an answer, and the next one goes on
+from `ReaderCheck.skipped`.
+
+`RetainedEvents.answer` has three phases. First it reads the next events that the subscriber may
+see. Then it deals with *withheld* events, which were public before their class had a guard: it
+either cuts the run short before the last of them, or moves its local `floor` up to report them as
+lost. Last, it puts the slots together. An EVENTS_LOST for `floor` comes first, and one for an event
+whose guard gave no verdict comes last.
 """
 
 from collections.abc import Callable, Iterator, Mapping
@@ -208,6 +219,7 @@ class RetainedEvents:
         )
         key = slot[SUBSCRIBE.size : min(length, SUBSCRIBE.size + key_length)]
         caller = slot[SUBSCRIBE.size + key_length : length]
+        # `wanted` is what a private event's audience must contain. None takes every event.
         wanted = None if flags & SUBSCRIBE_ALL_PRIVATE else SEPARATOR + caller + SEPARATOR
         after = (after_index, ordinal, number)
         from_now = bool(flags & SUBSCRIBE_FROM_NOW)
@@ -237,6 +249,7 @@ class RetainedEvents:
                 undecided = check.undecided
             else:
                 run, count, has_more = read(max(after, floor))
+            # An undecided event before the withheld ones has to be reported first.
             has_earlier_gap = floor < undecided < last_withheld
             if max(after, floor) < last_withheld and not has_earlier_gap:
                 # The subscriber will resume after that event, so it first gets the others.
@@ -254,6 +267,7 @@ class RetainedEvents:
             )
         if from_now or after >= floor:
             return head + run
+        # If the subscriber has missed no evicted event, the loss is only of withheld ones.
         is_withheld = after >= self.floor
         lost = EVENTS_LOST.pack(
             EVENTS_LOST.size, EVENTS_LOST_TYPE, is_withheld, session, request, *floor

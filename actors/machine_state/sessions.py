@@ -38,6 +38,8 @@ class Session:
     for."""
 
     id: bytes
+    # The number of the last request that was applied, the floor, and when the session was last
+    # used, on the session clock.
     last: int
     floor: int
     active_ns: int
@@ -94,8 +96,10 @@ class Sessions:
                 # eviction.
                 table.set_evictable(id, 0)
             return last
+        # The id may be that of an evicted session, or `since` is not an earlier entry at all.
         if is_evictable and not self._evicted_index <= since < index:
             return -1
+        # This is the entry that opened the evicted session, or 0 if none was evicted.
         evicted_index = table.make_room()
         self._evicted_index = max(self._evicted_index, evicted_index)
         # The new session gets the evicted session's place even while the reserve is in use.

@@ -89,8 +89,10 @@ class State:
     timers: Timers = Factory(Timers)
     # Instances by actor type id, then by key bytes, in order of their first command.
     actors: dict[int, Table[bytes, object]] = Factory(dict[int, Table[bytes, object]])
+    # The actors that take no more messages, by (actor type id, key).
     quarantined: dict[tuple[int, bytes], Quarantine] = Factory(dict[tuple[int, bytes], Quarantine])
     actors_count: int = 0
+    # The index and the log time of the last entry that was applied.
     index: int = 0
     time_ns: int = 0
     # The sum of the jumps of log time at term starts; they do not age sessions.

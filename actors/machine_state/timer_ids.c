@@ -18,8 +18,9 @@ static int read_long_id(PyObject *number, struct timer_id *id)
     return high >= 0;
 }
 
-/* Read a timer id from any object, as `read_long_id` does from an int. As with a dict, a number
- * finds the id that it equals, and an unhashable object raises. */
+/* Read a timer id from any object, as `read_long_id` does from an int. Objects are treated as the keys of
+ * a dict would be: a number that equals an int, such as 5.0, is accepted as that int, and an unhashable object
+ * raises. */
 int read_timer_id(PyObject *object, struct timer_id *id)
 {
     if (PyLong_Check(object)) {

@@ -101,6 +101,8 @@ static int renew_forecast(struct timer_table *self)
     return 1;
 }
 
+/* Count a timer that was added or removed against the forecast. A timer after `full_ns` cannot affect it. A
+ * `changes_left` of 0 means that the forecast is outdated, and is renewed when it is next needed. */
 void note_queue_change(struct timer_table *self, const struct timer *timer, int is_added)
 {
     struct timer_forecast *forecast = &self->forecast;
@@ -123,6 +125,10 @@ static int64_t first_deadline_ns(const struct timer_table *self, int heap)
     return queue->count ? as_log_time(queued_at(queue, 0)->deadline_ns) : INT64_MAX;
 }
 
+/* Find the four times that the leader needs (entry_source.h). The first three are the earliest deadlines among
+ * ever wider sets of timers: `holding_ns` counts no ticks, `ordered_ns` adds the ticks that catch up, and
+ * `due_ns` adds the skipping ticks. A *tick* is a run of a frequent periodic timer. `backlog_ns` is when the due
+ * timers no longer fit into one entry. */
 int find_timer_outlook(struct timer_table *self, struct timer_deadlines *deadlines)
 {
     struct timer_forecast *forecast = &self->forecast;
@@ -130,6 +136,8 @@ int find_timer_outlook(struct timer_table *self, struct timer_deadlines *deadlin
     int64_t ordered_ns = earlier(holding_ns, first_deadline_ns(self, CATCHING_UP_TICKS));
     int64_t due_ns = earlier(ordered_ns, first_deadline_ns(self, SKIPPING_TICKS));
     *deadlines = (struct timer_deadlines){due_ns, ordered_ns, holding_ns, INT64_MAX};
+    /* The last entry had no room for a timer that is still waiting, so the backlog has begun and needs no
+     * forecast. */
     if (forecast->overrun_ns && ordered_ns <= forecast->overrun_ns) {
         deadlines->backlog_ns = ordered_ns;
         return 1;

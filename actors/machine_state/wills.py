@@ -43,7 +43,11 @@ def bequest_of(caller: str, command: EncodedCommand) -> Bequest:
 
 
 class OnBehalf(NamedTuple):
-    """The cause of a command that runs for a caller without a session."""
+    """The cause of a command that runs for a caller without a session.
+
+    The fields identify a will: its owner, its deadline, and its number among that owner's wills.
+    `of_call` fills them with the position and the time of a call instead.
+    """
 
     caller: str
     owner: bytes
@@ -165,7 +169,12 @@ class Wills:
             self._schedule(will_owner)
 
     def take_due(self, clock_ns: int, count_max: int, wait_ns: int = 0) -> list[WillOwner]:
-        """Remove and return the owners who were due `wait_ns` ago, by deadline and then by owner."""
+        """Remove and return the owners who were due `wait_ns` ago, by deadline and then by owner.
+
+        If `wait_ns` is not 0, some owners may be past their deadline and still have to wait. They
+        would ask for another TIME entry at once, so `_retry_ns` puts that entry off. This is not
+        done while more than `count_max` owners can run already.
+        """
         due = sorted(
             (deadline_ns, owner)
             for deadline_ns, owners in self._by_deadline.items()
@@ -207,6 +216,8 @@ class Wills:
         new: EncodedCommand | None = None,
         is_admitted: bool = False,
     ) -> None:
+        """Give an owner the wills in `kept`, and `new` if there is one. The kept wills stay
+        admitted if they were, and `is_admitted` applies to the new one."""
         self._count(will_owner, -1)
         added = [] if new is None else [new]
         admitted = [*filter(will_owner.has_admitted, kept), *(added if is_admitted else ())]

@@ -9,6 +9,11 @@
  * - The result of a function that has written to the modules is *fleeting*: it is forgotten when that write is undone.
  *   The function runs again in the next section, as it would on a replica that has restarted.
  * - The result of a property stays out of its object's __dict__, from where a copy of the object would take it along.
+ *
+ * The file has three parts. "Results" watches what a cache stores, and decides what is fleeting. "Cached functions"
+ * and "Cached properties" replace the entry points of the two kinds of cache. The `number` of a watched object
+ * combines flags with the object's origin (module_watch.h). `kind_of` is true for an immutable scalar, which needs no
+ * watching.
  */
 #include "module_watch.h"
 
@@ -84,6 +89,8 @@ int forget_result(PyObject *dict, PyObject *key)
     return found >= 0;
 }
 
+/* Watch the result in one entry of a cache's dict, unless it is a scalar or its key is not lasting. Returns 0 with
+ * an exception. */
 static int watch_cache_entry(struct module_watch *watch, PyObject *key, PyObject *entry, size_t number)
 {
     PyObject *result = is_cache_link(entry) ? ((struct cache_link *)entry)->result : entry;

@@ -6,6 +6,9 @@ instead.
 
 Only the net change counts. A handler may push onto a module's stack and pop it again, or sort a table
 that is sorted already.
+
+The first half of the file judges the writes that barriers have logged (`lasting_writes`). The
+second half copies, compares and restores the objects without a barrier.
 """
 
 # pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
@@ -60,7 +63,11 @@ class Write(NamedTuple):
 
 
 def lasting_writes(writes: Iterable[Write]) -> Iterator[Write]:
-    """Yield the first write to each location that no longer has its old value."""
+    """Yield the first write to each location that no longer has its old value.
+
+    A location's first write has saved the value from before the section. A new order of a dict's
+    keys is reported only if that dict has no other change.
+    """
     first: dict[tuple[int, int, object], Write] = {}
     for write in writes:
         first.setdefault((id(write.subject), write.saved, write.key), write)

@@ -147,6 +147,8 @@ class ModuleWatch(_native.WatchedObjects):
             line = f"{file_name(write.code.co_filename)}:{write.line}" if write.code else ""
             found.setdefault(name_of(write.subject, write.key), line)
         for subject, content in compared:
+            # A change is allowed if `App(scratch=...)` lists the object and its content can be put
+            # back.
             can_be_undone = content is not None and (self.number_of(subject) or 0) & LISTED
             if not can_be_undone and has_changed(subject, content):
                 found.setdefault(name_of(subject, None), "")

@@ -122,6 +122,8 @@ def _assigns(module: ast.Module, name: str, family: set[str]) -> bool:
     for statement in module.body:
         if isinstance(statement, ast.ClassDef) and not family.isdisjoint(_base_names(statement)):
             family = family | {statement.name}
+    # The first case below is `self.name = ...`, and the second is `other.name = ...`. The second
+    # leaves out `cls` and global names, which probably refer to a class and not to an actor.
     for function, owner in _functions_in(module):
         for node in ast.walk(function):
             match node:

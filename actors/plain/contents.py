@@ -50,6 +50,8 @@ class Contents:
         self.actors = [(cls, complete_declaration(cls)) for cls in classes]
         self.keyless: type | None = None
         """The class of that made-up actor type, if the app has any functions."""
+        # The functions that count without being listed are those in the actors' modules, and the
+        # migrations in the module that creates the App.
         nearby = [
             value
             for module in filter(None, modules)
@@ -70,6 +72,8 @@ class Contents:
         method for which leftfold has generated it."""
         _check_names_differ({cls: declared.names for cls, declared in self.actors})
         _check_names_differ({cls: message_names(cls) for cls in self.messages})
+        # Each class claims an id for its names (protocol/assigned_ids.py). A claim has the names,
+        # the id that the class declares if any, whether it is an actor, and its name for errors.
         self.claims = [
             *(
                 Claim(
@@ -87,6 +91,8 @@ class Contents:
         ]
 
     def _share_events(self, listed_for_web: tuple[type, ...]) -> None:
+        """Decide which of the app's events each plain actor may emit, and complete its declaration
+        with them. Only a plain actor's declaration has `names`."""
         taken = [cls for _, declared in self.actors for cls, _ in _messages(declared)]
         events = [*dict.fromkeys(filter(is_event, taken)), *defined_events(self.names, taken)]
         for position, (cls, declared) in enumerate(self.actors):
@@ -97,6 +103,7 @@ class Contents:
                 self.actors[position] = cls, evolve(declared, emits=emits)
 
     def _add_functions(self, functions: list[Any]) -> None:
+        """Make up the keyless actor class, and give it these functions as its methods."""
         for function in functions:
             if not _is_function(function):
                 raise DefinitionError(

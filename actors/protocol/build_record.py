@@ -99,6 +99,8 @@ class BuildRecord:
         rules = marked_rules & ~(_REQUESTS | _HAS_HISTORY_ID)
         entropy_at = _RULES.size + HISTORY_ID_BYTES
         sources_at = entropy_at + entropy_bytes_under(rules)
+        # Without a history id, the sources follow `rules` directly. Both slices for the id and the
+        # entropy are then empty.
         if not marked_rules & _HAS_HISTORY_ID or len(rest) < sources_at:
             entropy_at = sources_at = _RULES.size
         return cls(

@@ -5,6 +5,10 @@ A *batch* is one log entry with a number of *steps* for each of some jobs. A ste
 or calls a job's final method. A *hold* keeps the events that an exporter has not read yet.
 
 Nothing here is state. The leader writes its choice into the log, so it may depend on a clock.
+
+`Pacer.plan` fills a batch from estimates of what one step of each job costs, in time and in bytes
+of output. `Pacer.learn` corrects those estimates once a batch has run. Consensus may append several
+*copies* of a planned batch, so that the jobs need not wait for each commit.
 """
 
 from collections.abc import Callable, Iterator
@@ -58,6 +62,8 @@ def awaited_hold(state: State, memory_percent: int) -> str | None:
     """Return the exporter that jobs have to wait for, if any."""
     kept = state.events.kept
     for name, hold in state.streams.holds.items():
+        # The exporter has been silent for so long that it may never return, and its hold has no
+        # limit that would end the wait.
         is_forgotten = hold.bytes_max == NO_LIMIT and state.clock_ns - hold.renewed_ns > SILENT_NS
         if is_forgotten and memory_percent < SHORT_MEMORY_PERCENT:
             continue
@@ -134,6 +140,8 @@ class Pacer:
                 plan.copies_max = ceil(job.steps_left / steps)
             output_bytes += steps * cost.output_bytes
             filled += steps / pace
+            # This job has filled the batch. So only a batch's last job can be left unfinished, and
+            # that job decides `copies_max`.
             if steps < job.steps_left:
                 break
 
@@ -143,7 +151,11 @@ class Pacer:
         return plan
 
     def learn(self, taken: Batch, state: State, took_ns: int, output_bytes: int) -> None:
-        """Correct the estimates by the steps of a batch, which another replica may have planned."""
+        """Correct the estimates by the steps of a batch, which another replica may have planned.
+
+        `taken` has (job id, steps) for each job in the batch. Only the time of the whole batch is
+        known, so the estimates of all its jobs are scaled by the same factor.
+        """
         turns: list[tuple[StoredJob, int, StepCost]] = []
         for id, steps in taken:
             if steps and (job := state.jobs.find(id)):
@@ -164,7 +176,8 @@ class Pacer:
                 output_bytes=max(1, mean_bytes, cost.output_bytes / CHANGE_MAX),
             )
             self._command_costs[job.command.message_id] = estimate
-            # A few slow steps among many quick ones of other jobs would pass for quick too.
+            # A job first counts as measured when it has had at least half of a batch's steps. A few
+            # slow steps among many quick ones of other jobs would pass for quick too.
             is_measured = job.id in self._job_costs or 2 * steps >= all_steps
             if is_measured and job.id in state.jobs.running:
                 self._job_costs[job.id] = estimate

@@ -139,6 +139,7 @@ static PyObject *visit_from(struct command_loop *self, struct execution *executi
     for (; *at < Py_SIZE(job->keys) && may_visit(self, job); ++*at, execution->ordinal++) {
         if (*at % PREFETCH_VISITS == 0)
             prefetch_visits(job, *at);
+        /* Publish what is running. The three words of the position are the index, the ordinal and the message id. */
         position[1] = execution->ordinal;
         position[2] = job->message_id;
         uint32_t length;
@@ -157,6 +158,12 @@ static PyObject *visit_from(struct command_loop *self, struct execution *executi
     return PyErr_Occurred() ? NULL : Py_NewRef(Py_None);
 }
 
+/* Visit the actors in a list of keys, from the position `at` on. The arguments are:
+ *
+ * (route number, message id, body), decode, keys, at, waiting, (index, ordinal, time_ns), timers_ceiling, deleted
+ *
+ * Returns the position at which the loop has stopped, and an error. If the error is an exception, the visit at
+ * that position has run and was rolled back. If it is None, that visit has not run, or no keys are left. */
 PyObject *visit_actors(PyObject *object, PyObject *arguments)
 {
     struct command_loop *self = (struct command_loop *)object;

@@ -2,6 +2,15 @@
 
 This is not replicated state: a replica starts recording when it is first asked, and says so when it
 does not know. It may name an actor that has not changed, but never leaves one out.
+
+A web server keeps asking what has changed after some log index. Between requests, the executor only
+adds each changed actor to the set `changed`. A request closes that set into a *batch*, and is
+answered by merging the batches after its log index. Where there is too much to list, None stands
+for "any of them".
+
+"Index" has two meanings here. A number such as `last_index` is a position in the log. An index that
+is *followed* is one of the app's indexes over its actors, and *entries* are the items of such an
+index.
 """
 
 from collections import deque
@@ -46,7 +55,8 @@ class ChangeLog:
     """The change log of one executor."""
 
     changed: set[tuple[int, bytes]] | None = None
-    """What the executor has added since the last batch; None until the first request."""
+    """The (actor type, key) of each actor that has changed since the last batch. The executor adds
+    to it. None until the first request."""
     web_loads: dict[bytes, WebLoad] = field(factory=dict[bytes, WebLoad], init=False)
     """What the web servers have said about themselves since the metrics last looked."""
     _known_after: int | None = field(default=None, init=False)

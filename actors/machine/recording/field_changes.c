@@ -5,6 +5,12 @@
  * field that has once been larger than BYTES_MAX is not encoded again.
  *
  * tools/console/field_changes.py owns the data and describes it. Replicas never run this code.
+ *
+ * A field's recorded value is its encoded bytes, or empty bytes if the actor or the field is missing, or None if it
+ * is large. Two made-up fields are recorded like the real ones. EXISTS says whether the actor exists. TOUCHED gets a
+ * row if no field is known to have changed, but the step has reached the actor or the actor has a large field. The
+ * lists are flat: a row of CHANGES is four items (actor, field, step, value), and a row of TOUCHES is two (step,
+ * actor).
  */
 #include "recording.h"
 
@@ -34,6 +40,7 @@ static int add_change(struct comparison *self, PyObject *name, PyObject *new_val
  * NULL if it had none. */
 static int compare(struct comparison *self, PyObject *name, PyObject *was, const void *now, Py_ssize_t length)
 {
+    /* Nothing has changed if the field was missing and still is, or if it has the same bytes. */
     if (!was ? !length : PyBytes_Check(was) && Py_SIZE(was) == length && !memcmp(PyBytes_AsString(was), now, (size_t)length))
         return 1;
     self->has_changed = 1;
@@ -74,6 +81,7 @@ static int compare_field(struct comparison *self, PyObject *instance, PyObject *
         PyErr_Clear();
     PyObject *was = PyDict_GetItem(self->last, name);
     self->has_large_field |= was == Py_None;
+    /* A field that exists is compared unless it was large. A missing field is compared as empty bytes. */
     int done = new_value ? was == Py_None || compare_value(self, name, was, new_value, encode) : compare(self, name, was, "", 0);
     Py_XDECREF(new_value);
     return done;
@@ -96,6 +104,7 @@ static int compare_actor(struct comparison *self, PyObject *actor, PyObject *typ
     int done = new_known && (self->id = PyTuple_GetItem(new_known, 0)) && (self->last = PyTuple_GetItem(new_known, 1));
     PyObject *new_instance = done ? PyObject_Vectorcall(get, &key, 1, NULL) : NULL;
     self->has_changed = self->has_large_field = 0;
+    /* The value of EXISTS is msgpack's `true`, one byte, if the actor exists. Otherwise the length is 0. */
     done = new_instance && compare(self, exists, PyDict_GetItem(self->last, exists), "\xc3", new_instance != Py_None);
     for (Py_ssize_t at = 0; done && at < PyTuple_Size(names); at++)
         done = compare_field(self, new_instance, PyTuple_GetItem(names, at), encode);

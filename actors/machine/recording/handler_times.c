@@ -19,6 +19,8 @@ static uint32_t distance(struct handler_times *self)
     return 1 + self->random % DISTANCES;
 }
 
+/* Call a handler in the call mode, which says what it may not do (determinism/handler_calls.c). A mode of 0 needs
+ * no setup. `thread.running` is set if a loop has already prepared this thread for a series of handlers. */
 static inline PyObject *call_untimed(struct handler_times *self, PyObject *call, PyObject *const *arguments,
                                      size_t count, PyObject *names)
 {
@@ -44,6 +46,7 @@ __attribute__((noinline)) static PyObject *call_nested(struct handler_times *sel
                                                        PyObject *const *arguments, size_t count, PyObject *names)
 {
     struct stopwatch *stopwatch = self->stopwatch;
+    /* `until` counts down to the next timed call. An untimed call is charged what the last timed one took. */
     if (is_quick(totals) && --self->until) {
         move_recent_time(stopwatch, totals);
         return call_untimed(self, call, arguments, count, names);
@@ -52,6 +55,7 @@ __attribute__((noinline)) static PyObject *call_nested(struct handler_times *sel
     uint64_t began_ns = stopwatch_now_ns(), nested_before_ns = stopwatch->nested_ns;
     PyObject *new_result = call_untimed(self, call, arguments, count, names);
     uint64_t took_ns = stopwatch_now_ns() - began_ns, nested_ns = stopwatch->nested_ns - nested_before_ns;
+    /* The method's own time leaves out that of its nested calls, which have moved it to their rows already. */
     publish_word(&totals->recent_ns, took_ns > nested_ns ? took_ns - nested_ns : 0);
     if (took_ns > totals->max_ns)
         publish_word(&totals->max_ns, took_ns);

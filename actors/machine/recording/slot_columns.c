@@ -2,6 +2,9 @@
  *
  * tools/history/batches.py defines the columns. Only a command that a handler ran successfully is taken here;
  * tools/history/steps.py reads every other slot, and a test compares the two. Replicas never run this code.
+ *
+ * An entry's body and its outputs are both series of *slots*, which are encoded messages that begin with their length
+ * (protocol/slot_layout.py). The outputs have each command's events, and then its reply. A column is a Python list.
  */
 #include "recording.h"
 
@@ -58,15 +61,19 @@ static PyObject *take_commands(PyObject *module, PyObject *arguments)
     uint64_t own_index = PyLong_AsUnsignedLongLong(index);
     int done = !PyErr_Occurred() && are_columns(columns, COMMAND_COLUMNS);
     struct command command;
+    /* Go on while the next slot is a whole command of the app. A tag of 0 is a system request. */
     while (done && read_head(&body, at, &command, sizeof command) && command.type == TYPE_COMMAND && command.tag &&
            COMMAND_BYTES + (size_t)command.key_length <= command.length) {
         struct event event;
         struct reply reply;
+        /* Skip the command's events. The slot after them must be the successful reply to this very command. */
         while (read_head(&outputs, reply_at, &event, sizeof event) && event.type == TYPE_EVENT)
             reply_at += (Py_ssize_t)slot_padded(event.length);
         if (!read_head(&outputs, reply_at, &reply, sizeof reply) || reply.status != STATUS_OK || reply.index != own_index ||
             reply.ordinal != (size_t)ordinal)
             break;
+        /* Consecutive commands often share their session, so its id and its caller are kept until the session
+         * changes. */
         if (!new_session || memcmp(PyBytes_AsString(new_session), command.session, SESSION_ID_BYTES) != 0) {
             Py_XDECREF(new_session);
             if (!(done = (new_session = bytes_from(command.session, SESSION_ID_BYTES)) != NULL))

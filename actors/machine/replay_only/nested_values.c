@@ -9,6 +9,15 @@
  * started from a snapshot checks the same ones. Changing the sample requires a new rule (rules.py).
  *
  * Each check returns 0 with an exception on failure.
+ *
+ * A *description* is made of Python containers, and `shape_of` copies it into a `struct shape`. Two kinds of level
+ * alternate in it. `check` reads a dict from each class that a value may have to that class's contents.
+ * `check_inside` reads those contents, whose container says what they mean:
+ * - a dict has the shapes of an object's fields, by name;
+ * - a list has the shape of each item of a fixed-length tuple;
+ * - a tuple is (item,) for a sequence, or (key, value) for a mapping.
+ *
+ * None, which becomes NULL, means that there is nothing to check.
  */
 #include "message_codec.h"
 
@@ -125,6 +134,7 @@ static int check_named(struct walk *walk, const struct shape *keys, const struct
     for (; member && member->name && walk->left > 0; member++) {
         PyObject *key = member->type == T_OBJECT_EX ? *(PyObject **)((char *)walk->message + member->offset) : NULL;
         const struct item *item = key ? item_for(keys, Py_TYPE(key)) : NULL;
+        /* Only a scalar of one of the declared classes of keys is looked up. */
         if (!item || item->shape)
             continue;
         PyObject *new_value =
@@ -147,6 +157,7 @@ static int check_inside(struct walk *walk, const struct shape *inside, PyObject 
     }
     if (PyList_CheckExact(value) || PyTuple_CheckExact(value))
         return check_sequence(walk, inside, value);
+    /* The value is a dict or a Table. A Table that holds only ints needs no check if ints are allowed. */
     const struct shape *keys = inside->items[0].shape, *values = inside->items[1].shape;
     if (!PyDict_CheckExact(value)) {
         int has_only_integers = !((struct table *)value)->objects;

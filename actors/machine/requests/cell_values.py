@@ -4,6 +4,11 @@
 A cell is what `leftfold sql` writes, which differs from the JSON of `leftfold state` in its
 timestamps, intervals and named tuples. Unlike on a command line, the text for a string is that
 string, whatever it looks like. Only queries and tools use this, so nothing here is replicated.
+
+`cell_readings` takes two steps. `_parsed` turns the text into plain values, of which there may be
+several: the text `5` may be a number or a string. `_from_sql` then rewrites each of them from SQL's
+spelling to that of `leftfold state`. The caller takes the first reading that fits the type. `info`
+is always msgspec's description of a type, and a *member* is one alternative of a union.
 """
 
 import re
@@ -69,6 +74,8 @@ def cell_readings(
 
 
 def _parsed(text: str | None, info: inspect.Type, is_json: bool) -> Iterator[object]:
+    """Yield the plain values that a cell may stand for, the likeliest first. `text` is None for an
+    empty cell, and `is_json` says that the text is known to be JSON."""
     if text is None:
         yield None
         yield ""  # A spreadsheet does not tell an empty string from a missing value.
@@ -108,6 +115,8 @@ def _from_sql(plain: object, info: inspect.Type) -> object:
 
 
 def _from_object(items: dict[str, Any], member: inspect.Type) -> object:
+    """Convert a JSON object, which stands for a dict, a record or a named tuple. A dict whose keys
+    are not all strings becomes a list of pairs, and a named tuple becomes a list."""
     if isinstance(member, inspect.DictType):
         values = [_from_sql(item, member.value_type) for item in items.values()]
         keys = [_from_name(name, member.key_type) for name in items]
@@ -138,6 +147,7 @@ def _from_name(name: str, info: inspect.Type) -> object:
 
 
 def _from_text(text: str, member: inspect.Type) -> object:
+    """Respell a scalar that SQL writes differently. Any other text is returned unchanged."""
     if isinstance(member, inspect.DateTimeType) and SHORT_OFFSET.fullmatch(text):
         return f"{text}:00"
     if isinstance(member, inspect.IntType) and HUGE_INTEGER.fullmatch(text):

@@ -10,6 +10,10 @@ do not delay the others. No more are offered than rates and pauses allow. An off
 
 A restored cluster offers nothing until an operator has stated its *purpose*, as a replacement or a
 copy, and then only to workers that use the right keys (machine_state/restores.py).
+
+`Offers.answer` first chooses the receivers whose turn it is (`_turns`), and then takes the oldest
+keys of each (`_offer`). `id` is always the message id of an effect class. The effects that have no
+group are in the group "", whose only receiver is also named "".
 """
 
 from collections import Counter
@@ -111,6 +115,9 @@ class Offers:
         return restore.purpose is not None and request.copy_id == restore.copy_id
 
     def _offer(self, request: ReadyEffects) -> Keys:
+        """Take the keys from the receivers whose turn it is. A request without `full_hosts` gets
+        one flat list, in which the receivers alternate. Any other request gets a `ReadyGroup` for
+        each receiver, and `request.most` then limits each of those."""
         turns, most = self._turns(request), min(request.most, KEYS_MAX)
         if request.full_hosts is None:
             keys = round_robin(islice(turn.keys, turn.most) for turn in turns)
@@ -129,6 +136,7 @@ class Offers:
         if not ids:
             return []
         allowances = {id: self._allowance(id) for id in ids}
+        # This is a shortcut for a single class without groups, where nothing takes turns.
         if len(ids) == 1 and "" not in full and (receiver := _only_receiver(self.state, ids[0])):
             most = min(allowances[ids[0]], KEYS_MAX, len(receiver))
             return [_Turn(ids[0], "", "", receiver, most)] if most else []
@@ -146,6 +154,9 @@ class Offers:
     def _turns_in(
         self, id: int, group_name: str, group: Group, full: Collection[str]
     ) -> Iterator[_Turn]:
+        """Yield a turn for each receiver of one group that the worker has room for. If a pause
+        limits the group's attempts, its receivers share that limit. A limit of 0 cannot occur here,
+        since such a group or receiver is held, and not ready."""
         index = self.state.timers.effects
         left = index.limit_of(id, group_name) or NO_LIMIT
         for name in _open_receivers(group, full):

@@ -195,7 +195,12 @@ def _scalar_write(instance: object, change: requests.Change) -> Write | None:
 
 def _checked(graph_codec: GraphCodec, instance: object, change: requests.Change) -> Write:
     """Check one change of a correction, and return the write that it stands for. Raises
-    Rejected."""
+    Rejected.
+
+    `change.expected` is a digest of the value that the operator has seen, so the change is refused
+    if a command has written the location since. A change without a value deletes the item, and its
+    write has the value MISSING.
+    """
     try:
         path = places.follow(instance, change.path)
         *outer_labels, label = [place.label for place in path]

@@ -4,6 +4,10 @@ Commands may have changed an actor since the file was made, and a correction mus
 their work. So a *place*, which is a field or an item, is set only if it holds the value that the
 file expects. If the file expects none, the place must hold its default. A place that already has
 its new value needs no change. This is a query, so nothing here is replicated.
+
+A row takes one of two routes. `RowQueries._edit` handles any row, and collects the examples that
+the operator is shown. Once there are enough examples of cells that are set, `_scalar_reader` offers
+a faster route for a row that only sets scalar fields. It leaves any other row to `_edit`.
 """
 
 import math
@@ -179,6 +183,9 @@ def _read(text: str | None, place: Place, name: str, request: PrepareRows) -> ob
 
 
 def _outcome(cell: Cell, place: Place, value: object, request: PrepareRows) -> CellOutcome:
+    """Decide what a cell with this new value does to its place, by the rules at the top of this
+    file. `cell.expected` is None if the file expects nothing, and otherwise a tuple with the one
+    expected text, which may itself be None for an empty cell."""
     current = place.value
     if _is_same(current, value):
         return CellOutcome.ALREADY_SET

@@ -6,6 +6,9 @@ changed. Several callers may share one run.
 Guarantees: the guard is checked for every caller. The body runs once, as the first caller who is
 admitted, and its answer is marked as shared only if it has not read who is calling. None of this is
 replicated state. live_queries.c does the same for one caller who is admitted.
+
+The *guard* is the query's `allow=`, and the *body* is the query's own method. A request with the
+message id SYSTEM has no method to run: it only asks whether its callers have access to an actor.
 """
 
 from attrs import define
@@ -34,7 +37,12 @@ class TrackedQueries:
     executor: Executor
 
     def track(self, request: TrackQuery) -> Tracked:
-        """Answer a query for all of its callers."""
+        """Answer a query for all of its callers.
+
+        While the query runs, the context has a subclass that notes in `has_read` whether the time
+        or the caller was read. The executor records the actors and the ranges of indexes that are
+        read.
+        """
         executor, reads = self.executor, self.executor.live_reads
         executor.time_live_query(request.message_id, request.key, request.caller)
         original = type(executor.context)
@@ -54,6 +62,9 @@ class TrackedQueries:
             reads.ranges.clear()
 
     def _run(self, request: TrackQuery, has_read: ContextReads) -> tuple[Outcome, Refusals]:
+        """Check the guard for each caller, and run the body once. Return the outcome, and the
+        refusal of each caller who has no access. If all are refused, the outcome is the first
+        caller's refusal."""
         callers = [request.caller, *request.other_callers]
         if is_withdrawn(self.app, self.state, request.message_id, request.stamp):
             outcome = self._outcome(request, (Status.UNKNOWN_MESSAGE, 0, WITHDRAWN))
@@ -115,6 +126,7 @@ class TrackedQueries:
         return id in self.app.queries and id in self.executor.guarded
 
     def _refusal(self, request: TrackQuery, caller: str) -> Answer | None:
+        """Check the guard for one caller. Return the refusal, or None if the caller is admitted."""
         id = request.message_id
         if id == SYSTEM:
             actors = self.executor.live_reads.actors
@@ -123,7 +135,9 @@ class TrackedQueries:
         if not self._is_guarded(id):
             return None
         query = id, request.version, request.key, request.body, caller
+        # C cannot tell a guard's request for the time from a query's.
         may_use_c = not self.executor.read_time.is_hidden_from_guards_only
+        # The result is True for an admission, a refusal, or a false value if Python must decide.
         in_c = may_use_c and self.executor.command_loop.admit_enclosed(*query)
         if in_c is True:
             return None

@@ -53,6 +53,9 @@ class WebRequests:
         return _for_server(self._run_once(request), request.with_details)
 
     def _run_once(self, request: requests.RunOnce) -> Outcome:
+        """Answer from the key's receipt if it has one. Otherwise run the command, and store a
+        receipt unless no handler has seen the command. The *fingerprint* identifies the request, so
+        that a key which is used again for another request is refused."""
         state, receipts, clock_ns = self.state, self.state.receipts, self.state.clock_ns
         caller = (
             GUEST + request.guest.hex() if request.guest else self.executor.context.caller or ""
@@ -76,6 +79,7 @@ class WebRequests:
         answer = self.executor.command_loop.run_enclosed(
             command.message_id, command.version, command.key, command.body
         )
+        # `answer` is None if C has left the command to Python.
         outcome = self._outcome(answer or self._run(command, None))
         is_forbidden_by_handler = self.executor.forbidden_at == self.executor.context.position
         if outcome.status not in NOT_RUN or is_forbidden_by_handler:
@@ -85,6 +89,8 @@ class WebRequests:
         return outcome
 
     def _is_own(self, session: Session, caller: str) -> bool:
+        """Return whether this caller may get the reply that a session has stored. Under older
+        rules, any caller with the key may."""
         rules = self.executor.context._rules  # pyright: ignore[reportPrivateUsage]
         return not rules.key_sessions_owned or session.caller.decode() == caller
 
@@ -134,6 +140,8 @@ class WebRequests:
         Replies are dropped."""
         wills, rules = self.state.wills, self.executor.context._rules  # pyright: ignore[reportPrivateUsage]
         due = wills.take_due(self.state.clock_ns, OWNERS_PER_ENTRY_MAX, wait_ns)
+        # A *testator* is an owner with its wills. These have left `wills.by_owner`, but must still
+        # lose their admissions if an earlier will deletes their actor.
         wills.running = [testator for testator in due if testator.admitted]
         done: dict[Bequest, bool] = {}
         for testator in due:

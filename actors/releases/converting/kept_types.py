@@ -7,6 +7,10 @@ class. This file compares the old and the new types, and makes the *plans* for t
 A class qualifies if it has the same fields with the same types, and runs no code when it is
 decoded. It may have new fields with immutable defaults. The invariant: copying gives exactly what
 encoding and decoding would. So any type that this file does not know counts as changed.
+
+`plans_for` tries two routes. `shared_fields` is for an actor whose fields hold only built-in types,
+so that one plan is enough. Otherwise `_Comparison` walks the old and the new type side by side, and
+pairs up the app's classes inside them, each of which gets a plan.
 """
 
 import dataclasses
@@ -148,6 +152,8 @@ def _is_exact_default(default: object, hint: Any) -> bool:
 
 
 def _may_share(old: ActorType, new: ActorType) -> bool:
+    """Return whether two actor classes have the same type of key and the same version, and are both
+    bare (`is_bare`), so that only their fields are left to compare."""
     is_same = old.key is new.key and old.version == new.version
     return is_same and is_bare(old.cls) and is_bare(new.cls)
 
@@ -196,6 +202,8 @@ class _Comparison:
             return old is new
         if origin is not None or not isinstance(old, type) or not isinstance(new, type):
             return False
+        # A pair is recorded before its fields are compared, so that a recursive class ends the walk
+        # here. An old class can have only one new class.
         if old in self.classes:
             return self.classes[old] is new
         self.classes[old] = new
@@ -204,6 +212,8 @@ class _Comparison:
         return old.__name__ == new.__name__ and self._keeps_fields(old, new)
 
     def _keeps_fields(self, old: type, new: type) -> bool:
+        """Compare two record classes, and store the plans of the fields. Each old field must be
+        kept with its type, and each new field needs a plain default of exactly its type."""
         if not _runs_no_code(old) or not _runs_no_code(new):
             return False
         before, after = (get_type_hints(cls, include_extras=True) for cls in (old, new))

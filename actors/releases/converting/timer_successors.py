@@ -13,6 +13,10 @@ of another, so equal deadlines are not enough. A new timer succeeds a taken one 
 - It was only moved to another time: it has the same actor and the same message.
 
 If a timer has several successors and exactly one is still the same call, that one keeps the keys.
+
+While the migrations run, `note_taken` and `note_set` record the first case. Afterwards,
+`pass_on_causes` looks for the second case among the remaining timers, and then hands on the causes.
+A *call* is what a timer does, apart from when (`Call`).
 """
 
 from collections.abc import Iterable, Iterator
@@ -38,6 +42,7 @@ class TimerSuccessors:
     _timers: Timers
     """The timers of the new build."""
     _first_new_id: int
+    """A timer with this id or a higher one was set by the migrations."""
     _taken: dict[int, PendingTimer] = Factory(dict[int, PendingTimer])
     """The taken timers, by id."""
     _by_time: dict[int, FormerTimer] = Factory(dict[int, FormerTimer])
@@ -138,6 +143,8 @@ class TimerSuccessors:
             self._timers.restore(with_cause(new, cause))
 
     def _delay_ns(self, new: Timer, original_due_ns: int) -> int:
+        """Return the delay to store in a successor's cause: how much later than the original timer
+        it is due."""
         delay_ns = new.deadline_ns - original_due_ns
         schedule = self._timers.schedules.get(new.id)
         if schedule is None:

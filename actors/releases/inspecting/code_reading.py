@@ -154,6 +154,8 @@ def reads_of(
     seen = set[object]()
     codes = set[CodeType]()
     waiting: list[object] = [migration]
+    # Each round searches the waiting functions, and then finds the methods whose names are among
+    # the attributes so far. Any new methods wait for the next round, until there are none.
     while waiting:
         reached = reached_from(waiting, skipped)
         for function in reached:

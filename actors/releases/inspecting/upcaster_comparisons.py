@@ -161,6 +161,7 @@ def _watched(field: str, value: Any) -> Any:
         return [_watched(field, item) for item in value]
     if value.__class__ not in (str, int):
         return value
+    # Each type that arrives as text has one fixed value in the samples, which tells its type.
     kind = KINDS_BY_SAMPLE.get(value, "")
     text_class = _DecimalText if kind == "Decimal" else _Text
     stand_in = text_class(value) if value.__class__ is str else _Number(value)
@@ -187,6 +188,8 @@ def _in_source(old: Schema, was: Schema, upcaster: Any) -> Iterator[Misuse]:
             continue
         kinds = [split_type(option)[0] for option in alternatives(old, types[name])]
         for constant in _constants_in(right.node, inspect.unwrap(upcaster).__globals__):
+            # A plain value is never an enum's member, not even that of an IntEnum. Any other
+            # comparison is a misuse only if it is one for every alternative of the field's type.
             if right.is_identity and isinstance(constant, Enum):
                 yield Misuse(name, type(constant).__name__)
             elif all(type_names := [_misused_type(k, constant) for k in kinds if k != "None"]):
@@ -200,6 +203,8 @@ class _Operand:
 
 
 def _compared_pairs(definition: ast.AST) -> Iterator[tuple[ast.expr, _Operand]]:
+    """Yield the two sides of each comparison, in both orders, and the subject of each `match` with
+    each value in its patterns."""
     for node in ast.walk(definition):
         if isinstance(node, ast.Compare):
             pairs = pairwise([node.left, *node.comparators])
@@ -239,6 +244,8 @@ class _FieldReads:
         arguments = definition.args
         self._parameter = next(each.arg for each in (*arguments.posonlyargs, *arguments.args))
         nodes = list(ast.walk(definition))
+        # `_stores` has the text of each assignment's target. `_variables` has the value of each
+        # target that is assigned only once, and so can stand for that value.
         self._stores = [
             ast.unparse(node) for node in nodes if isinstance(getattr(node, "ctx", 0), ast.Store)
         ]

@@ -9,6 +9,10 @@ that a replica has made already. A variable that is only read, or only written, 
 
 A cache is allowed too: a variable or a dict that the code tests before filling it. Whether its values
 follow from their keys is left to the trial in upcaster_caches.py.
+
+`_uses` classifies each mention of a global or a closure's variable as reading, writing, testing or
+counting. `_state_and_caches` then combines the mentions by name: a variable that is both written
+and read is *state*, and state that is tested and never counted passes for a cache.
 """
 
 import dis
@@ -73,7 +77,11 @@ def state_of(upcaster: object) -> list[str]:
 
 def caches_of(upcasters: list[Any]) -> list[tuple[str, Cache]]:
     """List what these upcasters and their helpers use like a cache, as (name, cache) pairs. A cache
-    may be listed twice."""
+    may be listed twice.
+
+    A name that the code rebinds is listed as a `Variable`, and any other as the dict that it holds.
+    Dicts in attributes of globals and in default arguments are listed too.
+    """
     functions = with_helpers(upcasters)
     _, names = _state_and_caches(functions)
     assigned = _assigned_by(functions)
@@ -170,6 +178,9 @@ def _uses(function: FunctionType, assigned: set[str]) -> Iterator[_Use]:
         start = _start(instruction)
         use = _use(name, kind, stores.get(start, ""), method)
         is_tested = following.opname.startswith(TESTS)
+        # A dict may be tested by `if cache`, `key in cache`, `cache.get(key)` or `except KeyError`.
+        # Any other variable must be tested itself and be rebound, as in `if table is None: table =
+        # load()`.
         if issubclass(kind, dict):
             looks_up = following.opname == "CONTAINS_OP" or method == "get"
             tests = is_tested or looks_up or "KeyError" in code.co_names
@@ -189,6 +200,7 @@ def _use(name: str, kind: type, store: str, method: str) -> _Use:
     changes_items = is_container and (store in ITEM_STORES or method in WRITING_METHODS)
     if changes_items or store in VARIABLE_STORES:
         return _Use(name, reads=False, writes=True)
+    # Merely using an iterator or a random generator changes it.
     advances = issubclass(kind, Iterator | Random) and not issubclass(kind, IOBase)
     exchanges = is_container and method in EXCHANGING_METHODS
     return _Use(name, reads=True, writes=advances or exchanges)

@@ -10,8 +10,10 @@ actors too. Each upcaster and hook then runs once for an actor, and what is judg
 result that is kept.
 
 An actor takes one of four paths. `_read` handles a class that has no upcaster to run, `_upcast` a
-higher version, `_invert` a lower version with inverses, and `_read_heap` an actor that is stored as
-a graph.
+higher version, `_invert` a lower version with inverses, and `_read_graph` an actor that is stored
+as a graph.
+
+A *graph* is an actor with shared or undeclared objects, and any other actor is a *tree*.
 """
 
 from collections.abc import Callable
@@ -101,6 +103,9 @@ class ActorCheck:
             raise
 
     def _examine(self, batch: Instances) -> Instances:
+        """Examine each actor by the path that fits it. The paths add to two collections of keys:
+        `unchanged` has the actors that the upcasters have left as they were, and `checked` has the
+        graphs that need no further validation."""
         passed = Instances()
         unchanged: list[bytes] = []
         checked: set[bytes] = set()
@@ -201,6 +206,9 @@ class ActorCheck:
 
     def _upcast(self, key: bytes, instance: object, unchanged: list[bytes]) -> object:
         """Run the upcasters on an actor, record its problems, and return the converted actor."""
+        # `stored` has the plain fields before the upcasters, `between` the result of each upcaster
+        # but the last, and `upcast` the last result. The body is decoded twice, since an upcaster
+        # may change its argument.
         body = encode(instance)
         stored = decode_any(body)
         between: list[Fields] = []
@@ -220,7 +228,11 @@ class ActorCheck:
 
     def _read(self, key: bytes, instance: object) -> object | None:
         """Examine an actor for which no upcaster runs. Return it as `examine` does, or None if it
-        would be harmed."""
+        would be harmed.
+
+        This first judges the risky fields by their types alone. If the check converts, it then
+        encodes the actor, adapts the bytes to the new class, and decodes them.
+        """
         names = self.old.versions.fields.intersection(self.change.risky_fields)
         fields = {name: getattr(instance, name) for name in names}
         problems = self.change.problems(decode_any(encode(fields)))
@@ -233,6 +245,8 @@ class ActorCheck:
             }
         if self.new.version < self.old.version:
             self.findings.add_hash(key, instance, self.old)
+        # A mere loss leaves the rest of the actor usable. An actor with any other problem is
+        # decoded only to see what else loading changes, and only if its decoder would not raise.
         is_harmed = not all(problem.is_loss for problem in problems)
         is_readable = not any(problem.harm in DECODER_HARMS for problem in problems)
         if not self.converts or (is_harmed and not (self._compares and is_readable)):

@@ -2,6 +2,9 @@
 
 "Old" is the active build and "new" the incoming one. In a rollback, "new" is therefore the earlier
 code.
+
+An *upcaster* converts stored objects to a higher version of their class, and its *inverse* takes
+them back. Both belong to the later code, so a rollback runs the inverses of the "old" build.
 """
 
 from collections.abc import Generator
@@ -59,6 +62,8 @@ class BuildPair:
         self.old_classes = StoredClasses(_decoded(old.schema_json()), old)
         self.new_classes = StoredClasses(_decoded(new.schema_json()), new)
         self.changed = changed_classes(old, new)
+        """The ids of the old classes that are gone or differ, under the keys "actor" and
+        "message"."""
         self.removed = frozenset[str]() if is_rollback else new.removed
         """The names that the new build declares as removed. In a rollback it is empty, since an
         earlier build cannot have declared anything about a later build's values."""

@@ -7,6 +7,10 @@ stored object, in its plain form, and returns the *problems* that this object re
 Which fields are gone, and which values mean something else, follows from the schemas and the stored
 object, whatever an upcaster makes of it. An upcaster may also leave a field out of its result. That
 is found here for the top-level fields, and by nested_losses.py for the others.
+
+The tree has three kinds of node. A `Record` is a class and has `Field`s. A field has a `Choice` for
+each alternative of its type, with tests for the values that would be harmed. A choice may in turn
+hold a record, or the choices of its items. The `_in_` functions follow these levels.
 """
 
 from collections.abc import Iterator
@@ -82,12 +86,16 @@ class ClassChange(TypeChanges):
         for name, value in values.items():
             names = self._new_names.get(name)
             if names is None:
+                # The new class lacks this field. If it was stored, `problems` has reported that.
                 if name not in stored:
                     yield self._loss(name, GONE)
             elif self._is_left_out(name, value, names, last):
                 yield self._loss(name, LEFT_OUT)
 
     def _is_left_out(self, name: str, value: object, new_names: list[str], result: Fields) -> bool:
+        """Return whether an upcaster's result has lost the value that was stored under `name`.
+        `new_names` has all names of that field in the new class. A value that equals the new
+        default is not lost."""
         for returned in new_names:
             if returned in result:
                 # If the value was stored under a former name, and the upcaster returns another

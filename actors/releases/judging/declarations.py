@@ -136,6 +136,7 @@ class Place:
         is_reinterpreted = bool(names & self.declared.reinterprets)
         # `removed` counts only for a field that is gone. It says nothing about values that live on
         # under another name.
+        # For a field that stays, `drops` allows a change of meaning too.
         if self.is_gone:
             is_dropped |= bool(self._full_names & self.declared.removed)
         else:

@@ -52,6 +52,8 @@ def events_with_harmed_keys(
         found = set[Problem]()
         if test := tests.get(actor_type):
             found |= test(key)
+        # The former types are oldest first, and only the first that ended after this event applies.
+        # Its test is None if its keys are safe.
         for former, test in former_tests.items():
             if former.actor_type == actor_type and index < former.until_index:
                 if test:
@@ -139,6 +141,8 @@ def _misreading_all(actor: ActorType) -> KeyTest:
 
 
 def _key_test(old: ActorType, new: ActorType, harms: frozenset[Harm]) -> KeyTest | None:
+    """Make a test for the keys of the active build, or return None if the change of their type can
+    cause none of these harms."""
     if old.key is not new.key:
         return _misreading_all(old)
     check = KeyCheck.between(old, new)

@@ -111,6 +111,8 @@ class GraphCheck:
             )
 
     def _rewritten(self, instance: object, converted: object) -> Iterator[str]:
+        """Yield the fields that an upcaster may have changed. Only scalars are compared, so a field
+        with any other value is always among them."""
         for name in self.old.versions.fields:
             before, after = getattr(instance, name), getattr(converted, name, None)
             is_same = (
@@ -127,6 +129,8 @@ class GraphCheck:
         steps = range(self.old.version, self.new.version)
         upcast = tuple(self.new.versions.class_upcast_from(step) or self.new.cls for step in steps)
         is_upcast = issubclass(loss.cls, upcast)
+        # `drops` may name the attribute with its class or a base, and without one if an upcaster
+        # gets this very class. `removed` counts only for an attribute that the class no longer has.
         is_named = not declared.drops.isdisjoint(
             {*full_names, loss.name} if is_upcast else full_names
         )
@@ -136,6 +140,8 @@ class GraphCheck:
             declaration = f'@upcast(..., drops=["{loss.name}"]) in {self.new.name}'
         change = LEFT_OUT if loss.is_left_out else GONE
         problem = Problem(owner, loss.name, change, Harm.DROPPED, is_named, declaration, is_upcast)
+        # A declared class or a tuple gets the usual advice. The rest words the advice for an
+        # undeclared class.
         if loss.cls in self.new.graph_codec.shapes.classes or issubclass(loss.cls, tuple):
             return problem
         step = self.old.version if is_upcast else self.new.version

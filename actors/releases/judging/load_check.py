@@ -47,6 +47,9 @@ class LoadCheck:
         old, new = self.change.root.old, self.change.root.new
         if self._runs_code:
             return True
+        # No code runs, so only the decoder can change a value. It may convert the value to another
+        # type, or merge records that have become equal in a set or as the keys of a dict. An
+        # upcaster may return anything, so after one, the new types alone decide.
         if self.change.declared.is_upcast:
             return new.hashes_records or not new.kinds <= EXACT_KINDS
         may_merge = bool(self.change.risks) or equates_more(old.cls, new.cls)
@@ -171,6 +174,8 @@ class _Tidying:
         return True
 
     def _records_with(self, change: ValueChange) -> list[Fields]:
+        """Return the stored records that have the changed value in the same field. `_holders`
+        indexes them by (class, field) and then by the encoded value, and is filled on first use."""
         field_id = change.owner.key, change.field["name"]
         if field_id not in self._holders:
             by_value = self._holders[field_id] = {}
@@ -180,6 +185,7 @@ class _Tidying:
         return self._holders[field_id].get(encode(value_in(change.record, change.field)), [])
 
     def _originals(self, owner: StoredClass) -> Iterator[Fields]:
+        """Yield the stored records that the new class `owner` reads."""
         change = self.check.change
         if owner is change.root.new:
             yield self.stored

@@ -4,6 +4,10 @@ This is for a rollback. Each result makes a *round trip*: it is upcast again and
 stored message, to find what the inverse loses. A retained event or a stored answer is rewritten
 only if nothing is lost. Otherwise it keeps its newer version, which an older client refuses to
 decode, so nothing is lost or misread.
+
+A *part* is a section of the state that holds messages, such as the timers or the events
+(inventory.py). A part has either `rewrite`, which changes the messages of one thing, or `replace`,
+if clients read its messages. In a rollback, `builds.old` is the newer code, which has the inverses.
 """
 
 from collections import Counter
@@ -65,7 +69,12 @@ class MessageInverses:
                 yield each.thing, each.problems
 
     def plan(self) -> Inversions:
-        """Return the changes that store the results."""
+        """Return the changes that store the results.
+
+        Timers and effects are listed apart. Running jobs are rewritten early, since the conversion
+        loads them, and all else late, once the build can no longer be refused. A thing whose
+        inverse has failed is left out.
+        """
         plan = Inversions()
         replaced: dict[Part, list[tuple[Any, Message]]] = {}
         for part, thing, stored, results, problems in self.inverted:

@@ -13,6 +13,12 @@ Retained events and stored answers are read by clients, each with its own defaul
 are written into them, and fields are removed from them only in a strict release. A rollback leaves
 them whole, in case the withdrawn release comes back, and former_events.py keeps any other release
 from misreading them.
+
+`MessageRewrites.plan` finds the changes in the old state, and `apply` makes them in the new one. A
+*part* of the state (inventory.py) takes one of two routes. Messages that a handler will get, such
+as timers, are *rewritten*: they are first made explicit as the active build reads them
+(`as_meant`), and then lose the fields that the new class lacks. Messages that clients read are only
+*stripped* of the fields that this release removes.
 """
 
 from collections.abc import Callable
@@ -159,6 +165,9 @@ class _Rewriter:
         )
 
     def as_meant(self, message: Message) -> Message:
+        """Return the message as the active build reads it: in that build's version, without the
+        fields that it ignores, and with its defaults if one of them changes. If no field changes,
+        return the very same object, which `rewritten` relies on."""
         if not self._may_change(message):
             return message
         versions = message_versions(self._old.root.cls)
@@ -197,6 +206,7 @@ class _Rewriter:
         return Message(message.id, self._new.version, body)
 
     def _for_new_class(self, message: Message) -> Fields:
+        """Return the plain fields of a message, upcast to the new build's version."""
         fields = decode_any(message.body)
         version = self._version_of(message)
         if version == self._new.version:
@@ -229,6 +239,7 @@ class _Editor:
         self.root = root
         self.version: int = root.body["version"]
         self._finder = RecordFinder(root)
+        # Classes are found by their key in the schema, and "" stands for the root.
         self._classes = {"": root} | {key: root.nested(key) for key in root.excerpt()["classes"]}
         self._known = {key: {TAG, GIVEN, *_names_in(each)} for key, each in self._classes.items()}
 

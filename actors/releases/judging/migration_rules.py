@@ -14,6 +14,11 @@ A *backfill* is a job that a migration has started. A migration *returns* if a b
 after a build without it, as when a release is rolled back and then deployed again. The commands in
 between have run without the migration's code, so only the author can say whether it has to run
 again.
+
+A migration is *logged* if the log has given its name an id and its inverse has not run. It is
+*past* if the active build lists it in `past_migrations`. A *debt* is an ended job with undone work.
+A *mark* is an empty entry in `State.migrations` with a key such as "undone 17", where the number is
+the migration's id.
 """
 
 from collections.abc import Iterable, Iterator
@@ -64,6 +69,8 @@ class MigrationRules:
         self._is_rollback = builds.is_rollback
         self._is_rollout = builds.is_rollout
         self._rules = builds.rules
+        # The active build lists something as removed that the new build does not, so it may be
+        # coming back.
         self._undoes_a_removal = bool(builds.old.removed - builds.new.removed)
         self._state = state
         self._undone = builds.way_back.undone.names
@@ -78,6 +85,7 @@ class MigrationRules:
                 yield returning_fault(name)
         if self._is_rollback and self._is_rollout and self._undoes_a_removal:
             yield from self._ambiguous_returns()
+        # This is rule 5. The two loops after it are rules 4 and 3.
         for name in () if self._is_rollback else self._old.inverses:
             if self._new.predates(self._old.migrations[name]) and self._rules.conversions_inverted:
                 yield (
@@ -118,12 +126,15 @@ class MigrationRules:
         return known
 
     def _runs(self, name: str) -> bool:
+        """Return whether a migration of the new build runs, by rules 1 and 2."""
         if name in self._returning:
             return self._after_rollback(name) == "run"
         return not self._is_logged(name) and not self._is_past(name)
 
     def _returns(self, name: str) -> bool:
         """Return whether this migration has run before, and comes back after a build without it."""
+        # A past migration is skipped without asking, unless something removed comes back with it,
+        # or its author says what is to happen (rule 2).
         if self._is_restored(name) and not self._is_rollback:
             return self._undoes_a_removal or self._after_rollback(name) is not None
         if not self._is_logged(name) or self._is_past(name):

@@ -67,6 +67,8 @@ def refusal_for(
         verdict = f"{'; '.join(faults)}. Besides, {verdict if firm else 'values would be lost'}"
     problems = "; ".join(each.problem for each in shown)
     remedies = [each.remedy for each in shown]
+    # Older code cannot be edited, so consent replaces the remedies of all obstacles that it would
+    # lift. For a release, consent is only offered in addition to them.
     if going_back and not firm:
         problems = "; ".join([problems, *(() if faults else cautions)])
         consent = ROLLBACK_CONSENT if any(each.is_change for each in shown) else ROLLBACK_REMEDY

@@ -7,6 +7,10 @@ schema and no App, no value counts as a default.
 
 A schema has the tables "actors" and "messages", keyed by id, and "classes" and "enums", keyed by
 name. Different classes of one name have a "~" and a number after it.
+
+`split_type` gives a schema's type as (kind, inner, limits). `inner` depends on the kind: it is the
+key of a class or an enum, the item type of a list or a set, or a list of types for a dict, a tuple
+or a union. A *plain* value is one as msgpack decodes it without a type.
 """
 
 from collections.abc import Iterable, Iterator

@@ -5,6 +5,9 @@ change. A *plain* value is one as msgpack decodes it without a type. The new cla
 counts as the same value: a set has no order, a field has several names, and a number may become a
 Decimal. A field that only one side has is no change: it is new, or class_change.py has found it
 gone.
+
+A type is split into its `kind`, such as "list", and `inner`. That is the key of a class, the item
+type of a list or a set, or the list of types in a dict or a tuple.
 """
 
 from collections.abc import Iterator
@@ -71,6 +74,13 @@ class ValueComparison:
                     yield found
 
     def _compare(self, type_: Type, before: Any, after: Any) -> Iterator[ValueChange | _Difference]:
+        """Yield the differences between two values of one type.
+
+        The four branches are for scalars or containers of different kinds, for records, for
+        collections of different lengths, and for containers that are compared item by item. A
+        difference inside a record comes back as a `ValueChange`. Any other is a `_Difference`, to
+        which `changes` adds the field.
+        """
         if before == after:
             return
         kind, inner = self._container_of(type_, after)
@@ -143,6 +153,9 @@ class ValueComparison:
         return "", None
 
     def _is_same_scalar(self, type_: Type, before: object, after: object) -> bool:
+        """Return whether two unequal scalars are spellings of the same value. A stored text is held
+        to a stricter test than an upcaster's: it may only become a datetime that is written as that
+        very text, or an equal number."""
         if encode(before) == encode(after):  # NaN does not equal itself.
             return True
         if isinstance(before, str) and not self.is_upcast:

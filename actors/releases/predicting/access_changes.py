@@ -4,6 +4,12 @@ It compares two records of who may call and receive what (declared_access.py). K
 ranked: a change from `allow="owner"` to `allow="users"` widens access. Two guard functions cannot
 be ranked, so every change to a guard function is reported, as is every change to a handler's check
 or to its `to=`. A change that only narrows access is not reported.
+
+`widenings` compares three kinds of subject: the guards of commands and queries (`_of_calls`), the
+audiences of events (`_of_events`), and the *decisions* inside handlers, which are their checks of
+the caller and their uses of `to=` (`_of_handlers`). `was` and `now` are a subject's records in the
+old and the new build. A record's `code` is a digest of the code behind it, or UNKNOWN if that code
+cannot be followed.
 """
 
 from collections import defaultdict
@@ -60,6 +66,8 @@ def widenings_between(old: App, new: App, state: State, *, is_return: bool = Fal
     recorded = state.first_events.actor_types()
     emitting = {id for id, actor in new.actor_types.items() if actor.audience.is_current}
 
+    # Could this actor type have emitted events for its current audience? `recorded` is None if
+    # there are too many actors to search, and then any type could have.
     def was_current(actor_type: int, _: int) -> bool:
         return recorded is None or actor_type in recorded or (is_return and actor_type in emitting)
 
@@ -178,12 +186,15 @@ def _new_receivers(was: list[Decision], now: list[Decision], access: Access) -> 
     """Describe each event that a handler may send to new receivers. It widens nothing if an event
     is no longer sent, or if `to=` now narrows an event that all users used to get."""
     events = {each.emits for each in now}
+    # An event that is no longer sent may only have been renamed. Its digest then appears again.
     renamed = {each.code for each in was if each.emits and each.emits not in events}
     for sent in (each for each in now if each.emits and each.code not in renamed):
         earlier = [each for each in was if each.emits == sent.emits]
         before = [each.to for each in earlier]
         if any(each.code == sent.code for each in earlier):
             continue
+        # The handler did not send this event before. That widens nothing if the event goes to its
+        # usual audience, or if all users may get it anyway.
         if not before and (not sent.to or _is_open(sent.emits, access)):
             continue
         receivers = _receivers(sent.to)
