@@ -113,6 +113,8 @@ def work(
             f"No function runs {others}: mark one with @runs, and name its module, as in "
             f"`leftfold work {app} effects`."
         )
+    # The command line of the second process, which runs suspect effects (`_start_for_trials`). That
+    # process comes here too, and is the one that has `trials_fd`.
     arguments = [app, *modules, f"--connect={connect}", *(["--json"] if json else [])]
     if webhook_secrets is not None:
         arguments.append(f"--webhook-secrets={webhook_secrets}")

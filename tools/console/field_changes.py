@@ -5,6 +5,10 @@ a field's *fingerprint* is its value as msgpack (values.py). The comparison itse
 (actors/machine/recording/field_changes.c). Encoding a field after every command must not cost more
 than the command, so a field that grows beyond FIELD_BYTES_MAX is no longer recorded; the console
 gets its values by replaying from a checkpoint instead (checkpoints.py).
+
+A *change* is a field's new fingerprint at a step, where b"" means that the field is gone. A *touch*
+says that a step has reached or changed an actor. Both are appended to flat lists: two values for a
+touch (step, actor id), and four for a change (actor id, field, step, fingerprint).
 """
 
 from collections.abc import Callable, Container, Iterable
@@ -30,6 +34,7 @@ from .values import encode_preview, fingerprint, label_of
 FIELD_BYTES_MAX = 1_024
 
 Actor = tuple[int, bytes]
+"""The id of an actor's type, and its encoded key."""
 Known = tuple[int, dict[str, bytes | None]]
 """An actor's id in the index, and its fields as they were last recorded."""
 Described = tuple[Callable[[bytes], object], tuple[str, ...], Callable[[Any], bytes]] | None
@@ -73,6 +78,7 @@ class FieldChanges:
     _type_names: dict[int, str] = field(factory=dict[int, str], init=False)
     """The names under which the known actors are in the index."""
     _ids: dict[tuple[str, str], int] = field(factory=dict[tuple[str, str], int], init=False)
+    """The id of each actor in the index, by the name of its type and the label of its key."""
     _graphs: set[int] = field(factory=set[int], init=False)
     """The ids of the actors that have been recorded as GRAPH."""
     _recording: Recording = field(init=False)
@@ -105,6 +111,8 @@ class FieldChanges:
         types, actors = self.machine.app.actor_types, self.machine.state.actors
         known, names = self._recording.known, {id: actor.name for id, actor in types.items()}
         fields = {id: {EXISTS, *attrs.fields_dict(actor.cls)} for id, actor in types.items()}
+        # First record what a release has removed: all fields of an actor whose type is renamed or
+        # gone, and otherwise the fields that its class no longer has.
         for actor, (id, last) in [*known.items()]:
             if names.get(actor[0]) != self._type_names[actor[0]]:
                 del known[actor]

@@ -77,6 +77,9 @@ def sort_changes(database: sqlite3.Connection) -> None:
     database.execute(
         "insert or replace into changes select * from unsorted_changes order by actor, field, rowid"
     )
+    # `populations` has the number of actors of each type after each step that changes it. A change
+    # of EXISTS counts +1, or -1 if its value is empty. The inner sum adds those of one step, the
+    # outer one is the running total, and the subquery adds the last count that was stored.
     database.execute(
         """insert or replace into populations
         select actors.actor, step,
@@ -103,6 +106,7 @@ def _insert_columns(
     """
     selected, constants, varying = list[str](), list[object](), list[Sequence[Any]]()
     for column in columns:
+        # The first column always counts as varying, since it gives the number of rows.
         if varying and isinstance(column, list) and column.count(column[0]) == len(column):
             column = Constant(column[0])
         if isinstance(column, Constant):
@@ -111,6 +115,7 @@ def _insert_columns(
         else:
             varying.append(column)
             selected.append(f"column{len(varying)}")
+    # Interleave the columns, so that the values of one row follow each other.
     values: list[Any] = [None] * (len(varying) * len(varying[0]))
     for at, column in enumerate(varying):
         values[at :: len(varying)] = column

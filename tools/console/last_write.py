@@ -7,8 +7,18 @@ value is given by a path, which may be *anchored* at an object with a lasting nu
 A step changes the value if it puts another value in its place, or writes inside it. *Inside* means
 the value itself and the objects that belong to it alone, as for `leftfold state` with a path.
 
-The undo log says what each step has written. So a step costs the same for an actor of any size, and
-the actor is walked only once, at the end.
+The undo log says which addresses each step has written. Three kinds of change are looked for, and
+the latest wins:
+
+1. The value was replaced. That takes a write to one of its *holders*, the objects along the path,
+   so the path is followed again only after such a write.
+2. The content of a buffer in the value has changed. The undo log does not name buffers, so their
+   content is compared with a copy after each step.
+3. An object inside the value was written. Each step only notes its position for the addresses that
+   it wrote. Which of those are inside the value is decided at the end (`_note_writes_inside`).
+
+So a step costs the same for an actor of any size. The actor is walked only at the end, and when its
+instance is replaced.
 """
 
 from collections.abc import Callable
@@ -24,6 +34,7 @@ from .object_views import follow, split_at_anchor
 from .values import Row
 
 Position = tuple[int, int]
+"""The index of an entry of the log, and the ordinal of a step in that entry."""
 
 
 @define(eq=False)
@@ -34,16 +45,18 @@ class LastWrite:
     """Returns the active App, and the actor or None."""
     path: list[str]
     _change: Row = field(factory=dict[str, Any], init=False)
+    """The latest change found so far, as `result` returns it."""
     _written_at: dict[int, Position] = field(factory=dict[int, Position], init=False)
     """The last write to each address."""
     _app: Any = field(default=None, init=False)
     _actor: Any = field(default=None, init=False)
     _texts: ObjectTexts = field(init=False)
     _anchor: Any = field(default=None, init=False)
-    """The object at which the path begins: its last anchor, or else the actor. It is None while
-    that does not exist yet.
+    """The object at which the path begins: its last anchor, or else the actor. None means that it
+    does not exist yet, and has to be looked for after each step. ABSENT means that it is gone.
     """
     _value: Any = field(default=ABSENT, init=False)
+    """What the path leads to now, or ABSENT. `_text` is its short text, or None if it is ABSENT."""
     _text: str | None = field(default=None, init=False)
     _content: list[Any] = field(init=False)
     """The content of the value's buffers, which the undo log does not name."""
@@ -67,12 +80,18 @@ class LastWrite:
             self._app, self._actor, self._anchor = app, actor, None
             self._texts = ObjectTexts(Values(app))
         self._written_at.update(dict.fromkeys(writes, position))
+        # Kind 1: follow the path again if it may lead elsewhere now.
         if is_replaced or self._anchor is None or not self._holders.isdisjoint(writes):
             old, was = self._value, self._text
-            self._follow_path()
+            self._follow_path()  # This sets `_value` and `_text` to the new ones.
+            # A value with an identity, such as a list, has changed if another object is in its
+            # place, even an equal one. A number or a string has changed only if it differs. The
+            # same goes for every value of a replaced actor, since all of its objects are new.
             keeps_identity = not is_replaced and self._texts.values.has_identity(old)
             if self._value is not old and (keeps_identity or not self._equals(old, was)):
                 self._change = {"position": position, "was": was, "text": self._text}
+        # Kind 2: compare the buffers with `content`, their copy from before the step. If this step
+        # has replaced the value, that says more, and is kept.
         content, self._content = self._content, buffer_contents(self._value)
         if content != self._content and self._change.get("position") != position:
             self._change = {"position": position, "is_inside": True}
@@ -86,7 +105,10 @@ class LastWrite:
         return self._change
 
     def _equals(self, old: Any, was: str | None) -> bool:
-        """Compare the value with its predecessor. A text shows only the beginning of a tuple."""
+        """Return whether the value equals its predecessor `old`, whose text was `was`. Equal texts
+        suffice, except for a tuple: its text shows only its first items, so the tuples are compared
+        too.
+        """
         return was == self._text and (type(old) is not tuple or old == self._value)
 
     def _follow_path(self) -> None:
@@ -94,6 +116,8 @@ class LastWrite:
         serial, labels = split_at_anchor(self.path)
         if self._anchor is None and self._actor is not None:
             self._anchor = self._find_object(serial) if serial else self._actor
+        # The trail has the anchor, each object on the way, and last the value. An anchor that does
+        # not exist yet leads nowhere, just like one that is gone.
         trail = follow(self._texts, ABSENT if self._anchor is None else self._anchor, labels)
         self._holders = {address for holder in trail[:-1] for address in self._addresses(holder)}
         self._value, self._text = trail[-1], self._texts.text_or_none(trail[-1])
@@ -105,6 +129,7 @@ class LastWrite:
         # For an actor, `serial_of` returns the next serial to be given out.
         if serial >= _native.serial_of(self._actor):
             return None
+        # All of the actor's objects that have an identity. The first is the actor itself.
         entries = self._app.actor_type(type(self._actor)).graph_codec.entries_of(self._actor)[1:]
         return next((entry for entry in entries if _native.serial_of(entry) == serial), ABSENT)
 
@@ -118,6 +143,9 @@ class LastWrite:
         return [id(value), id(_native.attributes_of(value))] if has_dict else [id(value)]
 
     def _note_writes_inside(self) -> None:
+        """Find the last write to an object inside the value (kind 3), and make it the change if it
+        is later than the one found so far. Then forget the noted writes.
+        """
         addresses = (address for part in self._own_parts() for address in self._addresses(part))
         last = max(filter(None, map(self._written_at.get, addresses)), default=None)
         if last is not None and last > self._change.get("position", (0, 0)):
@@ -129,12 +157,17 @@ class LastWrite:
         through it.
         """
         values = self._texts.values
+        # `held_by` yields its argument if that is an object or a container, and otherwise those
+        # that it refers to, as a tuple does.
         own = [] if self._value is ABSENT else [*values.held_by(self._value)]
         if not own or not self._written_at:
             return []
         graph_codec = self._app.actor_type(type(self._actor)).graph_codec
+        # `rest` is everything that the actor reaches without passing through the value.
         rest, seen = graph_codec.census_without(self._actor, self._value), set(map(id, own))
-        for holder in own:  # It grows.
+        for holder in own:  # The loop appends to `own`, and so visits the parts of parts too.
+            # A pair is a name, key or position with its value. It is searched as a whole, since a
+            # key may be an object too.
             for pair in (*values.attributes(holder).items(), *labeled(values.items(holder))):
                 for part in values.held_by(pair):
                     if id(part) not in seen and not rest.has(part):

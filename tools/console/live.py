@@ -45,14 +45,20 @@ class Live:
 
     directory: Path
     _last_window: Window | None = field(default=None, init=False)
+    """The window that `_window` last returned. It advances when the page asks, while the readings
+    below advance with each call of `sample`.
+    """
     _lock: threading.Lock = field(factory=threading.Lock, init=False)
     _history: deque[tuple[float, Row]] = field(
         factory=lambda: deque[tuple[float, Row]](maxlen=int(HISTORY_S / SAMPLE_S)), init=False
     )
+    """The points of the charts, each with its time on the monotonic clock."""
     _recent: deque[Reading] = field(
         factory=lambda: deque[Reading](maxlen=RECENT_SAMPLES), init=False
     )
+    """The last samples since the replica started, from which the tables are computed."""
     _sampled: Reading | None = field(default=None, init=False)
+    """The last sample, or None if it could not be taken."""
 
     @property
     def is_alive(self) -> bool:

@@ -84,9 +84,12 @@ class ObjectTexts:
         if type(key) is str:
             is_plain = is_attribute or not (ANCHOR in key or key.startswith('"'))
             return key if is_plain else json.dumps(key, ensure_ascii=False)
+        # A scalar key, or a tuple or record that refers to no object, is labelled by its value. Any
+        # other key gets its short text, such as `Order #3`.
         is_data = self.values.has_parts(key) and not any(True for _ in self.values.held_by(key))
         is_data = is_data and type(key) is not MethodType
         label = plain.label_of(key) if is_data or type(key) in TYPED_CLASSES else self.text(key, 1)
+        # One dict may have both the keys 1 and "1". The key that is no string then gets its type.
         is_ambiguous = isinstance(holder, dict | set | frozenset) and label in holder
         return f"{label} ({type(key).__name__})" if is_ambiguous else label
 
@@ -125,6 +128,7 @@ class ObjectTexts:
         if serial := self._serial(value):
             return f"{name} #{serial}"
         node = self.graph.nodes.get(id(value)) if self.graph else None
+        # The graph gives negative numbers to the values that have no serial.
         number = node.number if node else self.former_numbers.get(id(value), 0)
         if self.values.is_object(value):
             is_plain_tuple = value.__class__ in (tuple, frozenset)
@@ -145,6 +149,7 @@ class ObjectTexts:
         if type(value) is MethodType:
             return f"{self.text(value.__self__, depth + 1)}.{value.__name__}"
         title = self.title(value)
+        # A title that ends in a digit or a parenthesis has a number.
         if depth and self.values.is_object(value) and title.endswith((")", *"0123456789")):
             return title
         return f"{title} {self._parts_text(value, depth)}".lstrip()

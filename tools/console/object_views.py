@@ -8,6 +8,11 @@ serial, it stays with that object at every position of the log, even if the obje
 
 A step's changes are found by object and by key (objects/graph.py). A list is aligned with its former
 items, so that removing its first item is one change.
+
+The page's request is answered in this order: create an `ObjectView` and take its `listing` before
+the step, replay the step, call `finish` to find the changes, and then `describe` the value. A
+*trail* is the list of values along a path, from the actor to the value shown. A *place* is a node
+of the graph, whether the part is an attribute, and the part's name, key or position.
 """
 
 from collections.abc import Iterator
@@ -58,7 +63,9 @@ class ObjectView:
     texts: ObjectTexts = field(init=False)
     changes: list[Change] = field(factory=list[Change], init=False)
     _former_texts: ObjectTexts = field(init=False)
+    """Makes the texts of values as they were before the step. `texts` shows them as they are."""
     _has_owner: bool = field(init=False)
+    """Whether the actor had shared or undeclared objects when its graph was built."""
 
     def __attrs_post_init__(self) -> None:
         values, self._has_owner = Values(self.app), _native.has_owner(self.actor)
@@ -103,6 +110,8 @@ class ObjectView:
         if value is ABSENT:
             return {}
         parts = ((texts.label(value, *place), part) for *place, part in texts.parts(value))
+        # In a large value, the part with exactly this label comes first, since the other matches
+        # might fill the list before it.
         exact = texts.child(value, search) if search and texts.size(value) > ROWS_MAX else ABSENT
         listed = {} if exact is ABSENT else {search: exact}
         listed |= islice((part for part in parts if search in part[0]), ROWS_MAX - len(listed))
@@ -127,6 +136,9 @@ class ObjectView:
         own = [change for change in self.changes if change.place[0].value is value]
         changed = {texts.label(value, *each.place[1:]) for each in own if each.new is not ABSENT}
         rows: list[Row] = []
+        # First the parts that exist now. A part is marked if the step has set it, or has changed
+        # something inside it. Its former text is left out in a list, where the same position may
+        # have held another item.
         for label, row in after.items():
             is_new = label in changed and label not in before
             is_affected = any(
@@ -137,6 +149,7 @@ class ObjectView:
             is_changed = label in changed or is_affected
             shown_was = None if is_new or is_shifted or was == row["text"] else was
             rows.append(row | {"changed": is_changed} | ({"was": shown_was} if is_changed else {}))
+        # Then the parts that the step has removed.
         for (_, *place), old, new in own[:ROWS_MAX]:
             if new is ABSENT and search in (label := texts.label(value, *place)):
                 was = self._former_texts.text(old)
@@ -222,6 +235,7 @@ def _list_changes(node: Node, old: list[Any], new: list[Any]) -> Iterator[Change
     position, and any other item its new one.
     """
     before, after = [*map(_token, old)], [*map(_token, new)]
+    # Cut off the common beginning and end, and align only what lies between them.
     start, old_end, new_end = 0, len(old), len(new)
     while start < min(old_end, new_end) and before[start] == after[start]:
         start += 1

@@ -35,14 +35,19 @@ class Call:
     depth: int
     arguments: dict[str, str]
     last: dict[str, str]
+    """The texts of the local variables at the last event, with which the next are compared."""
     actor: tuple[str, str] | tuple[None, None]
     """The type and the key, if the function is a method of an actor."""
     line: int = 0
+    """The line that is running, or 0 before the first."""
     hits: dict[int, int] = field(factory=dict[int, int])
     values: dict[int, dict[str, str]] = field(factory=dict[int, dict[str, str]])
     """The variables that each line's last execution changed."""
     result: str = ""
     raised: str = ""
+    """The exception that is passing through, from the line `raised_at`. It is cleared when another
+    line runs, since the function has then caught it.
+    """
     raised_at: int = 0
 
 
@@ -102,6 +107,7 @@ class Tracer:
         self._lines += 1
         if self._lines > LINES_MAX:
             self.is_truncated = True
+        # Python reports a line before it runs, so what has changed is the previous line's work.
         elif call.line:
             now = self._locals(frame)
             changed = {name: text for name, text in now.items() if call.last.get(name) != text}

@@ -6,6 +6,11 @@ says whether the row leaves it out. In a place, `[item_key]` stands for that col
 
 tools/input_files/ reads the file. The values stay text here: only the cluster knows their types
 (actors/machine/requests/cell_values.py).
+
+For example, this row sets `cents` of the actor "alice" to 500, provided that it is 450 now:
+
+    key,cents,if cents
+    alice,500,450
 """
 
 import json

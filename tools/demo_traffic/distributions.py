@@ -122,6 +122,7 @@ class FlowStatistics:
         if half.ranks:
             self.distances.append((half.ranks[-1] - own_rank(action)) // TICK)
         if book.buys.ranks and book.sells.ranks:
+            # The best sell's rank is its negated price, so this is the ask minus the bid.
             self.spreads.append(-(book.buys.ranks[-1] + book.sells.ranks[-1]) // TICK)
         self.add_times_ns.append(action.time_ns)
         self.added_ns[action.symbol, action.order_id] = action.time_ns

@@ -174,6 +174,8 @@ class Flow:
         own, opposite = listing.book.buys, listing.book.sells
         if not buys:
             own, opposite = opposite, own
+        # Place the order relative to the best of its side, or else a spread away from the other
+        # side. Negating the other side's rank gives the same price as a rank of this side.
         if own.ranks:
             rank = own.ranks[-1] - self.draw(self.shape.distance_ticks) * TICK
         elif opposite.ranks:
@@ -181,6 +183,7 @@ class Flow:
         else:
             rank = listing.price if buys else -listing.price
         if opposite.ranks:
+            # Stay at least one tick away from the other side, so that the order does not trade.
             rank = min(rank, -opposite.ranks[-1] - TICK)
         # Sells stay above one tick, so that there is room below them.
         rank = max(rank, TICK) if buys else min(rank, -2 * TICK)

@@ -159,6 +159,7 @@ def parse_pitch(
             open_orders.add(order_id, OpenOrder(symbol, side, shares))
             yield Action(now_ns, symbol, order_id, "add", side, price, shares)
             continue
+        # X or E: both take shares from a resting order.
         order, shares = open_orders.orders.get(order_id), int(match[3])
         if order is None or not 0 < shares <= order.quantity:
             raise refused_change(SourceLine(name, number, text), match, order)

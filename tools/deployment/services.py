@@ -1,8 +1,8 @@
 """The servers that a deployed replica runs beside itself, such as the web server.
 
 A project has a server if its leftfold.toml has that server's section, [web] or [fix]. The
-deployment keeps the section's settings, except for secrets, and for where to listen and connect on
-the developer's machine.
+deployment copies the section's settings, with two exceptions: secrets (SECRET), and the settings
+that only suit the developer's machine, such as where to listen and connect (LOCAL).
 """
 
 import json
@@ -45,8 +45,9 @@ class Service:
     ) -> str:
         """Return this server's section of the deployment's leftfold.toml.
 
-        `secrets` is the folder of the token file. `certificate` is the path of the machine's
-        certificate and key, without .pem and .key.
+        `writable` is the one directory in which the server may write. `secrets` is the folder of
+        the file of FIX members. `certificate` is the path of the machine's certificate and key,
+        without .pem and .key.
         """
         own = self._own(app_directory, writable, secrets)
         listening = self._listening(certificate, in_container)
@@ -103,6 +104,10 @@ class Service:
         yield self.advice
 
     def _own(self, app_directory: str, writable: str, secrets: str) -> Iterator[str]:
+        """Yield the lines for all settings but those of `_listening`: first the file of secrets
+        that the operator has to provide, and then the project's settings, with their paths
+        adjusted.
+        """
         if self.name == FIX.name:
             yield "# Passwords are not copied: add the members to this file."
             yield f'members = "{PurePosixPath(secrets, FIX_MEMBERS)}"'

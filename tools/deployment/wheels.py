@@ -113,6 +113,8 @@ def repair(tools: Path, raw: Path) -> Path:
 
 def fetch_dependencies(tools: Path, wheel: Path, machine: str) -> None:
     """Download this wheel's dependencies next to it, for a C library as old as its own."""
+    # pip takes only the platforms that are listed, so list each glibc from the wheel's own down to
+    # 2.17, which is also called manylinux2014.
     tags = wheel.stem.rpartition("-")[2].split(".")
     if glibc := re.search(r"manylinux_2_(\d+)", wheel.name):
         tags += [f"manylinux_2_{minor}_{machine}" for minor in range(int(glibc[1]), 16, -1)]

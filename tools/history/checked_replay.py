@@ -150,11 +150,15 @@ class Replay(Machine):
         """
         history, witness = self._history, None
         for entry, _ in history.entries(self.state.index + 1, index + DISTANCE_MAX):
+            # An entry's note has the digest of the entry `distance` before it, or none if that is
+            # 0.
             distance, _ = read_outputs_note(entry.note)
             if distance:
                 witness = entry, entry.index - distance
                 if witness[1] >= index:
                     break
+            # The replica has also recorded some digests beside the log. Such an entry is its own
+            # witness.
             if history.acknowledged.digest_of(entry.index):
                 return entry, entry.index
         return witness

@@ -42,6 +42,7 @@ def by_ordinal(entry: EntryHeader, body: memoryview, egress: bytes) -> dict[int,
     if entry.kind != EntryKind.COMMANDS:
         grouped: dict[int, list[memoryview]] = {}
         for _, _, slot in slots_of(memoryview(egress)):
+            # Such an entry has no replies. Each event carries its ordinal in its header.
             grouped.setdefault(EVENT.unpack_from(slot)[4], []).append(slot)
         return grouped
     answered = [at for at, (kind, _, _) in enumerate(slots_of(body)) if kind in ANSWERED]
@@ -59,6 +60,7 @@ def by_ordinal(entry: EntryHeader, body: memoryview, egress: bytes) -> dict[int,
 
 def describe(slot: memoryview, app: App, renamed: App | None = None) -> Line:
     """Describe a reply or an event."""
+    # A slot's type follows the four bytes of its length.
     if slot[4] == SlotType.EVENT:
         return _event(slot, app, renamed)
     _, _, tag, _, _, _, _, status, version = REPLY.unpack_from(slot)
@@ -141,6 +143,7 @@ def _posted_call(post: Post, app: App, renamed: App | None) -> Line:
     if id in app.messages:
         name = (renamed or app).messages.get(id, app.messages[id]).__name__
     elif not id:
+        # Without an id, the body begins with the name of its class, which ends in a NUL.
         encoded_name, _, body = body.partition(b"\0")
         name = encoded_name.decode(errors="replace")
     key = command.key

@@ -117,6 +117,7 @@ class CommandProfile:
     def as_json(self) -> dict[str, Any]:
         """Return the total time, the scans and the functions. Both lists begin with the most
         expensive item."""
+        # pstats gives a built-in function the line 0, and describes it only by its name.
         stats: Any = pstats.Stats(self._profiler)
         functions = [
             {

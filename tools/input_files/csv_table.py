@@ -55,6 +55,7 @@ class Table:
         for number, line in self._lines:
             self.characters_read += len(line)
             text = line.rstrip("\r\n")
+            # Split in the cheapest way that suits the line: most have no quotes and no spaces.
             if '"' in text:
                 cells = self._quoted_row(number, line)
             elif " " in text or "\t" in text or "\u00a0" in text:
@@ -89,6 +90,7 @@ class Table:
             except ValueError:
                 raise self._unclosed(number) from None
             while True:
+                # A quote is open. Add lines until one may close it, and then split again.
                 _, more = next(self._lines, (0, ""))
                 length += len(more)
                 if not more or length > LINE_MAX:

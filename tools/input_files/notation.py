@@ -21,6 +21,9 @@ DateOrder = Literal["dmy", "mdy"]
 Percent = Literal["fraction", "number"]
 
 NUMBER = re.compile(r"([-+]?)([\d ',.]*\d[.,]?)([eE][-+]?\d{1,4})?", re.ASCII)
+"""Anything that may be a number. Its groups are the sign, the digits with their separators, and the
+exponent.
+"""
 DIGITS = {
     ".": re.compile(r"(\d*|[1-9]\d{0,2}([ ',])\d{3}(?:\2\d{3})*)(?:\.(\d*))?", re.ASCII),
     ",": re.compile(r"(\d*|[1-9]\d{0,2}([ '.])\d{3}(?:\2\d{3})*)(?:,(\d*))?", re.ASCII),
@@ -43,7 +46,12 @@ CLOCK = re.compile(
     r"(\d{1,2}):(\d{2})(?::(\d{2})(?:[.,:](\d{1,9}))?)?(?: ?([ap])\.?m\.?)?",
     re.ASCII | re.IGNORECASE,
 )
+"""Its groups are the hours, the minutes, the seconds, their fraction, and the "a" or "p" of a.m. or
+p.m.
+"""
 MINUTES_ONLY = re.compile(r"\d{1,2}:\d{2}[.,]\d+", re.ASCII)
+"""Minutes and seconds with a fraction, as in 30:00.1, which is how a spreadsheet shortens a time.
+"""
 YEAR_FIRST = re.compile(r"(\d{4})(?=[-/.]|\d{4})([-/.]?)(\d{1,2})\2(\d{1,2})", re.ASCII)
 YEAR_LAST = re.compile(r"(\d{1,2})([-/.])(\d{1,2})\2(\d{4}|\d{2})", re.ASCII)
 MONTHS = ["jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec"]
@@ -149,6 +157,7 @@ def plain_number(text: str, sign: DecimalSign | None) -> str:
     match = NUMBER.fullmatch(cleaned)
     if match and sign is None and AMBIGUOUS.fullmatch(cleaned):
         whole = re.sub("[.,]", "", cleaned)
+        # The added 0 writes the second reading as 1.2340, which is not ambiguous.
         raise Ambiguous(f"{quoted(text)} is {whole} or {cleaned.replace(',', '.')}0")
     digits = match and DIGITS[sign or decimal_sign(text) or "."].fullmatch(match[2])
     if match is None or digits is None:
@@ -169,6 +178,7 @@ def date_order(text: str) -> DateOrder | None:
         return None
     if int(match[3]) > 12:
         return "mdy"
+    # A date with dots, such as 01.02.2024, is taken to begin with the day.
     return "dmy" if match[2] == "." or int(match[1]) > 12 else None
 
 

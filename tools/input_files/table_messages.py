@@ -210,6 +210,9 @@ class TableMessages:
         needed = [name for name in required if name not in self.named_columns]
         needed += self.named_columns.values()
         needed += [] if self.route.actor.is_keyless else [self.key_column]
+        # The header is the first line that names all needed columns. If none is needed, it is the
+        # first line that names any argument. The lambda counts the wanted names in a line, and the
+        # last argument is the count that suffices.
         wanted = {*map(plain_name, needed or self._fields)}
         table = find_table(
             self.file.lines(),
@@ -285,7 +288,9 @@ class TableMessages:
     # The rows
 
     def _messages(self, batch: Batch, arguments: Callable[..., object]) -> list[bytes]:
-        """Convert a batch of rows to messages. None are made once a column is refused."""
+        """Convert a batch of rows to messages. None are made once a column is refused. `arguments`
+        is a struct class with a field for each argument that has a column.
+        """
         self._has_unusual_cells = False
         keys = [None] * len(batch.lines)
         if self._key_at in batch.columns:
@@ -294,6 +299,7 @@ class TableMessages:
         values = [self._values(batch, at, name) for name, at in readable]
         if self._columns.refusals:
             return []
+        # Turn the columns into rows: `map` takes one value from each column for each struct.
         fields = map(arguments, *values) if values else [arguments()] * len(keys)
         names = [self.route.message.__name__] * len(keys)
         messages = [*map(_encode, map(_Message, keys, names, fields))]
@@ -346,7 +352,11 @@ class TableMessages:
                     raise Rejected("the cell is empty")
                 return UNSET
             text = cell if takes_text else cell or None
+            # The *readings* are what the cell's text may mean, the likeliest first. `first_fitting`
+            # takes the first one that has the argument's type.
             readings = cell_readings(text, argument.type, is_json=False)
+            # Does the type contain a class whose constructor has to run? The annotation of a list
+            # of the type gives the same answer, and `list_hint_of` has that one cached.
             if needs_constructors(list_hint_of(argument.type)):
                 return first_fitting(readings, argument.type, name, _checked_as_sent)
             typed = first_fitting(readings, argument.type, name, built_from_plain)

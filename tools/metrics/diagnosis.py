@@ -53,6 +53,13 @@ def diagnosis(window: Window) -> str:
 
 
 def _slowest_requests(window: Window) -> str:
+    """Return the sentence on the slowest requests. The first of these that applies decides it:
+
+    1. Logic was saturated.
+    2. No request was slow enough to notice.
+    3. The hops together explain less than half of the longest request, so it waited elsewhere.
+    4. The hop with the longest delay is the cause. A busy logic process is named beside it.
+    """
     longest_ns = longest_request_ns(window)
     took = f"Requests took up to {format_ns(longest_ns)}" if longest_ns else "No request ended"
     if not longest_ns and longest_seen_ns(window):
@@ -160,6 +167,7 @@ def _recent_release(window: Window) -> Iterator[str]:
 def _waits(window: Window) -> Iterator[str]:
     waits = {process: window.core_wait_percent(process) or 0.0 for process in PROCESSES}
     if (ran := window.cpu_percent(LOGIC)) is not None:
+        # The time in which logic was busy, but neither ran nor waited for a core.
         blocked = 100 * busy_share(window) - ran - waits[LOGIC]
         if blocked >= max(NOTABLE_PERCENT, ran / 2):
             yield f"The logic process was blocked, not computing, {blocked:.0f} % of the time."

@@ -50,6 +50,7 @@ class Hop:
     process: str
     step: str
     at_ns: int
+    """When the process took the batch, counted from the beginning of the entry's path."""
     took_ns: int
 
 
@@ -76,7 +77,8 @@ class Trails:
         else:
             at = bisect_left(rows, index, key=lambda row: row.number)
             match = rows[at] if at < len(rows) else None
-        # In a full trail, the oldest row proves nothing: the right row may have been overwritten.
+        # `at` is 0 if no earlier row precedes the match. In a full trail, such a match proves
+        # nothing, since the right row may have been overwritten.
         return match if at or len(rows) < hop_times.ROWS - 1 else None
 
     def span_ns(self, index: int) -> tuple[int, int] | None:

@@ -42,6 +42,7 @@ class Curve:
 
 def shown_percents(count: int) -> list[float]:
     """The percentiles that this many values support: at least one value is beyond each."""
+    # The bound stands for 100, which is one value, less a margin for rounding errors.
     return [percent for percent in PERCENTS if count * (100 - percent) >= 99.9]
 
 
@@ -50,6 +51,7 @@ class PlotScale:
     """Where a time and a percentile are in the plot, each from 0 to 1."""
 
     decades: float
+    """How many nines the horizontal axis spans: with 3, it ends at 99.9 %."""
     min_ns: float
     max_ns: float
 

@@ -22,6 +22,7 @@ NO_ACTION, RESTRICT = "a", "r"
 COLUMN_NAMES = """ARRAY(
     SELECT attname::text FROM unnest({}) WITH ORDINALITY k(attnum, place)
     JOIN pg_attribute USING (attnum) WHERE attrelid = {} ORDER BY place)"""
+# The foreign keys that refer to the given tables. The columns are the fields of `ForeignKey`.
 FOREIGN_KEYS = f"""
 SELECT conname, CASE WHEN child.relnamespace = parent.relnamespace THEN child.relname END,
     parent.relname, {COLUMN_NAMES.format("conkey", "conrelid")},
@@ -30,12 +31,16 @@ SELECT conname, CASE WHEN child.relnamespace = parent.relnamespace THEN child.re
 FROM pg_constraint JOIN pg_class child ON child.oid = conrelid
     JOIN pg_class parent ON parent.oid = confrelid
 WHERE parent.relnamespace = to_regnamespace(%s) AND parent.relname = ANY (%s)"""
+# For each given table: its name, whether row security applies to this session, whether it has a
+# unique or exclusion index besides the primary key, and whether it has a user's trigger.
 TABLES = f"""
 SELECT relname, row_security_active(t.oid),
     EXISTS (SELECT FROM pg_index WHERE indrelid = t.oid AND NOT indisprimary
         AND (indisunique OR indisexclusion)),
     EXISTS (SELECT FROM pg_trigger WHERE tgrelid = t.oid AND NOT tgisinternal AND tgname <> '{OWN}')
 FROM pg_class t WHERE relnamespace = to_regnamespace(%s) AND relname = ANY (%s)"""
+# `indexed` has the columns that such indexes use, directly or in an expression or a condition.
+# `sources` has the columns from which a generated column among those is computed.
 UNIQUE_COLUMNS = """
 WITH indexes AS (
     SELECT * FROM pg_index

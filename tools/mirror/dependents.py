@@ -15,6 +15,11 @@ from attrs import frozen
 
 from .session import OWN, Session
 
+# Gives the fields of `Dependent`. In PostgreSQL's catalog, a view is a rule named _RETURN, and both
+# a default and a generated column are rows of pg_attrdef: a default depends on its own column
+# (adnum = refobjsubid), and a generated column on others. The WHERE leaves out internal
+# dependencies, NOT NULL constraints, and a view's dependency on itself. For a whole table, it
+# includes what depends on the table's row type.
 DEPENDENTS = """
 SELECT DISTINCT
     CASE WHEN rulename = '_RETURN' THEN pg_describe_object('pg_class'::regclass, ev_class, 0)
@@ -51,10 +56,12 @@ SELECT pg_get_viewdef(ev_class), ev_action::text FROM pg_rewrite
 WHERE ev_class = %s AND rulename = '_RETURN'"""
 NAME = r'(?:\w+|"(?:[^"]|"")+")'
 COMPARES_ROWS = re.compile(r"\b(?:SELECT DISTINCT(?! ON )|EXCEPT|INTERSECT|UNION(?! ALL))\b")
+"""Matches the operations that compare whole rows, and so use a column without naming it again."""
 HIDES_NAMES = re.compile(r"\{SUBLINK|:aliascolnames \(|:alias \{ALIAS :aliasname \S+ :colnames \(")
 """Matches, in a view's tree, a subquery in an expression or a list of new names for a query's
 columns."""
 ANY_ITEM, OUTERMOST_ITEM = r"^ *|SELECT ", r"^ {4}|^ SELECT "
+"""What precedes an item of a select list in a printed view: in any list, or in the outermost."""
 
 
 class Kind(StrEnum):

@@ -76,7 +76,11 @@ class Follower:
         snapshot.
         """
         self._digests: dict[int, Digests] = {}
+        """This copy's digests at the entries whose snapshots are not compared yet, by index."""
         self._observed: set[Actor] = set()
+        """The actors that the current entry has changed. The machine fills it, and `_replay` moves
+        them to `_changed`, which collects them until `clear_changes`.
+        """
         # None means that all actors count as changed.
         self._changed: set[Actor] | None = None
         self.writes: Writes = {}
@@ -198,6 +202,8 @@ class Follower:
                 continue
             if own != stored:
                 raise StateDiffers(_difference(self.machine.app, index, own, stored))
+            # The actors agree, but this machine will go on reporting an earlier difference in its
+            # outputs. A copy that is loaded from the snapshot starts without that.
             if self.machine.known_difference:
                 raise StartOver("the replica has a snapshot from after the difference")
             self.checked_index, self.has_checked = index, True

@@ -8,6 +8,14 @@ its own items has a row.
 Each actor has a `Graph`, which remembers its objects as they were. So a batch costs in proportion
 to the objects and items that its commands have written, added or dropped (objects/graph.py). The
 price is memory: a node for each object and container, and an id for each item.
+
+For example, `book.levels = {100: [a, b]}` gives the table of the items of `levels` two rows, with
+the keys (100, 0) and (100, 1). Containers that lie deeper get no rows of their own, so a change is
+located by at most two keys.
+
+For each changed actor, `_follow` updates the graph, and handles what the update reports: objects
+that are gone (`_remove`), objects that are new (`_add`), and attributes that were written
+(`_refresh`). An object whose class has changed moves to another table, so it is removed and added.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -42,9 +50,12 @@ class ObjectCopy:
     state: State
     _values: Values = field(init=False)
     _cells: dict[tuple[int, bytes], Cells] = field(factory=dict, init=False)
+    """For each actor, by type id and key: its graph, and what turns its values into cells."""
     _of_classes: dict[type, ObjectRows] = field(factory=dict[type, ObjectRows], init=False)
     _of_items: dict[type, dict[str, ObjectRows]] = field(factory=dict, init=False)
+    """The tables of items, by the class and the name of the attribute that holds the container."""
     _item_ids: dict[tuple[Node, str], ItemIds] = field(factory=dict, init=False)
+    """The rows that exist for the container in each attribute, by object and attribute name."""
     _used: dict[ObjectRows, None] = field(factory=dict[ObjectRows, None], init=False)
     """The tables of items whose attribute has held a container."""
 
@@ -109,6 +120,9 @@ class ObjectCopy:
             self._add(cells, graph.nodes.values())
 
     def _remove(self, cells: Cells, classes: dict[Node, type]) -> None:
+        """Remove the rows of these objects and of their items. `classes` has the class under which
+        each object was stored, which may not be its class now.
+        """
         for node, cls in classes.items():
             if rows := self._of_classes.get(cls):
                 rows.pending[cells.id_of(node)] = None
@@ -127,11 +141,14 @@ class ObjectCopy:
         item inside that item.
         """
         rows, container = self._of_items.get(node.cls, {}).get(name), cells.container_in(node, name)
+        # The object's own row changes, unless the change is inside a container whose items have
+        # their own table.
         if rows is None or container is None or not keys:
             self._put_object(cells, node)
         if rows is None:
             return
         ids = self._item_ids.get((node, name))
+        # The container is new, gone or replaced: replace the rows of all its items.
         if ids is None or container is None or not keys:
             _forget(rows, self._item_ids.pop((node, name), {}))
             self._put_items(cells, node, name, rows)
@@ -139,11 +156,13 @@ class ObjectCopy:
         key, holder = keys[0], cells.id_of(node)
         item, inner_ids = container.get(False, key), ids.get(key)
         inner = cells.flattened(item)
+        # One item has changed, or is not flattened both before and now: replace all of its rows.
         if len(keys) == 1 or inner is None or not isinstance(inner_ids, dict):
             _forget(rows, {key: ids.pop(key)} if key in ids else {})
             if item is not ABSENT:
                 ids[key] = _put_item(rows, cells, holder, key, item)
             return
+        # One item inside a flattened item has changed: replace only that row.
         if keys[1] in inner_ids:
             rows.remove_item(inner_ids.pop(keys[1]))
         if (value := inner.get(False, keys[1])) is not ABSENT:
@@ -181,6 +200,9 @@ def _source(layout: Layout) -> ObjectTable:
 def _put_item(
     rows: ObjectRows, cells: Cells, holder: str, key: object, item: object
 ) -> str | dict[Any, str]:
+    """Make the rows of one item pending. Return the id of its row, or for a flattened item the ids
+    by its own keys.
+    """
     ids = [_put_row(rows, cells, holder, row) for row in cells.item_rows(key, item)]
     inner = cells.flattened(item)
     if inner is None:
@@ -208,6 +230,7 @@ def _written_attributes(changes: list[Change]) -> Iterator[Written]:
         if is_attribute:
             yield node, label, keys
             continue
+        # Go up to each place that holds this container. Keep only the two outermost keys.
         for place in node.referrers:
             if (step := (place, (label, *keys)[:2])) not in seen:
                 seen.add(step)

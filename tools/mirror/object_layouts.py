@@ -42,20 +42,27 @@ class ObjectLayouts:
     actors: list[ActorType] = field(init=False)
     """The mirrored actor classes whose objects are followed."""
     of_actors: list[Layout] = field(init=False)
+    """The tables of the selected actor classes, and of their dicts."""
     of_classes: list[Layout] = field(init=False)
+    """The tables of the selected classes of stored objects."""
     of_items: list[Layout] = field(init=False)
-    """A table for each attribute. It exists only once that attribute has held a container."""
+    """For each attribute, a table for the items of the container in it. PostgreSQL gets such a
+    table only once the attribute has held a container.
+    """
     _hidden_fields: set[tuple[type, str]] = field(init=False)
     """The omitted fields of the actors and of their records."""
 
     def __attrs_post_init__(self) -> None:
         chosen = self.selection.chosen(self.all)
+        # The omitted fields are those that the same classes would show if nothing were omitted.
         chosen_whole = evolve(self.selection, omitted=()).chosen(self.all)
         of_actors = [layout for layout in chosen if not layout.is_of_objects]
         omitted = _fields_in(chosen_whole) - _fields_in(chosen)
         self._hidden_fields = {(cls, name) for _, cls, name in omitted}
         self.of_classes = [self._visible(layout) for layout in chosen if layout.is_of_objects]
         mirrored = dict.fromkeys(_source(layout).actor for layout in of_actors)
+        # Objects are followed only if a table shows them or their ids, and only in the actor
+        # classes that may hold undeclared values (`is_always`).
         is_needed = self.of_classes or self.selection.has_references
         self.actors = [actor for actor in mirrored if is_needed and actor.graph_codec.is_always]
         self.of_actors = of_actors
@@ -75,9 +82,15 @@ class ObjectLayouts:
         return hidden
 
     def _omitted_attributes(self, cls: type) -> frozenset[str]:
+        """Return the attributes of a stored class that the user has omitted, under all of their
+        current and former names. An actor class has none: its omitted fields are in
+        `_hidden_fields`.
+        """
         if "__actor__" in vars(cls):
             return frozenset()
         names = {name for base in cls.__mro__ for name in class_names(self.app, base)}
+        # A label is `Class.attribute`, possibly after a module. Keep the attribute if the class has
+        # the name of `cls` or of one of its bases, in whichever module.
         omitted = (label.rpartition(".") for label in self.selection.omitted_labels())
         labels = {name for owner, _, name in omitted if owner.rpartition(".")[2] in names}
         renamed = (
@@ -154,7 +167,10 @@ class ObjectLayouts:
                     )
 
     def _shows(self, layout: Layout, column: Column, types: list[info.Type], cls: type) -> bool:
-        """Return whether a column may show an omitted attribute of this class."""
+        """Return whether a column may show an omitted attribute of `cls`. It may if the row itself
+        can be a `cls` and the column is that attribute. It also may if the column's `types`
+        contain, at any depth, an undeclared value or a record that can be a `cls`.
+        """
         row = simplified(_source(layout).kind)
         is_row = isinstance(row, info.DataclassType) and _may_be(row, cls)
         if is_row and column.field in self._omitted_attributes(cls):

@@ -87,6 +87,8 @@ class ObjectRows:
         for at, column, classes in self._classes():
             labels = self.layout.labels_of(column)
             name = next((stored[label] for label in labels if label in stored), None)
+            # `name` is None for a new column, and UNKNOWN for one that has had no values. A type is
+            # chosen if there are values, the column may change, and it has no type that fits them.
             is_fixed = name is not None and not may_change
             if classes and not is_fixed and not (name and _fits(TYPES[name], classes)):
                 name = (JSONB if name and labels[0] in mixed else _common_type(classes)).name
@@ -104,6 +106,9 @@ class ObjectRows:
         }
 
     def _classes(self) -> Iterator[tuple[int, Column, set[type]]]:
+        """Yield each value column but `_other`, with its position and the classes of its pending
+        cells.
+        """
         layout, rows = self.layout, [row for row in self.pending.values() if row is not None]
         for at, column in enumerate(layout.values[: len(layout.values) - layout.has_others]):
             yield at, column, classes_of(row[len(layout.keys) + at] for row in rows)

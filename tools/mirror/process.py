@@ -7,6 +7,17 @@ holds the *claim* writes, and the others stand by (claim.py).
 A mirror that cannot write says why, in the table `_mirror` and in its record beside the replica. It
 then gives up its claim, so that a standby gets its turn, and tries again. It exits only for what an
 operator has to decide.
+
+Each round (`_round`) catches up with the log, and then stops at the first of these that applies:
+
+1. An earlier batch has failed, and its retry is not due (backoff.py): keep reporting that problem.
+2. Another mirror has the claim: stand by.
+3. The replay differs from the replica's results: write only that problem.
+4. Otherwise write a batch.
+
+The *position* is what the table `_mirror` says about the last batch, whoever wrote it.
+`complete_at_s` is the time, on the monotonic clock, up to which the copy is known to be complete
+(freshness.py).
 """
 
 import gc
@@ -69,6 +80,7 @@ class Mirror:
     _backoff: Backoff = field(factory=Backoff, init=False)
     _is_once: bool = field(default=False, init=False)
     _told: set[str] = field(factory=set[str], init=False)
+    """The sentences that held in the last round, which are not reported again."""
 
     def __attrs_post_init__(self) -> None:
         self._record = MirrorRecord.resume(self.directory, str(self.target), time.time())
@@ -116,6 +128,8 @@ class Mirror:
             position = self._read_position()
             check_cluster(position, load_identity(self.directory), self.replace)
         self._disconnect()
+        # Loading makes many objects that all stay. Collecting them would only cost time, now and
+        # later.
         gc.disable()
         follower = Follower(self.directory, self.scratch)
         gc.freeze()

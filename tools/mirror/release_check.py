@@ -5,7 +5,13 @@ access*, and a removed or retyped field may stop the mirror if a view depends on
 module compares the tables of the active build with those of the new one. Tables and columns are
 matched by their *labels*, which are their current and former names in the app (layout.py).
 
-It learns what is mirrored from [mirror] in the settings, and from the records of the mirrors beside
+A `Layout` describes one table. An actor class has a table with a column for each field, and each of
+its dicts has a table with a row for each item. A nested record is shown as JSON in one column. So
+the comparison has three levels: tables (`changes_between`), the columns of a table that both builds
+have (`_of_table`), and the fields inside a JSON column that both have (`_nested_fields`).
+
+A `Selection` says what is mirrored: the classes, and the fields to `omit` (selection.py).
+The check learns this from [mirror] in the settings, and from the records of the mirrors beside
 the replica. It does not connect to PostgreSQL, so it names columns, and not the views that use
 them.
 """
@@ -53,9 +59,10 @@ def mirror_warnings(history: History, active: str, app: str) -> list[str]:
 def changes_between(old_app: App, new_app: App, selection: Selection) -> Iterator[str]:
     """Yield a sentence for each change that widens access, or may stop the mirror."""
     old, new = layouts_of(old_app), layouts_of(new_app)
-    # `learning` refuses a name that has never meant anything. A name that neither build declares
-    # may still be valid, as an alias that only the database remembers. So treat each given name as
-    # known.
+    # Let the selection learn the current and former names of what it lists, so that it matches the
+    # tables of both builds. `learning` takes the aliases that a mirror has stored in PostgreSQL,
+    # and refuses a name that is neither among those nor in the tables. The stored aliases are not
+    # available here, so pass each name as its own alias, which refuses none.
     as_given = {name: [name] for name in (*selection.classes, *selection.omitted)}
     selection = selection.learning(as_given, old + new)
     try:
@@ -65,9 +72,12 @@ def changes_between(old_app: App, new_app: App, selection: Selection) -> Iterato
         return
     try:
         before = _mirrored(old_app, selection, old)
-    except OperatorError:  # These settings were written for the new build.
+    except OperatorError:
+        # With the old build, these settings would show an omitted attribute inside a JSON column.
+        # They suit the new build, so go on with the old tables as chosen, without that check.
         before = {layout.name: layout for layout in selection.chosen(old)}
     object_classes = tuple(each.source.cls for each in new if isinstance(each.source, ObjectTable))
+    # For each new table that continues an old one, the name of the old table.
     former = predecessors(_labels(after), _labels(before))
     for name, layout in after.items():
         if name in former:
@@ -92,19 +102,27 @@ def changes_between(old_app: App, new_app: App, selection: Selection) -> Iterato
 
 
 def _mirrored(app: App, selection: Selection, layouts: list[Layout]) -> dict[str, Layout]:
-    """Return a build's mirrored tables by name. The table for the items in an attribute is left out,
-    since it comes and goes with that attribute's column."""
+    """Return a build's mirrored tables by name. Raise OperatorError if one of them would show an
+    omitted attribute.
+
+    The tables for the items of containers (`objects.of_items`) are not returned. Each comes and
+    goes with the column of its attribute, which gets the warning.
+    """
     objects = ObjectLayouts(app, selection, layouts)
     return {layout.name: layout for layout in (*objects.of_actors, *objects.of_classes)}
 
 
 def _of_table(old: Layout, new: Layout, object_classes: tuple[type, ...]) -> Iterator[str]:
-    """Yield the warnings for a table that both builds have."""
+    """Yield the warnings for a table that both builds have. `object_classes` are the classes of
+    stored objects, which a column of references shows only as ids.
+    """
     before = {column.name: column for column in old.columns}
     after = {column.name: column for column in new.columns}
     former = predecessors(_labels(after), _labels(before))
     for name, column in after.items():
         label, place = new.labels_of(column)[0], f"the column {new.name}.{name}"
+        # A column that shows no field, such as a dict's `value`, has no name that `omit` would
+        # take. The advice, and the path of a nested field below, then use the table's label.
         advice = TO_OMIT.format(label if column.field else new.labels[0])
         if name not in former:
             yield (
@@ -162,12 +180,15 @@ def _labels(named: dict[str, Layout] | dict[str, Column]) -> dict[str, tuple[str
 
 def _declared(layout: Layout, column: Column) -> info.Type:
     """Return the declared type of what a column shows. For a key, return a type without fields."""
-    kind = simplified(layout.source.kind)
-    if column.is_reference:  # It covers the whole field, with the dicts that `kind` leaves out.
+    kind = simplified(layout.source.kind)  # The type of one row.
+    # The row type of an actor's table lacks the dicts that have tables of their own. A column of
+    # references shows a whole field, with such dicts, so look the field up in the class itself.
+    if column.is_reference:
         assert isinstance(layout.source, ActorTable)
         kind = info.type_info(layout.source.actor.cls)
     if isinstance(kind, info.DataclassType) and column.field:
         return next(each.type for each in kind.fields if each.name == column.field)
+    # Otherwise a value column shows the row as a whole, as for a dict of lists.
     return kind if column in layout.values else info.AnyType()
 
 
@@ -177,15 +198,24 @@ def _nested_fields(
     path: tuple[str, ...] = (),
     skipped: tuple[type, ...] = (),
 ) -> Iterator[tuple[str, ...]]:
-    """Yield the path to each field of the records in a JSON column, except in the `skipped` classes.
-    Given the `known` paths of an earlier build, yield only the outermost paths that are new."""
+    """Yield paths to the fields of the records in a JSON column, such as ("address", "city").
+
+    It is called once for each build:
+
+    - For the old build, `known` is None, and it yields the path of every field.
+    - For the new build, `known` has those paths, and it yields only the fields that are not among
+      them under any of their names. It does not enter a new field: one warning covers all of it.
+
+    `path` leads to `kind`, in the names of the old build. The `skipped` classes are not entered.
+    Each class is added to them on the way down, which ends the walk of a recursive type.
+    """
     match kind := simplified(kind):
         case info.DataclassType(cls=cls, fields=fields) if cls not in skipped:
             renames = former_names_of(getattr(cls, "__origin__", cls))
             for each in fields:
                 paths = [(*path, name) for name in (each.name, *renames.get(each.name, ()))]
-                # `paths` has the field's current and former names, and `same` those to descend
-                # under. A field that the earlier build lacks is yielded, but not entered.
+                # `paths` has the field's current name first, and then its former ones. `same` keeps
+                # those that the old build has, so it is empty for a new field.
                 same = paths if known is None else [one for one in paths if one in known]
                 if known is None or not same:
                     yield paths[0]

@@ -150,6 +150,9 @@ class Rows:
         return short
 
     def _owners(self, keys: list[bytes], texts: list[str], rows: list[Any]) -> Iterator[Owner]:
+        """Yield each actor with the dict that this table shows. The dict is empty if the actor is
+        gone, and if the field holds something else, which counts as a misfit.
+        """
         for name in self.layout.source.path:
             rows = attribute(rows, name)
         for key, text, items in zip(keys, texts, rows, strict=True):
@@ -170,6 +173,7 @@ class Rows:
                 continue
             ids, lines = self._items([owner])
             hashes = self._hashes[owner.key] = dict(zip(ids, map(hash, lines), strict=True))
+            # Without hashes, the stored rows are unknown, so any of the actor's rows may be stale.
             if not stored:
                 removals.actors.append(owner.text)
             removals.ids += stored.keys() - hashes.keys()

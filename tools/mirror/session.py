@@ -154,8 +154,10 @@ class Session:
         return self.value("SELECT pg_try_advisory_lock(%s)", self._lock_key)
 
     def try_lock_for_transaction(self) -> bool:
-        """Try to take the mirror's lock until the commit. This succeeds for the session that has
-        the lock."""
+        """Try to take the mirror's lock until the commit. `try_lock` takes the same lock for a
+        whole session. If this session has done so, this call succeeds too, and if another has, it
+        fails.
+        """
         return self.value("SELECT pg_try_advisory_xact_lock(%s)", self._lock_key)
 
     def unlock(self) -> None:

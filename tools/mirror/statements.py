@@ -89,6 +89,7 @@ class Statements:
         self.session.copy(self._staged, lines)
 
     def _delete(self, column: Column, texts: list[str]) -> None:
+        """Delete the rows that have one of these values in `column`, unless they are staged."""
         if not texts:
             return
         self._stage_pairs(f"{text}\t\n" for text in texts)
@@ -99,6 +100,9 @@ class Statements:
         )
 
     def _delete_where(self, condition: str) -> None:
+        """Delete the rows that meet a condition. Raise Obstacle if a user's foreign key would pass
+        the deletion on to other mirrored rows, or if a trigger keeps one of the rows.
+        """
         session = self.session
         for key in self.constraints.cascades:
             assert key.child is not None

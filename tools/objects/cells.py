@@ -103,7 +103,9 @@ class Cells:
         return self._container(node.attributes.get(name))
 
     def of_attribute(self, node: Node, name: str) -> Any:
-        """Return the cell of an attribute. A container's items have a table of their own."""
+        """Return the cell of an attribute. A container's items have a table of their own, so its
+        cell only names it, as in `Venue/ACME#1.levels`.
+        """
         value = node.attributes.get(name, ABSENT)
         if value is ABSENT:
             value = self._class_default(node.value.__class__, name)

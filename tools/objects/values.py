@@ -167,8 +167,12 @@ class Values:
         return dict(value.items()) if issubclass(cls, Table) else None
 
     def held_by(self, value: object, seen: set[int] | None = None) -> Iterator[Any]:
-        """Yield the objects and containers that a place with this value refers to. `seen` has the
-        ids of the tuples and records that were searched, which may be shared many times over."""
+        """Yield the objects and containers that a place with this value refers to.
+
+        That is the value itself if it has an identity. A tuple or an immutable record is searched
+        for such values instead. `seen` has the ids of those that were searched, which may be shared
+        many times over.
+        """
         if not self.has_parts(value):
             return
         if self._has_identity(type(value)):

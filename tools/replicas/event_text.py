@@ -131,6 +131,7 @@ def quarantine_lines(report: dict[str, Any] | None, *, new: bool = False) -> Ite
     records = report["newest"][:count]
     for record in records:
         where = f"{record['index']}.{record['ordinal']}"
+        # These two codes say that results have differed, and not that a handler has failed.
         differs = record["code"] in (Code.DIFFERENT, Code.DIFFERENT_STATES)
         what = f"at {where}" if differs else f"{record['handler']} failed at {where}"
         code = record["code"]

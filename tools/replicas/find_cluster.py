@@ -41,24 +41,44 @@ DEFAULT_PORT = 7700
 
 @frozen
 class Target:
-    """The cluster that a command means. A method that chooses a directory or an address for the
-    user announces its choice on stderr.
+    """The cluster that a command means: the address of --connect, or else a directory.
+
+    A directory is *given* if --dir or LEFTFOLD_DIR named it, and *found* otherwise. It *has data*
+    if it holds a replica or a local cluster. With --connect, the addresses are simply its value.
+    Without it, they depend on who asks:
+
+    the directory       a command (`addresses`)    a server or worker (`awaited_address_list`)
+    runs                its addresses              its addresses
+    has data, stopped   an error                   its addresses, or predicted ones
+    no data, given      an error                   an error, but predicted for LEFTFOLD_DIR
+    no data, found      predicted                  predicted
+
+    A *predicted* address is the one on which a replica would listen if it were started here
+    (`_next_address`). `_stored_addresses` has the details for a directory with data. Commands that
+    need a replica's directory instead of an address use `replica` or `local_replica`.
     """
 
     directory: Path
     connect: str | None = None
     """The value of --connect, which overrides the directory's addresses."""
     is_given: bool = False
-    """Whether a flag or a variable named the directory, so that no address may stand in for it."""
+    """Whether a flag or a variable named the directory. If so, a missing address is an error and is
+    not predicted, since another replica might answer at the predicted one.
+    """
     is_from_variable: bool = False
+    """Whether LEFTFOLD_DIR named the directory. `is_given` is then set too."""
     reason: str = ""
-    """The remark in the announcement: why this directory was chosen, or how to choose the other.
-    If it is not empty, the choice is always announced."""
+    """The remark in parentheses in the announcement, such as "from LEFTFOLD_DIR" or "for the other,
+    pass --dir ...". `find_cluster` sets it when the user might have expected another directory, so
+    a target that has a reason is always announced.
+    """
     config: Path | None = None
 
     @property
     def is_stopped(self) -> bool:
-        """Whether the cluster is known by its directory, and nothing runs there."""
+        """Whether the cluster is known by its directory, and nothing runs there. A found directory
+        without data does not count: the cluster is then known only by a predicted address.
+        """
         if self.connect or _runs_in(self.directory):
             return False
         return self.is_given or _has_data(self.directory)
@@ -88,16 +108,17 @@ class Target:
             )
         if not self.connect and _has_data(self.directory):
             use_credentials_of(self.directory, self.config)
-        return self._address_list(is_named=changes)  # `is_named` means "always announce".
+        return self._address_list(is_named=changes)  # A change always announces where it goes.
 
     def awaited_address_list(self) -> str:
         """The addresses for a server or a worker, which may start before its cluster does."""
         if self.is_from_variable:
             # This process may share LEFTFOLD_DIR with a replica that starts later, or that runs in
-            # another container. So an empty directory is no error here. Without `is_given`, an
-            # address that is not recorded yet is predicted.
+            # another container. So treat the directory as found instead of given: an address that
+            # is not recorded yet is then predicted, and is no error.
             return evolve(self, is_given=False)._address_list(is_named=True)
-        # This holds only for a directory that the user has named, and that has no replica.
+        # Refuse a directory that --dir has named, and that holds no replica. A found directory
+        # without data never counts as stopped, and gets a predicted address below.
         if self.is_stopped and not _has_data(self.directory):
             raise OperatorError(
                 f"{self.directory} holds no replica, so its address is unknown: start the replica "
@@ -138,8 +159,9 @@ class Target:
             self._say(str(chosen))
 
     def _address_list(self, *, is_named: bool) -> str:
-        """Return the addresses, separated by commas. With `is_named`, announce even an obvious
-        choice on stderr, unless it came from --connect.
+        """Return the addresses, separated by commas. `is_named` says whether to name them on stderr
+        even if the choice was obvious, and has nothing to do with `is_given`. The value of
+        --connect is never announced.
         """
         if self.connect:
             return self.connect
@@ -156,11 +178,12 @@ class Target:
         return text
 
     def _why_without_data(self) -> str:
-        """Explain why a configured directory gives no address, or return "" if there is no `reason`
-        to show.
+        """Explain why the chosen directory gives no address, or return "" if it has no `reason`.
 
-        Such a directory gives no CA and no token either. Without the explanation, a replica that
-        answers at the configured address would seem to have a problem with TLS.
+        Suppose that the config names a server's directory, which this user may not read. The
+        command then uses the predicted address, where the replica does answer. But the command
+        could not read the CA and the token from the directory, so the connection may fail. Without
+        this explanation, the user would look for a problem with TLS.
         """
         if not self.reason:
             return ""
@@ -183,6 +206,8 @@ class Target:
         if layout := _layout_in(self.directory):
             return layout.addresses
         recorded = recorded_address(self.directory)
+        # The table's first two rows. A found replica that is stopped may come back with other
+        # settings, so its recorded address only serves as the default for the prediction.
         if is_running(self.directory) or self.is_given:
             if recorded is not None:
                 return [recorded]
@@ -194,7 +219,9 @@ class Target:
         return [self._next_address(recorded)]
 
     def _next_address(self, last: Address | None = None) -> Address:
-        """Where a replica that is started here will listen, as far as one can tell."""
+        """Predict where a replica that is started here will listen. The configured host and port
+        override those of its `last` address, which override the defaults.
+        """
         host, port = last or (DEFAULT_HOST, DEFAULT_PORT)
         settings = configured_location(SettingsFile.find(self.config))
         if "host" in settings and not is_unspecified(settings["host"].value):

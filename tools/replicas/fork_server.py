@@ -7,6 +7,9 @@ installed or removed. So a fork runs the code that a new interpreter would.
 
 A request is one message on the server's socket. It carries the fork's descriptors, a file with its
 `Invocation`, and a socket on which the server sends the fork's id, and later its exit code.
+
+The owner's side is `ForkServer` and `Fork`. The server's side is `next_fork`, which the program
+calls after its imports.
 """
 
 import fcntl
@@ -116,6 +119,7 @@ class ForkServer:
     _process: subprocess.Popen[bytes] | None = field(default=None, init=False)
     _requests: socket.socket = field(init=False)
     _started_with: object = field(default=None, init=False)
+    """The environment and the `_installation_times` with which the running server was started."""
 
     @property
     def pid(self) -> int:
@@ -154,6 +158,9 @@ class ForkServer:
         with theirs, open(memory_file("leftfold-invocation"), "w", encoding="ascii") as file:
             json.dump(asdict(invocation), file)
             file.flush()
+            # `next_fork` relies on this order: the socket for the fork's status, the fork's
+            # descriptors, and the invocation. The message itself lists the numbers that the
+            # descriptors get in the fork.
             sent = [theirs.fileno(), *descriptors.values(), file.fileno()]
             with suppress(ConnectionError):  # If the server has failed, what it printed says why.
                 socket.send_fds(self._requests, [json.dumps([*descriptors]).encode()], sent)
@@ -195,6 +202,7 @@ def next_fork() -> int:
                 os.close(descriptor)
             with socket.socket(fileno=status) as reports:
                 _report_on(pid, reports, requests)
+    # Only a fork gets here.
     die_with_parent(server)
     os.close(status)
     numbers: list[int] = json.loads(request)

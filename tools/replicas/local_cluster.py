@@ -370,6 +370,7 @@ class Members:
 
     def start(self, id: int) -> Member:
         """Start or restart one replica."""
+        # With None, the replicas get no --resp. With 0, each gets 0 and picks a free port.
         resp = () if self.resp is None else ("--resp", str(self.resp and self.resp + id - 1))
         member = Member(self.layout.app, self.layout.replica(id), (*self.arguments, *resp))
         self.members[id] = member

@@ -187,6 +187,7 @@ def settings_of(options: dict[str, Argument], file: SettingsFile) -> dict[str, S
     if os.environ.get(TOKEN_VARIABLE):
         from_file.pop("token-file", None)
     settings: dict[str, Setting] = {}
+    # Each layer gives only the names that neither a flag nor an earlier layer has set.
     for layer in (from_environment, from_file):
         settings |= {name: setting for name, setting in layer.items() if name not in explicit}
         explicit |= layer.keys()
@@ -280,6 +281,7 @@ def _is_list(option: Argument) -> bool:
 def _kind(option: Argument) -> type:
     """Return the option's scalar type, wherever it is nested in the hint. The default is str."""
     hints: list[Any] = [option.hint]
+    # The loop appends to `hints`, and so visits every level.
     for hint in hints:
         hints += get_args(hint)
     return next((kind for kind in (bool, int, float) if kind in hints), str)

@@ -52,7 +52,9 @@ class SidecarCode:
     """Loads a server's config file and app, as the first process of its sidecar did."""
 
     _file: io.FileIO | None = None
-    """Holds the records as pickles. Only this sidecar writes to it."""
+    """Holds the records as pickles. Only this sidecar writes to it. None if nothing is kept for a
+    later process.
+    """
     _records: dict[tuple[str, str], Any] = field(factory=dict[tuple[str, str], Any], init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -141,6 +143,9 @@ class SidecarCode:
         return Path(f"/proc/self/fd/{copy}")
 
     def _is_of_the_app(self, path: Path) -> bool:
+        """Return whether a data file belongs to the app, and not to a library: it is in the working
+        directory and not installed there, or it lies beside one of the app's modules.
+        """
         if path.is_relative_to(self.directory) and not is_installed(str(path)):
             return True
         modules = [each for each in self._records.values() if isinstance(each, SourceLoader)]

@@ -47,6 +47,9 @@ class Replayers:
     def __enter__(self) -> Self:
         self._workers = [_start(seed) for seed in HASH_SEEDS]
         self._own: list[list[int]] = []
+        """For each submitted scenario, the original run's checksums: one for the outputs of each
+        entry, and last one for the final state. The workers answer in the same form.
+        """
         return self
 
     def __exit__(self, *exc_info: object) -> None:

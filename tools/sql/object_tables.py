@@ -77,6 +77,8 @@ class ObjectTables:
         ]
         subclasses = self.machine.app.shapes.names.subclasses
         classes = [*declared, *(each for cls in declared for each in subclasses(cls))]
+        # The actor's own table of objects begins with an underscore (`_table_name`), since its
+        # plain name is taken by its declared table.
         prefixes = tuple(f"_{cls.__name__}".lower() for cls in classes if cls is actor.cls)
         prefixes += tuple(cls.__name__.lower() for cls in classes if cls is not actor.cls)
         return wanted is None or any(

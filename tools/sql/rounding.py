@@ -85,6 +85,7 @@ def _rounding_by_cast(cast: Node) -> str:
     list, a map or a struct."""
     source = cast["children"][0]
     before, after = _places(source), _places(cast)
+    # A DECIMAL has become a float. That matters only if the value comes from a table.
     if len(after) < len(before) and _has_floats(cast):
         is_read = any(each.get("expression_class") in READING for each in nodes_of(source))
         return IN_FLOATING_POINT if is_read else ""
@@ -111,6 +112,8 @@ def _is_written_cast(node: Node, statement: bytes) -> bool:
     cast = WRITTEN_CAST.match(text.decode(errors="replace"))
     if cast is None:
         return False
+    # The text must name the kind of type that this node casts to: a float, or a DECIMAL. A struct
+    # or a map may hold either.
     return bool(cast["nested"]) or bool(cast["float"]) == _has_floats(node)
 
 

@@ -218,6 +218,7 @@ def _supervise(worker: subprocess.Popen[bytes], reports: IO[bytes], limits: SqlL
     """Follow the worker's reports to its result, and check its limits meanwhile."""
     poll = select.poll()
     poll.register(reports, select.POLLIN)
+    # The deadline is None while the limits do not apply, and this then only waits for a report.
     deadline_s: float | None = None
     resident_max = 0
     while True:
@@ -242,6 +243,7 @@ def _supervise(worker: subprocess.Popen[bytes], reports: IO[bytes], limits: SqlL
             return report.result
         is_limited = report.event == "executing"
         deadline_s = time.monotonic() + limits.timeout_s if is_limited else None
+        # The limit is on top of the memory that the worker uses already, for the loaded tables.
         resident_max = report.resident_bytes + limits.memory_bytes
 
 

@@ -10,6 +10,9 @@ order.
 
 This works for a SELECT from tables, which may join, filter and sort. Any other statement runs as it
 is.
+
+DuckDB gives the statement's syntax tree as JSON, whose parts are `Node`s. That tree is edited,
+turned back into SQL, and run. Any step that meets something it cannot handle raises `_Unsupported`.
 """
 
 import json
@@ -142,6 +145,7 @@ def _redirect(item: Node, sources: Tables) -> bool:
     path: list[str] = item["column_names"]
     is_qualified = len(path) > 1 and path[0].lower() in sources
     tables = [sources[path[0].lower()]] if is_qualified else sources.values()
+    # The column's name is the path's second part if the first names a table, and else the first.
     column = path[is_qualified].lower()
     owners = [table for table in tables if column in map(str.lower, table.column_names)]
     if not any(column in map(str.lower, _marked_columns(table)) for table in owners):

@@ -74,8 +74,12 @@ class BackfillTrial:
     """How many actors each job may visit; None for all."""
     visits: int = 0
     _backfills: dict[tuple[int, int], Backfill] = Factory(dict[tuple[int, int], Backfill])
+    """By the message ids of the migration and of the command."""
     _running: dict[int, _Followed] = Factory(dict[int, _Followed])
     _sampled: set[Actor] = Factory(set[Actor])
+    """The actors that some job's sample includes. `_left_out` has those that some job has not
+    visited, because of its sample or because it could not go on. An actor can be in both.
+    """
     _left_out: set[Actor] = Factory(set[Actor])
 
     def __attrs_post_init__(self) -> None:
@@ -117,6 +121,7 @@ class BackfillTrial:
                 self._count(self._running.pop(id))
             self._follow_new_jobs(ready[0].generation + 1)
             yield
+        # The jobs that remain are waiting for something, or are beyond GENERATIONS_MAX.
         waits = self._waits()
         for followed in self._running.values():
             job, reason = followed.job, waits.reason(followed.job)
@@ -168,6 +173,8 @@ class BackfillTrial:
         chosen = [actors[at * len(actors) // count] for at in range(count)]
         self._sampled.update(chosen)
         self._left_out |= {*actors}.difference(chosen)
+        # Rewrite the job's queue, which is stored as *runs*: up to RUN_KEYS keys of one actor type,
+        # with the number of the job's command for that type.
         numbers = {call.actor_type: number for number, call in enumerate(job.commands)}
         job.waiting, job.taken = [], 0
         for type_id, of_type in groupby(chosen, lambda actor: actor[0]):

@@ -74,6 +74,10 @@ def other_build(history: History, app: App, local: Build) -> ForeignEntries | No
     builds = Builds(app, activations=named_builds(history))
     newest = max(history.snapshots, default=0)
     build = Build.read(read_header(history.snapshots[newest].stable_path).build if newest else "")
+    # `build` follows the build that wrote the current entry, and `foreign` is the first such build
+    # that is not the local one. An empty `Build` is false, and means that none is known. The range
+    # `first` to `last` grows until an entry of a second foreign build is met. From then on, foreign
+    # entries are only counted, in `more`.
     first = last = more = 0
     foreign = Build()
     for entry, body in history.entries(newest + 1, history.last):

@@ -127,12 +127,16 @@ def _encoding(instance: object) -> bytes:
 
 
 def survey(before: Encodings, after: Encodings, app: App) -> Survey:
-    """Compare the actors of the types in `after` with what they were, and choose those to
-    describe."""
+    """Compare the actors of the types in `after` with what they were, and choose those to describe.
+
+    A changed actor is chosen while fewer than DIFFERENCES_MAX are, if one of its fields still needs
+    an example, or if its changed fields are unknown. Any other is only counted.
+    """
     chosen, counts, seen = list[Actor](), dict[Change, int](), Counter[Place]()
     for id, now in sorted(after.items()):
         name = app.actor_types[id].name
         for key, fields in _changed_fields(before.get(id, {}), now):
+            # An actor with this very change was not worth describing, so this one is not either.
             if (change := (name, fields)) in counts:
                 counts[change] += 1
                 continue

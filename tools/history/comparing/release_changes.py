@@ -106,6 +106,7 @@ def main() -> int:
 
 def _result(directory: Path) -> Iterator[bytes]:
     history = open_history(directory)
+    # The release's entry is the one after `last`, so extend the readable log by that entry.
     index = history.end = history.last + 1
     builds = builds_of(history, None)
     machine = worker.never_freed(fold(history, builds.app, index - 1, load=builds.load))
@@ -191,6 +192,10 @@ class _Tally:
     def _add_field(
         self, id: int, key: bytes, old_name: str, new_name: str, was: Any, now: Any
     ) -> None:
+        """Count one field of one actor whose encoding has changed, as dropped, added, reset or
+        changed. `old_name` or `new_name` is empty if that build lacks the field. `was` and `now`
+        are its plain values as stored, and `before` and `after` the same values as they are shown.
+        """
         before = _shown(self.old, id, old_name, was)
         after = _shown(self.new, id, new_name, now)
         if not new_name:
@@ -202,6 +207,8 @@ class _Tally:
             if not has_default:
                 self._count(id, key, new_name, Change.ADDED, before, after)
             return
+        # Aligning hides the renamed fields of nested records, and their new fields that hold
+        # defaults. The field has changed only if it still differs both as stored and as shown.
         before = self.alignment.aligned(before, after)
         if repr(self.alignment.aligned(was, now)) != repr(now) and repr(before) != repr(after):
             change = Change.RESET if has_default else Change.CHANGED

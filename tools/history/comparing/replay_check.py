@@ -78,6 +78,8 @@ class ReplayCheck:
     def forget_from(self, index: int) -> None:
         """Discard the differences from this entry on, because the replicas have already dealt with
         them."""
+        # Only the first SPANS_MAX differences have spans. If the last span is before `index`,
+        # nobody knows how many of the others are, so the count is left as it is.
         if not self.spans or self.spans[-1].last >= index:
             self.spans = [span for span in self.spans if span.last < index]
             self.different = len(self.spans)
@@ -112,8 +114,13 @@ class Comparer:
         self._applied: deque[Applied] = deque(maxlen=KEPT_ENTRIES_MAX)
         """The entries with outputs after `_span_start`."""
         self._span_start = machine.state.index
+        """The last entry whose digest was compared, after which the current span begins."""
         self._uncorrected = machine.digest
+        """The digest that the machine would have if it had never been corrected."""
         self._is_comparable = True
+        """False once outputs have come from a stand-in for the code that wrote the log. From then
+        on, a difference says nothing about Python or the libraries, and is not counted.
+        """
 
     def advance_to(self, index: int) -> None:
         """Apply the entries up to this one."""
@@ -183,6 +190,8 @@ def _start(history: History, builds: Builds, first: int, last: int) -> int:
         if (old.names, old.rules) != (new.names, new.rules)
     ]
     snapshots = [index for index in history.snapshots if index <= last]
+    # `covered` is the last upgrade that has a snapshot at or after it, or 0. The comparison begins
+    # at the first such snapshot, or just before `first` if that is later.
     covered = max((index for index in upgrades if index <= max(snapshots, default=0)), default=0)
     return max(first - 1, min(at for at in snapshots if at >= covered) if covered else 0)
 

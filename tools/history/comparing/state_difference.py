@@ -1,5 +1,10 @@
 """Finds how two states of an actor differ: the paths of the fields, and their values on both
-sides."""
+sides.
+
+The states are compared as plain values, as they would be in JSON. A dict whose keys are not all
+text may come as a list of [key, value] *pairs* (pair_lists.py). Such dicts are matched by key, and
+not by position as lists are. Scalars are compared by `repr`, which tells 1 from 1.0 and True.
+"""
 
 from collections.abc import Iterator
 from itertools import chain, islice

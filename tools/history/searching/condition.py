@@ -88,6 +88,9 @@ class Condition:
                 f"--until {text!r} is not a Python expression: {reason}. "
                 "Write, for example, 'Account[\"alice\"].cents < 0'."
             ) from None
+        # Check the names now, since a misspelt one would only make the expression false. `read` has
+        # all names, and `bound` those that the expression binds itself, as in a comprehension. The
+        # `others` are consulted only while a name is still unknown.
         read = {node.id for node in ast.walk(tree) if isinstance(node, ast.Name)}
         bound = {
             node.id
