@@ -192,6 +192,7 @@ def load(tmp_path, monkeypatch):
 
 
 @pytest.mark.campaign
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("kind", UNRULY)
 def test_an_app_runs_whatever_its_code_names(load, kind):
     for use in USES:

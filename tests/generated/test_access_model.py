@@ -52,6 +52,7 @@ def test_seeded_histories_agree_with_the_model_of_access():
     run_seeds(range(rounds(240)), *RARE_SEEDS)
 
 
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize(
     "seed",
     [
@@ -103,6 +104,7 @@ def definition_at(place):
     return linecache.getline(place.file, place.line + 1).strip()
 
 
+@pytest.mark.long
 def test_a_build_is_refused_for_exactly_what_the_model_finds_missing():
     assert not [seed for seed in range(rounds(100)) if not is_refused_as_modelled(seed)]
 

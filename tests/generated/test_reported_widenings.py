@@ -98,7 +98,7 @@ def test_the_releases_of_the_model_are_reported():
     check_releases(range(rounds(4)))
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_an_unchanged_class_may_borrow_an_event_that_widens():
     check_releases([189990342])
 

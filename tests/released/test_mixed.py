@@ -304,7 +304,7 @@ def test_a_rolling_restart_upgrades_three_replicas_of_a_release(
     assert all(map(running.alive, running.initial_members))
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_a_replica_can_go_back_while_a_voter_has_the_previous_release(
     release: Path, tmp_path: Path, cleanup: list[Any]
 ) -> None:

@@ -57,7 +57,7 @@ def test_a_replica_that_was_down_is_sent_a_snapshot_and_the_log_after_it():
             absent.kill()
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_a_replica_that_lost_its_identity_file_gets_no_new_identity():
     """Otherwise the votes in its journal would belong to a new id. A real supervisor opens it."""
     with Cluster("counting:app") as cluster:

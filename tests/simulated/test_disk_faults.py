@@ -40,7 +40,7 @@ def test_a_follower_with_a_full_disk_delays_no_commands_and_catches_up_later():
         assert load.longest_wait_s() < 0.1 and not full.counter("disk_full")
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_a_follower_whose_disk_hangs_says_so_unless_it_has_nothing_to_store():
     with Cluster(APP) as cluster:
         add_many(cluster, 1)
@@ -146,7 +146,7 @@ def test_a_command_that_survives_on_only_one_disk_is_not_lost(left):
         cluster.converge()
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_after_the_loss_of_two_of_three_disks_the_operator_is_told_what_to_do():
     """No replica can lead then: one has the log, and the other two may not vote."""
     with Cluster(APP) as cluster:

@@ -66,6 +66,7 @@ def notes(cluster):
     return cluster.leader().machine.state.actors_count
 
 
+@pytest.mark.long
 def test_timers_that_free_memory_overtake_the_waiting_ones_and_no_run_is_lost():
     with Cluster(APP) as cluster:
         cluster.ask(0, Note.start())

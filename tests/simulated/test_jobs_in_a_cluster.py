@@ -156,7 +156,7 @@ def test_only_a_job_that_frees_memory_runs_while_that_is_full():
         assert cluster.query(0, Bet.paid()) == 1
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_a_job_waits_while_the_disk_is_full():
     with Cluster("apps.betting:app", size=1, peer_address="") as cluster:
         cluster.ask("cup", Market.place(0, 9_000))

@@ -119,6 +119,7 @@ def release_and_return(site):
 FAULTS = [fail_over, cut_off_leader, stop_everything, release_and_return]
 
 
+@pytest.mark.long
 def test_two_workers_use_the_whole_rate_and_no_more(site):
     site.add_worker(), site.add_worker()
     site.start("acme", "text", 70)

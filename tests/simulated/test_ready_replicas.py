@@ -41,7 +41,7 @@ def test_a_snapshot_crosses_a_slow_link_at_the_speed_of_that_link():
         cluster.run_until(lambda: absent.said("has been received"), "the snapshot", within_s=2.5)
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_a_follower_is_not_ready_while_entries_are_on_their_way():
     with loaded(election_ms=2000) as (cluster, _):
         leader, absent = cluster.leader(), cluster.followers()[0]

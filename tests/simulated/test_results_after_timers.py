@@ -114,6 +114,7 @@ def test_folded_keeps_a_result_whose_retry_period_ends_in_the_outage():
     assert fold.at(WAITING.Account, 0).ends() == ["done"]
 
 
+@pytest.mark.long
 def test_results_keep_their_leases_when_the_leader_changes_during_the_wait():
     calls = Counter()
     with Cluster(WAITING) as cluster, worker(cluster, WAITING, calls):
@@ -126,6 +127,7 @@ def test_results_keep_their_leases_when_the_leader_changes_during_the_wait():
         assert list(calls.values()) == [1] * 8
 
 
+@pytest.mark.long
 def test_results_that_block_their_workers_only_session_cost_no_repetition(monkeypatch):
     monkeypatch.setattr(process, "Results", lambda *given, may_wait: results.Results(*given, False))
     calls = Counter()

@@ -81,7 +81,7 @@ def roll_out(cluster, build, between):
     cluster.run_until(lambda: all(r.machine.build.names == offered for r in cluster), "the upgrade")
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_new_code_takes_effect_once_the_last_replica_has_it():
     def builds():
         load.wait_until_served()
@@ -108,7 +108,7 @@ def test_new_code_takes_effect_once_the_last_replica_has_it():
         assert builds() == before
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_twenty_successive_versions_lose_and_repeat_no_command():
     waits_s = []
     with loaded(pause_s=0.2) as (cluster, load):

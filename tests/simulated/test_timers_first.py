@@ -341,6 +341,7 @@ def test_a_request_does_not_wait_for_a_burst_that_falls_due_after_it_came(app):
         assert not overtakes and took_s < 1.3
 
 
+@pytest.mark.long
 def test_a_backlog_that_never_ends_stops_neither_jobs_nor_wills():
     with Cluster(PLAIN, size=1) as cluster:
         for key in (1, 2):
@@ -358,6 +359,7 @@ def test_a_backlog_that_never_ends_stops_neither_jobs_nor_wills():
         assert leader.counter("waiting_for_timers") == 1
 
 
+@pytest.mark.long
 def test_a_long_wait_is_reported_and_keeps_its_clients_connected():
     with Cluster(PLAIN) as cluster:
         hasty, patient = cluster.open_client(deadline_s=20), cluster.open_client(deadline_s=60)
@@ -438,6 +440,7 @@ def test_no_command_overtakes_the_runs_of_a_short_stall(app, pause_s):
         assert not cluster.complete(overtakes)
 
 
+@pytest.mark.long
 def test_a_request_that_gives_up_the_wait_is_known_not_to_have_run():
     with Cluster(WAITING) as cluster:
         client = cluster.open_client(deadline_s=1)
@@ -466,6 +469,7 @@ def test_a_full_queue_keeps_no_operator_out_and_loses_no_command():
         assert not any(cluster.complete(bid) for bid in bids)
 
 
+@pytest.mark.long
 def test_a_wait_ends_no_presence_whose_renewal_is_behind_a_waiting_command():
     with Cluster(WAITING) as cluster:
         client = cluster.open_client()
@@ -485,6 +489,7 @@ def test_a_wait_ends_no_presence_whose_renewal_is_behind_a_waiting_command():
         cluster.run_until(lambda: lot.has_left)
 
 
+@pytest.mark.long
 def test_requests_go_ahead_once_the_wait_has_run_out_and_the_cluster_recovers():
     with Cluster(WAITING) as cluster:
         leader = cluster.leader()

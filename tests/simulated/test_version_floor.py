@@ -120,6 +120,7 @@ def test_a_rollback_to_old_code_keeps_the_version():
         assert versions(cluster) == {NEWEST}
 
 
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("seed", range(12))
 def test_crashes_during_the_first_entries_on_old_data_lose_nothing(seed):
     rules = (2, 5, 6, 8, 11, 14)[seed % 6]

@@ -75,6 +75,7 @@ def test_no_http_request_fails_in_a_short_wait(web):
     assert max(took_s for _, took_s in outcomes) > 2
 
 
+@pytest.mark.long
 def test_a_request_whose_time_ends_in_a_wait_is_known_not_to_have_run(web):
     begin_wait(web.cluster, seconds=36)
 
@@ -86,6 +87,7 @@ def test_a_request_whose_time_ends_in_a_wait_is_known_not_to_have_run(web):
     assert sorted(web.cluster.query(0, Show.sold())) == served
 
 
+@pytest.mark.long
 def test_a_login_that_queries_the_cluster_outlasts_a_wait(web):
     cluster, failures = web.cluster, []
     client = cluster.open_client()

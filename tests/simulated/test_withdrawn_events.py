@@ -209,6 +209,7 @@ def test_readers_continue_under_an_equal_policy(follow, is_rollback, can_import,
 
 
 @pytest.mark.campaign
+@pytest.mark.later_cases_long
 def test_a_build_may_come_and_go_between_two_polls(follow):
     with chat_between(FOR_STAFF, FOR_EVES_BACK_END) as chat:
         staff, eve = follow(chat, "staff"), follow(chat, "eve")

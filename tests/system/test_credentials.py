@@ -197,6 +197,7 @@ def test_a_web_server_says_that_its_token_is_refused(
     assert "No replica has served the web server's requests for" in caplog.text
 
 
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("run", [asyncio.run, uvloop.run])
 def test_the_asyncio_client_uses_tls_and_its_token(
     secured: RunningGateway, authority: Authority, run: Any, monkeypatch: pytest.MonkeyPatch
@@ -306,7 +307,7 @@ def options(files: TlsFiles) -> dict[str, str]:
     }
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_status_uses_the_certificate_name_and_warns_of_expiry(
     tmp_path: Path,
     authority: Authority,
@@ -335,7 +336,7 @@ def test_status_uses_the_certificate_name_and_warns_of_expiry(
     assert warning and warning in with_ca
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_commands_on_a_followers_directory_use_its_authority_and_token(
     tmp_path, authority, monkeypatch, capsys
 ):

@@ -141,7 +141,7 @@ def test_the_reports_on_a_release(tmp_path: Path, replica):
         restarted.stop()
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_a_simulation(code):
     assert "Venue.buy" in str(simulate(code.app, histories=3, steps_max=20))
 

@@ -72,6 +72,7 @@ def test_a_class_is_given_up_retried_and_discarded(tmp_path):
         assert effects() == "No effects are pending.\n"
 
 
+@pytest.mark.long
 def test_an_operator_sees_a_pause_and_ends_it(tmp_path):
     def effects(*options):
         return leftfold("effects", "--dir", directory, *options).stdout

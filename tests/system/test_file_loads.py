@@ -26,7 +26,7 @@ def rows_of(cents):
     return "".join(f"k{number % KEYS},{cents + number}\n" for number in range(ROWS))
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 @pytest.mark.parametrize("seed", [0])
 def test_each_row_is_applied_once_or_refused(tmp_path, capsys, seed):
     rng, path = random.Random(seed), tmp_path / "rows.csv"

@@ -63,11 +63,13 @@ def test_replay(data, links):
     assert '"$ref"' in shown and len(shown) < 3 * links * BYTES_PER_LINK_MAX
 
 
+@pytest.mark.long
 def test_diff(data, fold, links):
     shown = run("diff", data, "--from", len(fold.log) - 1, exit_code=3)
     assert shown.split()[-5:] == ["Chain", "long", "last.size", str(links - 1), "-7"]
 
 
+@pytest.mark.long
 def test_sql(data, links):
     def rows(statement: str) -> list:
         return json.loads(run("sql", "-d", data, "--json", statement))
@@ -88,6 +90,7 @@ def assert_is_link_1000(link: dict) -> None:
     assert (link["previous"], link["next"]) == ({"$ref": "links[999]"}, {"$ref": "links[1001]"})
 
 
+@pytest.mark.long
 def test_the_mirror(data, links, tmp_path):
     with Postgresql(tmp_path) as server, Site(server, tmp_path) as site:
         site.directory = data
@@ -102,6 +105,7 @@ def test_the_mirror(data, links, tmp_path):
         assert count == links and size < 2 * links * BYTES_PER_LINK_MAX
 
 
+@pytest.mark.long
 def test_the_console(data, links):
     with console(data) as running:
         assert running.indexed()["steps"] == 3
@@ -130,6 +134,7 @@ def test_a_preview_unfolds_only_what_it_shows(fold):
         assert text_of(unfolded(value)).startswith(text_of(value)[:-1])  # Without `$objects`.
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("links", LENGTHS)
 def test_state_set_and_export(links, tmp_path):
     data = tmp_path / "data"
@@ -171,5 +176,6 @@ def test_a_quarantine_and_its_repair(links):
     )
 
 
+@pytest.mark.long
 def test_a_simulation():
     assert "Index.grow" in str(simulate(linked.app, histories=3, steps_max=20))

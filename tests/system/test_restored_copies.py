@@ -123,7 +123,7 @@ def test_effects_wait_for_the_answer_and_then_keep_their_keys(keys, receiver):
         wait_until(lambda: not is_alerting("new"), "the alert ends")
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_a_copy_has_other_keys_and_sends_webhooks_only_on_request(keys, receiver):
     run("restore", "production.tar", "staging", "--as", "copy")
     with serving("staging"):

@@ -174,7 +174,7 @@ def test_a_reader_cannot_write_over_resp(tmp_path):
             assert reader.get("a") == b"1"
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_a_changed_token_file_takes_effect_without_a_restart_and_operators_are_audited(tmp_path):
     def change(content, report):
         (tmp_path / "tokens").write_text(content)
@@ -242,7 +242,7 @@ def test_a_private_subscription_ends_with_its_role(tmp_path):
             assert not kept.is_forbidden(subscription(3))
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_a_redis_client_loses_its_access_and_its_queued_writes_and_no_token_is_stored(tmp_path):
     with with_tokens(tmp_path, "leftfold.actors.cache:app", resp_port=0) as running:
         address = "127.0.0.1", running.wait_for("ready")["resp_port"]

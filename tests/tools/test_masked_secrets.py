@@ -29,6 +29,7 @@ def site(tmp_path_factory):
         yield site
 
 
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize(
     "arguments",
     [
@@ -52,6 +53,7 @@ def test_the_log_masks_it(site):
     assert MASK in printed and SECRET not in printed
 
 
+@pytest.mark.long
 def test_the_mirror_masks_it(site):
     site.start("Vault")
     site.shows("SELECT login->'password'->>'$value' FROM Vault WHERE key = 'a'", (MASK,))

@@ -189,6 +189,7 @@ def retry(fold):
     fold.ask_system(requests.RetryDroppedTimers(None))
 
 
+@pytest.mark.later_cases_long
 @pytest.mark.filterwarnings("ignore:.*rolled back and dropped")
 @pytest.mark.parametrize("recurs", [False, True])
 @pytest.mark.parametrize("obstacle", ["fail", "reject"])

@@ -182,6 +182,7 @@ def test_an_entry_ahead_of_requests_ends_no_session(stops_clock):
     assert len(state.sessions) == (sessions if stops_clock else 0)
 
 
+@pytest.mark.later_cases_long
 @pytest.mark.filterwarnings("ignore:W202", "ignore:W502")
 @pytest.mark.parametrize("seed", range(20))
 def test_c_and_python_fire_the_same_timers(seed):

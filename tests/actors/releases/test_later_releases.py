@@ -111,6 +111,7 @@ DISPUTED = emitting("HELD PAID DISPUTED")
 REFUNDED = emitting("HELD PAID REFUNDED")
 
 
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize(
     "base",
     [emitting(), emitting(fields="pass"), account()],

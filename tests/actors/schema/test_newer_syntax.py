@@ -520,6 +520,7 @@ def test_a_lazy_import_that_a_handler_needs_must_succeed(load):
         load(source, tills="from shop import app")
 
 
+@pytest.mark.long
 def test_an_app_works_if_all_imports_are_lazy(load):
     shop = load(RECORDS + EARLIER + LATER)
     program = "import shop, leftfold; print(leftfold.Folded(shop.app).app.schema())"

@@ -84,6 +84,7 @@ def compare(seed, count, rules):
 
 
 @pytest.mark.campaign
+@pytest.mark.later_cases_long
 @each_version
 def test_a_command_fails_exactly_where_it_would_differ(rules):
     totals = sum((compare(seed, 40, rules) for seed in range(8)), Counter())

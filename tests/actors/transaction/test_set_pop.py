@@ -101,6 +101,7 @@ class Pool(Actor[str]):
 app = App(actors=[Pool])
 
 
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("field", MEMBERS)
 def test_pop_agrees_with_iteration_through_changes_and_rollbacks(field):
     pool = Folded(app, strict=False).at(Pool, "a")

@@ -68,6 +68,7 @@ def assert_stays_bare(make, find=lambda safe: safe.value, write=labeled, field="
     assert "has set the attribute label" in written
 
 
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("kind", NEW | NAMED)
 def test_a_stored_one_gets_none(kind):
     assert_stays_bare((NEW | NAMED)[kind])

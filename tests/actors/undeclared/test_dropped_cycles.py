@@ -111,6 +111,7 @@ WRAPS = {
 }
 
 
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("wrap", WRAPS.values(), ids=WRAPS.keys())
 def test_a_cycle_is_freed_once_it_is_dropped(searcher, wrap):
     searcher.store(lambda: [ring(wrap)])
@@ -133,6 +134,7 @@ def test_a_cycle_through_the_keys_of_a_dict_that_has_lost_one_is_freed(searcher)
     assert _native.count_owned() == searcher.owned
 
 
+@pytest.mark.long
 def test_a_freed_namespace_leaves_no_owner_for_the_next_at_its_address(searcher):
     searcher.store(lambda: [SimpleNamespace() for _ in range(1_000)])
     searcher.store(list)
@@ -147,6 +149,7 @@ class Pending:
     __slots__ = ()
 
 
+@pytest.mark.long
 def test_a_number_beside_an_object_is_not_taken_for_it(searcher):
     def fill_gaps(shelf):
         for number, thing in enumerate(shelf.content):
@@ -163,6 +166,7 @@ def test_a_number_beside_an_object_is_not_taken_for_it(searcher):
     assert _native.count_owned() == searcher.owned
 
 
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("actors", [1, 300])
 def test_the_collector_visits_only_garbage_and_little_at_once(searcher, actors):
     for key in range(actors):
@@ -177,6 +181,7 @@ def test_the_collector_visits_only_garbage_and_little_at_once(searcher, actors):
     assert slices > 3 * 3_000 // STEPS
 
 
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("order", [list, reversed])
 def test_a_chain_of_cycles_takes_linear_work(searcher, order):
     def chain():
@@ -247,6 +252,7 @@ def left_over(searcher, monkeypatch):
     return leftovers
 
 
+@pytest.mark.long
 def test_a_release_frees_a_huge_actor_in_slices(searcher, left_over):
     counts = [_native.count_owned()]
     asks_for_search = []
@@ -259,6 +265,7 @@ def test_a_release_frees_a_huge_actor_in_slices(searcher, left_over):
     assert asks_for_search[-1] and not any(asks_for_search[:-1])
 
 
+@pytest.mark.long
 def test_it_stays_whole_while_anything_holds_it(searcher, left_over):
     shelf = searcher.fold.actor(Shelf, 0)
     before = picture(shelf.content)

@@ -251,6 +251,7 @@ def released(build, edits=(), change="pass", earlier="pass", *, is_prepared):
     return outcome(fold), sum(call.args[0]._cls.__name__ == "Market" for call in load.mock_calls)
 
 
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("edits", HARMLESS.values(), ids=HARMLESS.keys())
 def test_the_switch_takes_the_copy_after_a_harmless_release(build, edits):
     (refusal, digest), conversions = released(build, edits, is_prepared=False)
@@ -259,6 +260,7 @@ def test_the_switch_takes_the_copy_after_a_harmless_release(build, edits):
     assert released(build, edits, is_prepared=True) == (("", digest), 0)
 
 
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("edits", HARMFUL.values(), ids=HARMFUL.keys())
 def test_a_harmful_one_is_refused_for_the_same_reason(build, edits):
     (refusal, digest), _ = released(build, edits, is_prepared=False)
@@ -283,6 +285,7 @@ def test_only_the_final_objects_decide_whether_a_value_is_dropped(
     assert released(build, WITHOUT_NOTES, change, earlier, is_prepared=True)[0] == (refusal, digest)
 
 
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("change", (*CHANGES, *BEYOND_THE_COPY))
 def test_the_copy_follows_a_command_or_is_given_up(build, change):
     (_, digest), _ = released(build, NEW_FIELDS, change, is_prepared=False)
@@ -327,6 +330,7 @@ def test_a_default_that_objects_may_share_is_left_to_the_switch(build):
     assert released(build, edits, is_prepared=True) == unprepared
 
 
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize(
     "change",
     [
@@ -350,6 +354,7 @@ CACHING_HASHES = {
 }
 
 
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("method", CACHING_HASHES.values(), ids=CACHING_HASHES.keys())
 @pytest.mark.parametrize("is_in_old_build", [True, False])
 def test_a_hash_that_caches_itself_leaves_the_same_state(build, method, is_in_old_build):
@@ -440,6 +445,7 @@ SPOILED_KEYS = (
 )
 
 
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("write", SPOILED_KEYS)
 @pytest.mark.parametrize("is_prepared", [False, True])
 def test_a_dropped_object_may_hold_a_key_that_cannot_be_hashed(build, write, is_prepared):

@@ -166,6 +166,7 @@ KINDS = {
 }
 
 
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("kind", KINDS)
 def test_it_behaves_as_in_python_through_failures_queries_and_restarts(kind: str) -> None:
     make, use = KINDS[kind]

@@ -66,6 +66,7 @@ def started(old):
     return fold
 
 
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize(
     ("model", "hint"), [*((model, "list") for model in MODELS), ("dataclass", "list[CLASS]")]
 )

@@ -115,6 +115,7 @@ def scramble(room: Room, seed: int) -> None:
                 setattr(one, name, Thing())
 
 
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("seed", range(4))
 def test_the_numbers_depend_neither_on_restarts_nor_on_reference_counts(seed: int) -> None:
     warm, cold, held = new_fold(), new_fold(), []

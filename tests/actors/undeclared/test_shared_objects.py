@@ -92,6 +92,7 @@ class Chain(Actor[str]):
         return count
 
 
+@pytest.mark.long
 def test_a_long_doubly_linked_list() -> None:
     fold = Folded(App(actors=[Chain], name="chain"), strict=False)
     chain = fold.at(Chain, "k")
@@ -252,6 +253,7 @@ class Twin:
     named: dict[int, Node] = field(default_factory=dict)
 
 
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("reuses_numbers", [False, True])
 @pytest.mark.parametrize("seed", range(10))
 def test_commands_match_plain_python_with_a_copy_of_each_actor_after_each(

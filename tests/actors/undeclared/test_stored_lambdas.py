@@ -184,6 +184,7 @@ def test_one_with_a_new_label_is_not_stored(label):
     assert f"this one has `{label}`" in results(store("first", labeled))[0]
 
 
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("label", ["__name__", "__qualname__", "__module__", "__doc__"])
 def test_a_stored_one_that_gets_a_new_label_stays_itself(label):
     first = store("first", lambda _: new_lambda())

@@ -59,6 +59,7 @@ class Map(Actor[str]):
 results = partial(agreed_replies, Map)
 
 
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("place", PLACES)
 @pytest.mark.parametrize("kind", TUPLES)
 def test_a_second_place_gets_a_copy(kind, place):

@@ -43,6 +43,7 @@ def written(fold: Folded, cls: type, key: str = "k") -> bytes:
     return fold.app._types[cls].encode(fold.actor(cls, key))
 
 
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("seed", range(6))
 def test_commands_match_plain_python(seed: int) -> None:
     rng, fold = random.Random(seed), Folded(app, strict=seed == 0)
@@ -518,6 +519,7 @@ class Desk(Actor[str]):
         self.stack = Thing()
 
 
+@pytest.mark.long
 def test_the_annotations_that_leave_a_value_open() -> None:
     fold = Folded(App(actors=[Desk]))
     desk = fold.at(Desk, "k")

@@ -167,7 +167,7 @@ def test_an_import_inside_a_handler_finds_the_module_of_its_own_build(tmp_path) 
     assert deposit(loader.load(old)) == 1
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_a_build_keeps_its_classes_after_another_build_was_tried(tmp_path) -> None:
     """Its handlers may import them. A reply of a different class would fail on the replicas that
     tried the other build, but not on those that start later."""
@@ -191,7 +191,7 @@ def test_a_build_keeps_its_classes_after_another_build_was_tried(tmp_path) -> No
     assert loader.load(loader.offered) is loader.app and "shop.late" not in sys.modules
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_each_build_uses_the_decimal_context_that_its_modules_set(tmp_path) -> None:
     third = bank("self.cents += round(Decimal(1) / 3 * 10**6)", "from decimal import *\n{}")
     old = offered(tmp_path / "old", {"bank.py": third.replace("{}", "getcontext().prec = 3")})
@@ -393,7 +393,7 @@ def test_a_file_read_at_import_is_stored_whatever_its_name(tmp_path, monkeypatch
     assert [deposit(loader.load(build)) for build in (old, loader.offered)] == [5, 6]
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_files_that_the_log_does_not_store_are_read_from_disk(tmp_path) -> None:
     """One file is too large and another is a secret. Older releases stored no files at all."""
     reads = "sum(len(Path(__file__).with_name(n).read_text()) for n in ('big.txt', 'secret.txt'))"
@@ -415,7 +415,7 @@ def test_files_that_the_log_does_not_store_are_read_from_disk(tmp_path) -> None:
         assert deposit(loader.load(build)) == 2 * BYTES_MAX + 1
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_a_build_keeps_the_decimal_context_that_a_library_set(tmp_path, monkeypatch) -> None:
     """The library is imported once, and its next release leaves the context alone."""
     library = tmp_path / "site-packages"
@@ -638,6 +638,7 @@ app = App(actors=[Counter])
 """
 
 
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("is_assigned", [False, True])
 def test_the_log_says_which_attributes_are_constants(tmp_path, monkeypatch, is_assigned) -> None:
     """Whatever a later Python or leftfold finds in the source."""
@@ -685,7 +686,7 @@ def test_only_a_trial_that_the_same_sources_have_passed_is_skipped(tmp_path, mon
     assert start(new, "") == ("", True)
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_the_trial_is_repeated_when_the_same_sources_read_another_file(tmp_path) -> None:
     def unkept() -> str:
         with imports_undone():

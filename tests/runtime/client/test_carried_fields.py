@@ -164,6 +164,7 @@ def test_a_hook_that_reorders_records_mixes_nothing_up():
     assert untagged(wire.send(SortedOrder(order.lines)))["lines"] == lines(1, 2, 3)
 
 
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("decorate", KINDS.values(), ids=KINDS)
 def test_a_note_ends_with_its_record(decorate):
     cls = address_class(decorate)

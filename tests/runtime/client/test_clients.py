@@ -365,6 +365,7 @@ def test_a_client_recovers_from_an_interrupt_at_any_line(
         assert client.query("bank", BalanceOf("alice")).cents <= interrupted + 1
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
 def test_an_asyncio_client_recovers_from_an_exception_at_any_line(served: RunningGateway) -> None:
     """A signal handler may also raise in a callback of the event loop, or in the client's task."""

@@ -103,6 +103,7 @@ def is_interrupted(line, action, *arguments):
     return False
 
 
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("case", ["new", "resumed", "quiet", "expired", "quiet and expired"])
 def test_an_interrupt_at_any_line_leaves_a_usable_session(case):
     cluster = Cluster()

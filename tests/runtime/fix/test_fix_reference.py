@@ -38,6 +38,7 @@ def mutated(seed: bytes, rng: random.Random) -> bytes:
     return bytes(data)
 
 
+@pytest.mark.long
 def test_damaged_messages_are_read_as_the_reference_reads_them():
     rng = random.Random(0)
     for seed in fix_fields.seeds():

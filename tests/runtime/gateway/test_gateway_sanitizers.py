@@ -47,6 +47,7 @@ FAST_PATHS_SOURCES = [
 ]
 
 
+@pytest.mark.long
 def test_sanitizers_find_nothing_in_the_code_for_client_connections(tmp_path: Path) -> None:
     program = compile_harness(tmp_path, "connections_harness", SOURCES)
     seed = random.randrange(2**32)

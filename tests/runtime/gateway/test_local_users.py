@@ -108,6 +108,7 @@ def test_another_user_is_refused_with_the_remedy_unless_the_operator_consents(tm
     assert [b"set LEFTFOLD_TOKEN" in reply for reply in replies] == [not config] * 2
 
 
+@pytest.mark.long
 @as_root
 def test_a_client_of_another_user_needs_a_token_that_the_replica_requires(tmp_path):
     def connect(port):

@@ -113,6 +113,7 @@ def run(directory, monkeypatch, seed, *, fast_path, **options):
         rings.end()
 
 
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("has_peers", [False, True])
 @pytest.mark.parametrize("room", [1 << 12, 1 << 16])
 def test_the_fast_path_gives_the_same_outputs_and_state_as_python(

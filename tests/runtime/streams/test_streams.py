@@ -1011,7 +1011,7 @@ def test_a_new_stream_of_posts_says_that_it_lacks_only_exported_ones(link, tmp_p
     assert 30 <= export_posts(east, link.stream(), accept_gap=True) < 80
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_a_hold_with_unsent_posts_is_released_only_with_consent(monkeypatch, capsys, tmp_path):
     def send(_, request):
         return east.fold.ask_system(request)

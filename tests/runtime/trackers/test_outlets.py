@@ -49,6 +49,7 @@ def test_an_outlet_that_raises_fails_no_handler(is_muted, capsys):
     assert ("ConnectionError" in printed) != is_muted and "secret" not in printed
 
 
+@pytest.mark.later_cases_long
 @either_way
 def test_no_handler_sees_the_id_of_a_sentry_event(is_muted):
     sentry = pytest.importorskip("sentry_sdk")

@@ -173,6 +173,7 @@ def test_a_member_still_proves_itself_when_it_restarts_alone(tmp_path, monkeypat
         assert (running.path(2) / "member-keys").stat().st_mode & 0o077 == 0
 
 
+@pytest.mark.long
 def test_a_member_without_tokens_leads_clients_to_one_that_has_them(tmp_path, monkeypatch):
     monkeypatch.setenv("LEFTFOLD_TOKEN", TOKEN)
     with cluster(tmp_path, count=2) as running:

@@ -88,7 +88,7 @@ def finish_all(clients: list[CheckingClient]) -> None:
 # Answers
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_a_repeated_command_gets_the_same_answer_even_after_restarts(directory: Path) -> None:
     """Commands are durable, and so are their answers, until the client confirms that it has
     them."""
@@ -121,6 +121,7 @@ def test_a_repeated_command_gets_the_same_answer_even_after_restarts(directory: 
 
 
 @pytest.mark.campaign
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("process", PROCESSES)
 def test_no_answer_is_lost_when_one_process_is_killed(directory: Path, process: str) -> None:
     """All four processes are restarted. Every answer is correct and arrives once."""
@@ -143,7 +144,7 @@ def test_no_answer_is_lost_when_one_process_is_killed(directory: Path, process: 
         assert running.stop() == 0
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_the_ports_stay_reserved_while_the_gateway_is_replaced(directory: Path) -> None:
     """The kernel may give a port that can be bound to any outgoing connection."""
     with replica(directory, "leftfold.actors.cache:app", port=0, resp_port=0) as running:
@@ -232,7 +233,7 @@ def test_a_closed_terminal_stops_the_replica_cleanly(directory: Path, hears_of_i
     assert json.loads(record.read_text())["state"] == "stopped"
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_a_second_signal_stops_the_replica_immediately(directory: Path) -> None:
     """A handler that runs for an hour delays the first stop, but not the second."""
     with replica(directory, drain_s=3600.0) as running, connected(running) as client:
@@ -246,7 +247,7 @@ def test_a_second_signal_stops_the_replica_immediately(directory: Path) -> None:
         assert running.process.wait(DEADLINE_S) == 0
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_a_signal_during_startup_stops_the_replica_immediately(directory: Path) -> None:
     """No client has been served yet, so there is nothing to drain, however long the drain timeout
     is."""
@@ -262,7 +263,7 @@ def test_a_signal_during_startup_stops_the_replica_immediately(directory: Path) 
 # Refused starts
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_a_second_start_in_the_same_directory_is_refused(directory: Path) -> None:
     with replica(directory) as running, connected(running) as client:
         client.ask(1, ADD, amount=1)
@@ -272,7 +273,7 @@ def test_a_second_start_in_the_same_directory_is_refused(directory: Path) -> Non
         assert total_of(client.ask(2, ADD, amount=1))["value"] == 2
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_a_start_with_a_bad_option_prints_one_line_and_changes_nothing(
     directory: Path, tmp_path: Path
 ) -> None:
@@ -297,7 +298,7 @@ def test_a_start_with_a_bad_option_prints_one_line_and_changes_nothing(
         assert client.read()["value"] == 1
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_a_start_in_an_unwritable_directory_names_the_directory() -> None:
     """If the test runs as root, the replica runs as the user nobody, since root may write
     everywhere."""
@@ -345,7 +346,7 @@ def test_a_start_in_an_unwritable_directory_names_the_directory() -> None:
         shutil.rmtree(parent)
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_a_replica_serves_with_any_clock_and_log_time_never_goes_back(
     directory: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -404,7 +405,7 @@ def small_disk(tmp_path: Path) -> Iterator[Path]:
         )
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_a_replica_with_a_full_disk_refuses_commands_and_loses_nothing(small_disk: Path) -> None:
     """Another program fills the disk: commands are refused, but queries are answered, also those
     of a new client. Once there is space again, commands are accepted."""
@@ -452,7 +453,7 @@ def test_a_replica_with_a_full_disk_refuses_commands_and_loses_nothing(small_dis
 # Commands that misbehave
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_a_command_that_crashes_logic_stops_the_replica_until_it_is_skipped(
     directory: Path,
 ) -> None:
@@ -522,7 +523,7 @@ def test_a_slow_handler_is_reported_with_its_stack(directory: Path) -> None:
         assert running.events("died") == []
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_an_endless_handler_is_reported_during_the_replay(directory: Path) -> None:
     """Its command was in the log before it ran, so every start replays it before clients are
     served."""
@@ -548,7 +549,7 @@ def test_an_endless_handler_is_reported_during_the_replay(directory: Path) -> No
         assert total_of(client.ask(1, ADD, "b", amount=1))["value"] == 1
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_an_actor_whose_handler_raises_stays_in_service(directory: Path) -> None:
     with replica(directory) as running, connected(running) as client:
         client.ask(1, ADD, "a", amount=1)
@@ -578,7 +579,7 @@ def test_a_timer_fires_while_no_commands_arrive(directory: Path) -> None:
         assert client.read() == {"value": 5, "commands": 0}
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_a_timer_fires_after_a_restart(directory: Path) -> None:
     with replica(directory) as running, connected(running) as client:
         client.ask(1, ADD_LATER, amount=5, delay_ns=2_000_000_000)
@@ -588,7 +589,7 @@ def test_a_timer_fires_after_a_restart(directory: Path) -> None:
             wait_until(lambda: again.read()["value"] == 5, "the timer fires")
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_an_idle_replica_records_its_digest_and_then_writes_nothing(directory: Path) -> None:
     with replica(directory, idle_digest_ms=1) as running, connected(running) as client:
         before = client.ask(1, ADD, amount=1).index + 1

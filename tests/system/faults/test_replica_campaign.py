@@ -162,6 +162,7 @@ def check_copy(copy: Path, mount_point: Path, acknowledged: dict[str, int]) -> N
         assert other.stop() == 0
 
 
+@pytest.mark.long
 def test_a_write_that_was_only_in_the_page_cache_is_synced_before_its_answer(
     tmp_path: Path,
 ) -> None:
@@ -218,6 +219,7 @@ def died_in_a_batch(log: Path) -> bool:
     return bool(writes) and writes[-1] <= 2 * 4096  # With O_DIRECT a batch fills whole blocks.
 
 
+@pytest.mark.long
 def test_a_failed_sync_stops_the_replica_and_loses_no_acknowledged_command(
     directory: Path, tmp_path: Path
 ) -> None:

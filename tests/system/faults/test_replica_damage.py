@@ -298,6 +298,7 @@ RECOVERABLE: list[Callable[[Path], None]] = [
 
 
 @pytest.mark.campaign
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("damage", RECOVERABLE, ids=lambda damage: damage.__name__)
 def test_a_replica_reports_an_unusable_snapshot_and_uses_the_previous_one(
     directory: Path, killed: KilledReplica, damage: Callable[[Path], None]
@@ -392,7 +393,7 @@ def stored_count(running: RunningReplica, session: bytes) -> int:
         return count
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_a_snapshot_that_fills_the_disk_is_abandoned_and_the_log_continues(
     small_disk: Path,
 ) -> None:
@@ -441,7 +442,7 @@ def test_a_snapshot_that_fills_the_disk_is_abandoned_and_the_log_continues(
         assert stored_count(running, client.session) == 121
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_nothing_is_lost_when_the_disk_has_no_space_for_the_next_segment(small_disk: Path) -> None:
     """All space is taken at once, with no reserve. The replica either refuses commands or stops
     with an error. Both are safe."""
@@ -484,7 +485,7 @@ def fill_completely(disk: Path) -> Path:
     return filler
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_a_replica_starts_again_on_a_full_disk(small_disk: Path, killed: KilledReplica) -> None:
     shutil.copytree(killed.directory, small_disk, dirs_exist_ok=True)
     with replica(small_disk, limits=SMALL) as running:

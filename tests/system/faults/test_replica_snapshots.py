@@ -181,7 +181,7 @@ def test_a_replica_recovers_from_a_snapshot_and_the_log_after_it(
         assert b"".join(contents(path)) == replayed_state(directory, index)
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_a_session_keeps_the_answers_that_its_client_has_not_confirmed(directory: Path) -> None:
     with replica(directory) as running, connected(running) as client:
         first = client.ask(1, ADD, amount=5)
@@ -197,7 +197,7 @@ def test_a_session_keeps_the_answers_that_its_client_has_not_confirmed(directory
         assert total_of(again.ask(3, ADD, unanswered=2, amount=1))["value"] == 8
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_a_clean_stop_takes_a_snapshot_and_the_next_start_replays_nothing(directory: Path) -> None:
     with replica(directory) as running, connected(running) as client:
         last = client.ask(1, ADD, amount=5).index
@@ -251,7 +251,7 @@ def test_a_second_request_for_a_snapshot_is_rejected_while_the_first_one_runs(
 # The log
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_old_log_segments_are_deleted_automatically_under_load(directory: Path) -> None:
     """The length of the log triggers snapshots. A segment is deleted once two snapshots cover it.
     The replica survives kill -9 throughout."""
@@ -287,7 +287,7 @@ def test_old_log_segments_are_deleted_automatically_under_load(directory: Path) 
             check_totals(running, clients)
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_a_replica_reports_a_damaged_newest_snapshot_and_uses_the_previous_one(
     directory: Path,
 ) -> None:
@@ -403,7 +403,7 @@ def test_answers_stay_correct_when_processes_are_killed_during_snapshots(directo
         assert running.stop() == 0
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_a_second_signal_cancels_the_shutdown_snapshot(
     directory: Path,
 ) -> None:
@@ -428,7 +428,7 @@ def test_a_second_signal_cancels_the_shutdown_snapshot(
 # State and code that are incompatible
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_an_unserializable_actor_is_quarantined_and_the_next_snapshot_succeeds(
     directory: Path,
 ) -> None:
@@ -477,7 +477,7 @@ UNSTORABLE = f"{SOURCE}\nimport os, pathlib\nTEXT = pathlib.Path(os.__file__).re
 PUSH = 2
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_new_code_takes_over_after_a_crash_unless_it_is_incompatible(
     directory: Path, tmp_path: Path
 ) -> None:
@@ -511,7 +511,7 @@ def test_new_code_takes_over_after_a_crash_unless_it_is_incompatible(
         directory.with_suffix(".log").unlink()
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_log_entries_of_another_build_must_be_in_a_snapshot_or_accepted_by_the_operator(
     directory: Path, tmp_path: Path
 ) -> None:
@@ -558,7 +558,7 @@ def test_log_entries_of_another_build_must_be_in_a_snapshot_or_accepted_by_the_o
         assert "as accepted" in warning["sentence"]
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_log_entries_that_the_new_code_cannot_read_are_refused_by_name(
     directory: Path, tmp_path: Path
 ) -> None:
@@ -607,7 +607,7 @@ def test_log_entries_that_the_new_code_cannot_read_are_refused_by_name(
         assert total_of(client.ask(3, PUSH, by=1))["value"] == 2
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_a_snapshot_that_the_new_code_cannot_restore_is_refused_and_kept(
     directory: Path, tmp_path: Path
 ) -> None:
@@ -675,7 +675,7 @@ app = App(actors=[Note], past_migrations=["older"])
 """
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_a_release_without_the_old_sources_skips_no_migration(
     directory: Path, tmp_path: Path
 ) -> None:
@@ -703,7 +703,7 @@ def test_a_release_without_the_old_sources_skips_no_migration(
         assert running.stop() == 0
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_a_skipped_command_stays_skipped_after_a_snapshot_is_restored(directory: Path) -> None:
     with replica(directory) as running, connected(running) as client:
         client.ask(1, ADD, amount=1)

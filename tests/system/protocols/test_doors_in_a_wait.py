@@ -47,6 +47,7 @@ def waiting_for_timers(running):
     end.touch()
 
 
+@pytest.mark.long
 def test_fix_members_hear_heartbeats_and_stay_logged_on(tmp_path):
     with (
         replica(tmp_path / "data", APP) as running,
@@ -73,6 +74,7 @@ def test_fix_members_hear_heartbeats_and_stay_logged_on(tmp_path):
             assert client.query("ANN", Member.left()) == 0
 
 
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("count", [1, 3])
 def test_fix_messages_that_were_sent_to_an_earlier_leader_outwait_their_deadline(tmp_path, count):
     async def ask_through_a_wait(running):
@@ -92,6 +94,7 @@ def test_fix_messages_that_were_sent_to_an_earlier_leader_outwait_their_deadline
         assert asyncio.run(ask_through_a_wait(running)) == [0] * count
 
 
+@pytest.mark.long
 def test_redis_writes_wait_and_reads_do_not(tmp_path):
     with replica(tmp_path / "data", APP, resp_port=0) as running:
         port = running.status()["resp_port"]
@@ -106,6 +109,7 @@ def test_redis_writes_wait_and_reads_do_not(tmp_path):
             assert writer.replies(1) == [b"+OK\r\n"]
 
 
+@pytest.mark.long
 def test_http_requests_wait_and_the_probe_does_not(tmp_path):
     with (
         replica(tmp_path / "data", APP) as running,

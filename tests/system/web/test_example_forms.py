@@ -68,6 +68,7 @@ def test_a_double_click_holds_seats_once(chromium, sale_url):
         has_orders(page, "cancelled")
 
 
+@pytest.mark.long
 def test_the_keyboard_keeps_its_place_and_an_order_with_seats_stays_in_view(chromium, sale_url):
     with buyer(chromium, sale_url, "bob") as page:
         page.run("shows.firstChild.hold.focus()")
@@ -110,6 +111,7 @@ def test_the_sale_has_no_outline_after_a_reload(chromium, sale_url):
         assert page.run("getComputedStyle(sale).outlineStyle") == "none"
 
 
+@pytest.mark.long
 def test_the_starter_keeps_the_focus_when_another_user_votes(chromium, tmp_path):
     new(project := tmp_path / "lunch")
     with (
@@ -127,6 +129,7 @@ def test_the_starter_keeps_the_focus_when_another_user_votes(chromium, tmp_path)
         assert page.run("document.activeElement.textContent") == "soup"
 
 
+@pytest.mark.long
 def test_the_starter_takes_any_name_and_keeps_each_error_at_its_form(chromium, tmp_path):
     new(project := tmp_path / "lunch")
     with (

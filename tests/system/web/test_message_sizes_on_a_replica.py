@@ -137,6 +137,7 @@ def test_a_page_sends_no_more_commands_than_the_cluster_keeps_replies_for(page):
     assert sent <= 20
 
 
+@pytest.mark.long
 def test_a_worker(address, client):
     article, warnings = client.at(Article, "worked"), []
     article.produce("effect", LIMIT)

@@ -308,7 +308,7 @@ def test_idempotency_keys_belong_to_one_request_and_one_caller(server: RunningWe
     assert call(server, "kim", "/query/Room/keys/CountOf") == (200, {"said": 4, "asker": "kim"})
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_a_caller_out_of_keys_is_refused_without_a_log_entry_and_can_still_retry(
     directory: Path, running: RunningReplica, server: RunningWebServer
 ) -> None:
@@ -333,7 +333,7 @@ def test_a_caller_out_of_keys_is_refused_without_a_log_entry_and_can_still_retry
     assert call(server, "max", "/query/Room/flood/CountOf")[1]["said"] == 4
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_actors_that_handlers_create_count_against_the_caller(
     chromium: Browser, directory: Path, tmp_path: Path
 ) -> None:
@@ -531,7 +531,7 @@ def test_a_page_under_a_prefix_connects_under_that_prefix(
     assert url == f"ws://127.0.0.1:{server.port}/chat/leftfold"
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_a_web_server_and_its_pages_follow_an_upgrade(
     chromium: Browser, directory: Path, tmp_path: Path
 ) -> None:

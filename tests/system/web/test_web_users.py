@@ -297,6 +297,7 @@ def test_a_user_is_present_until_the_last_page_leaves(page, server):
     assert history(server, "tabs") == "+ida +ida +ida -jo -ida"
 
 
+@pytest.mark.long
 def test_presence_follows_the_login(page, server):
     run(
         page,

@@ -37,6 +37,7 @@ def restore(tmp_path, monkeypatch, capsys):
     return run
 
 
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("to", [LAST + 2, time_of(LAST + 2)])
 def test_it_continues_in_the_later_log(restore, tmp_path, to):
     code, output = restore(to, "--later", "data")
@@ -62,6 +63,7 @@ def test_it_fails_short_of_the_point_and_names_the_latest(restore, tmp_path, to,
     assert restore(latest, *options)[0] == 0
 
 
+@pytest.mark.long
 def test_it_continues_in_a_later_series(restore, tmp_path):
     assert call(["backup", "data", "series", "--keep", "all"]) == 0
 
@@ -71,6 +73,7 @@ def test_it_continues_in_a_later_series(restore, tmp_path):
     assert restored_to(tmp_path / "restored") == LAST + 2
 
 
+@pytest.mark.long
 def test_a_list_of_what_is_forgotten_fails_if_it_has_gaps(restore, tmp_path):
     assert call(["backup", "data", "series", "--keep", "all"]) == 0
     preview = ["restore", "backup", "--later", "series"]

@@ -196,7 +196,7 @@ def test_retention_cannot_remove_files_during_a_backup(
     assert open_history(tmp_path / "copy").last == LAST
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_a_second_backup_to_a_folder_is_added_to_the_first(log: WrittenLog, tmp_path: Path) -> None:
     folder = tmp_path / "copy"
     call_quietly("backup", log.directory, folder, "--from", "25")

@@ -141,6 +141,7 @@ def test_an_operator_starts_a_job_over_a_class(clinic):
     wait_until(lambda: '"job Patient.waive by ' in audit.read_text(), "it is audited")
 
 
+@pytest.mark.long
 def test_one_client_acts_for_many_users_if_its_token_may(clinic):
     with BlockingClient(port=clinic.port, token="gateway!") as client:
         for name in ("cy", "di"):

@@ -100,7 +100,7 @@ def test_a_member_that_has_only_learned_a_term_still_objects(tmp_path, backups, 
     assert bool(config.objection_to_founding) == (not has_entries)
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_a_member_that_cannot_list_the_backups_holds_the_others_until_it_can(tmp_path):
     not_a_folder = tmp_path / "backups"
     not_a_folder.touch()
@@ -128,7 +128,7 @@ def test_backups_and_history_are_remembered_until_they_are_given_again(tmp_path,
     assert planned(backup="never") == []
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_empty_members_found_no_cluster_until_the_one_with_backups_is_told_to(tmp_path, backups):
     with ExitStack() as stack:
         members = Members(stack, tmp_path)

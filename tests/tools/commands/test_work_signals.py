@@ -133,6 +133,7 @@ def test_only_ctrl_c_interrupts_a_worker_that_is_stopping(site, tmp_path, signal
     assert f"Effects finished: {finished}." in site.worker.log.read_text()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("site", [("callers", "patient", "--grace-s", "1")], indirect=True)
 def test_a_worker_with_a_blocked_loop_renews_its_leases_and_then_hands_them_back(site):
     for times, name in enumerate(["hang", "hang_in_the_loop"], 1):

@@ -96,6 +96,7 @@ def test_the_page_is_right_after_the_leader_is_killed(tmp_path):
             assert page.errors == pinned.errors == []
 
 
+@pytest.mark.long
 def test_a_command_is_shown_once_it_is_committed(tmp_path):
     def keys():
         return [row["key"] for row in running.api("actors", at=running.indexed()["steps"])["rows"]]

@@ -33,7 +33,7 @@ def fill(page, name, value):
     )
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_it_says_that_it_is_behind_while_one_slow_command_holds_the_indexer(
     page, tmp_path, monkeypatch
 ):
@@ -57,7 +57,7 @@ def test_it_says_that_it_is_behind_while_one_slow_command_holds_the_indexer(
             assert done < last and page.errors == []
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_a_slow_replay_shows_progress_and_a_grid_that_waits(page, tmp_path, monkeypatch):
     fold = Folded(app)
     for _ in range(2_000):
@@ -116,7 +116,7 @@ def test_only_what_cannot_be_seen_is_escaped(value, text):
     assert text_of(value) == text
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_the_sliders_arrows_skip_internal_requests_and_an_old_link_gets_a_page(page, tmp_path):
     shown = [step for step, (via, _, _) in enumerate(STEPS, 1) if via != "internal"]
     with console(save_log(arrivals_log(), NAME, tmp_path / "data")) as running:

@@ -119,6 +119,7 @@ def test_a_filter_finds_a_rejected_command_that_reached_the_key_and_survives_a_r
     assert page.run("document.querySelector('[name=key]').value") == "ann"
 
 
+@pytest.mark.long
 def test_a_statement_survives_a_reload_and_follows_the_slider(page):
     columns = ", ".join(f"'a value of some length' as column_{number}" for number in range(30))
     statement = f"select count(*), {columns} from Shelf"
@@ -136,6 +137,7 @@ def test_a_statement_survives_a_reload_and_follows_the_slider(page):
     lists(page, "#result td:first-child", "2")
 
 
+@pytest.mark.long
 def test_new_commands_leave_lists_open_and_mark_a_result_as_old(tab, tmp_path):
     def has_rows(selector, count):
         tab.wait(f"document.querySelectorAll('{selector} .row').length === {count}")

@@ -193,7 +193,7 @@ class Site(contextlib.ExitStack):
         return self.fetch("POST", path, "{}")[0]
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_connections_are_kept_and_the_servers_learn_who_asks():
     with Site() as site:
         site.serve(0)
@@ -208,7 +208,7 @@ def test_connections_are_kept_and_the_servers_learn_who_asks():
     assert upgraded.get_all("X-Forwarded-For") == [VISITOR]
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_a_post_fails_over_only_until_it_is_sent():
     with Site() as site:
         assert site.post() == 502  # Now nginx avoids all three.
@@ -238,7 +238,7 @@ def test_a_request_that_a_route_is_too_slow_for_is_not_repeated():
     assert status == 504 and len(site.requests) <= 1
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_a_routes_stream_and_its_large_cookies_pass():
     Path("leftfold.toml").write_text(ROUTES)
     cookies = {"Cookie": "; ".join(COOKIES)}

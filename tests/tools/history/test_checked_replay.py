@@ -113,7 +113,7 @@ def test_a_difference_is_found_wherever_the_replay_stops(shop, position):
     assert machine.state_digest() == before
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_the_check_runs_only_commands_that_a_replica_has_finished(shop, monkeypatch):
     shop.buy(1)
     shop.buy(1, covers=5)

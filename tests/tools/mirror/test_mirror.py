@@ -124,6 +124,7 @@ def test_no_input_stops_it(site, client):
     site.shows("SELECT cents, warning FROM account, _mirror WHERE key = 'big'", (10**999, None))
 
 
+@pytest.mark.long
 def test_an_idle_cluster_is_fresh_and_a_frozen_replica_is_not(site, running, client):
     client.ask("ann", Account.deposit(5))
     site.start()
@@ -143,6 +144,7 @@ def test_an_idle_cluster_is_fresh_and_a_frozen_replica_is_not(site, running, cli
     site.shows("SELECT problem FROM _mirror", (None,))
 
 
+@pytest.mark.long
 def test_a_snapshot_reveals_and_repairs_a_wrong_copy(site, client):
     def snapshot():
         client.ask("ann", Account.deposit(1))
@@ -175,6 +177,7 @@ def test_it_refuses_a_restored_cluster_until_the_operator_consents(site, client)
     assert "another cluster" in site.once("Account", "--replace", consent).stderr
 
 
+@pytest.mark.long
 def test_it_drops_nothing_of_a_users_and_refuses_a_misspelled_name(site, client):
     assert "Did you mean Account.pin?" in site.once("Account", "--omit", "Account.pim").stderr
     assert site.once().returncode == 0
@@ -189,6 +192,7 @@ def test_it_drops_nothing_of_a_users_and_refuses_a_misspelled_name(site, client)
     assert "Dropped account.pin" in site.once("Account", "--omit", "Account.pin").stdout
 
 
+@pytest.mark.long
 def test_views_and_omissions_survive_a_release_and_a_rollback(site):
     def release(header, *fields):
         source = RELEASE.format(
@@ -307,6 +311,7 @@ def test_a_password_is_taken_only_from_the_environment(address, monkeypatch):
     assert str(Target.parse(address.replace("pw", "$SECRET"), "leftfold")) == "db/x/leftfold"
 
 
+@pytest.mark.long
 def test_keys_and_columns_change_their_types_in_place(site):
     replace_with(site, "Wallet(Actor[int])", ["xmin: int = 1", "items: dict[int, int] = {1: 2}"])
     site.sql("CREATE INDEX mine ON wallet (_xmin); CREATE VIEW v AS SELECT -_xmin FROM wallet")
@@ -319,6 +324,7 @@ def test_keys_and_columns_change_their_types_in_place(site):
     assert site.sql("SELECT to_regclass('mine')") == [("mine",)]
 
 
+@pytest.mark.long
 def test_a_field_that_may_have_replaced_an_omitted_one_is_not_published(site):
     omit = "--omit", "Wallet.pin"
     replace_with(site, "Wallet(Actor[str])", ["pin: str = 'x'"], *omit)

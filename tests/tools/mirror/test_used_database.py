@@ -92,6 +92,7 @@ def file_of(site, table):
 # Unique values
 
 
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize(
     "statement",
     [
@@ -132,6 +133,7 @@ def test_a_swap_that_nothing_else_allows_works_with_a_deferrable_constraint(site
     assert notes(site)["a"] == "b" and site.sql("SELECT count(*) FROM remarks") == [(4,)]
 
 
+@pytest.mark.long
 def test_a_value_that_does_repeat_names_the_index_and_the_mirror_goes_on_without_it(site, client):
     site.sql("CREATE UNIQUE INDEX one_each ON account (note)")
     site.start()
@@ -165,6 +167,7 @@ def test_a_row_that_refers_to_a_deleted_actor_is_not_dropped(site, client):
     assert site.sql("SELECT count(key), count(*) FROM remarks") == [(3, 4)]
 
 
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("action", ["NO ACTION", "RESTRICT", "CASCADE"])
 def test_foreign_keys_between_mirrored_tables_hold_in_each_batch(site, client, action):
     client.ask("a", Account.add_lines(["x"], 1))
@@ -188,6 +191,7 @@ def test_a_cascade_deletes_no_row_whose_actor_exists(site, client):
     assert len(notes(site)) == 4
 
 
+@pytest.mark.long
 def test_a_new_type_of_key_takes_no_rows_or_values_of_users_along(site):
     succeeded(replace_with(site, WALLET, ["cents: int = 1"]))
     site.sql("CREATE TABLE mine (key text REFERENCES wallet ON DELETE CASCADE)")
@@ -210,6 +214,7 @@ def test_a_new_type_of_key_takes_no_rows_or_values_of_users_along(site):
 # Removed columns
 
 
+@pytest.mark.long
 def test_a_removed_column_is_emptied_and_stays_for_views_that_only_show_it(site, client):
     site.sql(
         "CREATE VIEW everything AS SELECT * FROM account; ALTER VIEW everything OWNER TO analyst;"
@@ -274,6 +279,7 @@ def test_what_needs_the_values_of_a_removed_column_is_named(site, client):
 # New types
 
 
+@pytest.mark.long
 def test_views_return_with_their_owners_grants_and_comments_after_a_retyping(site):
     described = """
     SELECT relname, relowner, coalesce(relacl, acldefault('r', relowner))::text, reloptions,
@@ -334,6 +340,7 @@ def test_an_attempt_that_has_to_wait_writes_no_row(site, obstacle):
     assert wal_bytes < 100_000
 
 
+@pytest.mark.long
 def test_readers_queue_only_once_behind_a_mirror_that_waits_for_a_dump(site, client):
     waiting = "SELECT count(*) FROM pg_locks WHERE NOT granted"
     attempt = "SELECT state_change FROM pg_stat_activity WHERE application_name = 'leftfold mirror'"
@@ -351,6 +358,7 @@ def test_readers_queue_only_once_behind_a_mirror_that_waits_for_a_dump(site, cli
     site.shows("SELECT problem FROM _mirror", (None,))
 
 
+@pytest.mark.long
 def test_reports_that_always_overlap_do_not_keep_it_out(site, client):
     def report():
         while not is_done.is_set():
@@ -407,6 +415,7 @@ def test_policies_apply_to_readers_and_must_not_apply_to_the_mirror(site, client
     assert "b" not in notes(site)
 
 
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize(
     ("statement", "words"),
     [
@@ -435,6 +444,7 @@ def test_what_refuses_a_row_is_named_with_a_remedy(site, client, statement, word
     assert re.search(words, refusal(site))
 
 
+@pytest.mark.long
 def test_a_running_mirror_restores_what_an_administrator_has_dropped_or_retyped(site, client):
     site.start()
     wait_until(lambda: "Mirroring" in site.output(), "the first batch")
@@ -447,6 +457,7 @@ def test_a_running_mirror_restores_what_an_administrator_has_dropped_or_retyped(
 # Servers and roles
 
 
+@pytest.mark.long
 def test_a_warehouse_subscribes_to_all_tables(tmp_path):
     with (
         Postgresql(tmp_path) as server,
@@ -491,6 +502,7 @@ def test_a_warehouse_subscribes_to_all_tables(tmp_path):
         )
 
 
+@pytest.mark.long
 def test_a_standby_is_passed_over_for_the_primary(site, client, tmp_path):
     with Postgresql(tmp_path) as standby:
         Path(standby.data, "standby.signal").touch()
@@ -503,6 +515,7 @@ def test_a_standby_is_passed_over_for_the_primary(site, client, tmp_path):
     assert notes(site)["a"] == "new"
 
 
+@pytest.mark.long
 def test_a_publication_with_a_filter_is_named_with_a_remedy(site, client):
     site.sql("CREATE PUBLICATION rich FOR TABLE account WHERE (cents > 0)")
     site.callback(site.sql, "DROP PUBLICATION rich")
@@ -512,6 +525,7 @@ def test_a_publication_with_a_filter_is_named_with_a_remedy(site, client):
     mirrored(site)
 
 
+@pytest.mark.long
 def test_settings_that_are_meant_for_readers_do_not_stop_it(site, client):
     site.sql(TRIGGER.format("PERFORM pg_sleep(0.3)"))
     site.callback(site.sql, "ALTER ROLE mirror RESET ALL")
@@ -528,12 +542,14 @@ def test_settings_that_are_meant_for_readers_do_not_stop_it(site, client):
     assert notes(site)["a"] == "new"
 
 
+@pytest.mark.long
 def test_a_missing_privilege_is_named_with_a_remedy(site, client):
     site.sql("REVOKE TEMPORARY ON DATABASE postgres FROM PUBLIC")
     site.callback(site.sql, "GRANT TEMPORARY ON DATABASE postgres TO PUBLIC")
     assert "needs CREATE and TEMPORARY on the database" in refusal(site)
 
 
+@pytest.mark.long
 def test_it_leaves_no_setting_and_no_lock_in_a_pooler(site, client):
     pooler = site.enter_context(PgBouncer(site.server))
     site.url = pooler.url

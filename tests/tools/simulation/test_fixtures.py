@@ -121,7 +121,7 @@ def printed_and_run(fixture, app):
     return run_test(source.function("test_it"), app)
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_a_search_leaves_the_fixture_midway_and_shrinks_its_steps(app):
     fold = Folded(app, seed=7, now=datetime(2031, 5, 1, tzinfo=UTC))
     send_a_parcel(fold)

@@ -39,7 +39,7 @@ class Ladder(Actor[str]):
         assert self.rung < 10, "the bug"
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_histories_continue_from_a_comparison_that_is_closer_to_flipping():
     """No rung runs a new line."""
     assert len(failure_of(Ladder, histories=200, steps_max=14).history) == 10
@@ -63,7 +63,7 @@ class Party(Actor[int]):
         assert len(self.guests) <= 5, "the bug"
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_enough_actors_are_created_and_named_to_exceed_a_small_limit():
     assert len(failure_of(Guest, Party, histories=200).history) == 12
 
@@ -123,7 +123,7 @@ def test_only_the_default_number_of_histories_has_a_budget(monkeypatch):
     assert least.commands < simulated(Guest, histories=None, steps_max=10).commands < 120 + 20
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_a_search_that_ends_early_replays_its_last_histories(monkeypatch):
     replayed = []
     monkeypatch.setattr(guidance, "BUDGET_STEPS_MAX", 100)

@@ -123,6 +123,7 @@ def run_printed(test):
 
 
 @pytest.mark.campaign
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize(
     ("app", "kinds", "remedy"),
     [
@@ -142,7 +143,7 @@ def test_a_failure_shrinks_to_a_short_test_with_a_remedy(app, kinds, remedy, tmp
         run_printed(failure.test)
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_no_request_overtakes_the_timers_of_an_app_that_waits():
     assert simulate(App(actors=[Lot]), histories=60, determinism=False)
 

@@ -149,6 +149,7 @@ def test_a_long_pause_skips_idle_runs_and_makes_no_other_timer_late():
     scenario.check_replay()
 
 
+@pytest.mark.long
 def test_an_idle_schedule_hides_no_bug_and_its_test_skips_the_same_runs(tmp_path):
     with pytest.raises(SimulationFailed, match="skip_idle=True"):
         simulate(App(actors=[Poller]), determinism=False, directory=tmp_path)
@@ -175,6 +176,7 @@ def test_a_schedule_that_changes_the_state_skips_nothing():
     assert scenario.actor(Counter, "a").seconds == 100
 
 
+@pytest.mark.long
 def test_a_search_that_timers_cut_short_says_so():
     app = App(actors=[Counter])
     fold = Folded(app)

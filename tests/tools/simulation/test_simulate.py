@@ -124,7 +124,7 @@ def test_the_same_seed_gives_the_same_histories():
     assert histories(7) == histories(7) != histories(8)
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_strategies_keys_and_callers_replace_the_generated_ones():
     even = st.integers(1, 50).map(lambda half: 2 * half)
     assert simulate(rounding.app, histories=20, strategies={int: even}, determinism=False).commands

@@ -145,6 +145,7 @@ def test_only_decimals_that_share_no_type_are_rounded_and_only_to_compute(ask):
     assert listed.notes[0].startswith("Fund.balance") and listed.notes[0].endswith("as text.")
 
 
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize(
     ("statement", "remedy"),
     [

@@ -135,6 +135,7 @@ class Report(Actor[int]):
         assert self.is_written
 
 
+@pytest.mark.long
 def test_a_simulation_lets_other_jobs_overtake_each_other(tmp_path):
     with pytest.raises(AssertionError, match=r"run_jobs\(\d+, id=scenario.jobs\[\d+\].id\)"):
         simulate(App(actors=[Report]), determinism=False, directory=tmp_path)

@@ -248,6 +248,7 @@ def test_an_admission_does_not_keep_a_withdrawn_will(options, is_recreated, depa
     fold.check_replay()
 
 
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("allow", ["anyone", "users"])
 @pytest.mark.parametrize(
     ("releases", "rules", "departures"),

@@ -38,6 +38,7 @@ def test_origins_are_normalized_as_browsers_send_them() -> None:
     assert normal_origin("http://10.0.0.1:8080") == "http://10.0.0.1:8080"
 
 
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize(
     "text",
     ["play.example", "*", "", "https://play.example/game", "ws://play.example", "http://a:b"],

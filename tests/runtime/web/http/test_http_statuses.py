@@ -34,6 +34,7 @@ def problem_for(outcome):
     return raised.value
 
 
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("status", [*(set(Status) - {Status.OK, Status.REJECTED}), 99])
 def test_each_failure_says_what_a_python_client_is_told(status):
     applied = failure(status, b"why", 1, 0).applied

@@ -224,6 +224,7 @@ def test_a_stream_that_begins_during_the_stop_is_ended_too(serve):
 
 
 @pytest.mark.campaign
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("headers", [(), ("Connection: close",)])
 def test_a_download_is_not_idle(serve, monkeypatch, headers):
     monkeypatch.setattr(http_connection, "STOP_IDLE_S", 0)

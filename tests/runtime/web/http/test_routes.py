@@ -64,6 +64,7 @@ def test_which_files_of_the_app_are_served(tmp_path, path, is_served):
 
 
 @pytest.mark.campaign
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize(
     ("headers", "status"),
     [

@@ -70,7 +70,7 @@ def check(release, tmp_path):
     return check
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_queries_that_begin_to_fail_are_named_and_so_are_the_untried(check):
     source = SOURCE.replace("(self.cents + 1)", "self.cents").replace(
         "return Account.count()", "raise Rejected('no')"
@@ -88,6 +88,7 @@ def test_queries_that_begin_to_fail_are_named_and_so_are_the_untried(check):
 
 
 @pytest.mark.campaign
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("is_other_code", [False, True])
 def test_no_rollback_of_a_new_cluster_version_is_promised(check, is_other_code):
     done = check(SOURCE.replace(">=", ">") if is_other_code else SOURCE, rules=OLDEST_LIVE)
@@ -111,7 +112,7 @@ class Account(Actor[str]):
 """
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_an_attribute_that_only_replayed_commands_build_is_an_error(check):
     source = PAYMENTS.replace("self.cents = cents", "self.cents = cents; setattr(self, 'fee', 0)")
     done = check(source, "--allow-differences", active=PAYMENTS)
@@ -120,7 +121,7 @@ def test_an_attribute_that_only_replayed_commands_build_is_an_error(check):
     assert "error: The constructor of Payment now sets fee, which the stored" in done.stdout
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_the_values_that_an_inverse_does_not_return_are_named(check):
     source = "from leftfold import inverse\n" + PAYMENTS.replace(
         "Actor[str]", "Actor[str], version=1"

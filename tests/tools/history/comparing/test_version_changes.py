@@ -50,7 +50,7 @@ def test_the_sides_agree_only_on_the_same_bytes():
         assert Agreement(first, unused).holds_for(b"reply")
 
 
-@pytest.mark.campaign
+@pytest.mark.long
 def test_mistakes_and_failing_commands_are_listed_together_by_line(release, tmp_path):
     start = "self.context.set_timer(Account.expire(), after=timedelta(seconds=1))"
     app = "\napp = App(actors=[Account], scratch=[])\n"
@@ -92,6 +92,7 @@ def test_mistakes_and_failing_commands_are_listed_together_by_line(release, tmp_
 
 
 @pytest.mark.campaign
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("version", [OLDEST_LIVE - 1, OLDEST_LIVE])
 def test_the_check_fails_for_a_cluster_below_the_version_floor(release, tmp_path, version):
     source = SOURCE.format(start="pass", expire="pass")
