@@ -484,9 +484,7 @@ class Lookup:
         if direct:
             return self._in_order(direct, search, self.scan_max)
         size, smallest = self._smallest(narrowed)
-        ordered_size, in_order = (
-            (size, smallest) if ordered is narrowed else self._smallest(ordered)
-        )
+        ordered_size, in_order = self._smallest(ordered)
         if in_order and (smallest is None or size > self.scan_max or ordered_size <= size):
             return self._in_order(in_order, search, self.scan_max)
         if in_order and size > FEW and search.limit is not None:

@@ -13,8 +13,6 @@ rival's module in rivals/ describes how it is set up.
 """
 
 import asyncio
-import json
-import subprocess
 import sys
 import tempfile
 import time
@@ -33,6 +31,7 @@ from ..replicas.child_process import Child, tied_to_parent
 from ..replicas.local_cluster import free_ports
 from ..terminal.console import stdout_console
 from .load import stock_client
+from .measure.client_processes import ClientProcess, instruct, read_answer, start_client
 from .measure.report import Directory, Flag, machine, program
 from .rivals import postgresql_bank
 from .rivals.bank_interface import server
@@ -41,7 +40,6 @@ SYSTEMS = ("leftfold", *stock_client.RIVALS)
 WARM_UP_S = 0.3
 """How long the clients run before each load, to fill their caches with its products."""
 
-type Process = subprocess.Popen[str]
 type Results = dict[str, float]
 
 
@@ -90,31 +88,20 @@ STARTS = {"leftfold": _start_leftfold, "zodb": _start_zodb, "sqlalchemy": _start
 """Maps each system to the function that starts its server and returns the server's address."""
 
 
-def _start_client(stack: ExitStack, scratch: Path, *arguments: object) -> Process:
-    command = tied_to_parent([sys.executable, "-m", stock_client.__name__, *map(str, arguments)])
-    pipe = subprocess.PIPE
-    client = subprocess.Popen(command, cwd=scratch, stdin=pipe, stdout=pipe, text=True)
-    stack.enter_context(client)
-    stack.callback(client.kill)
-    return client
+def _start_client(stack: ExitStack, scratch: Path, *arguments: object) -> ClientProcess:
+    command = [sys.executable, "-m", stock_client.__name__, *map(str, arguments)]
+    return start_client(stack, command, scratch)
 
 
-def _order(orders: dict[Process, tuple[object, ...]]) -> list[Any]:
+def _order(orders: dict[ClientProcess, tuple[object, ...]]) -> list[Any]:
     """Send each client an instruction, let them work at the same time, and return their answers.
     An instruction is the name of an action of load/stock_client.py, followed by its arguments."""
     for client, order in orders.items():
-        print(json.dumps(order), file=client.stdin, flush=True)
-    answers: list[Any] = []
-    for client in orders:
-        assert client.stdout is not None
-        line = client.stdout.readline()
-        if not line:
-            raise OperatorError("A client process has failed; its error is above.")
-        answers.append(json.loads(line))
-    return answers
+        instruct(client, order)
+    return [read_answer(client) for client in orders]
 
 
-def _measure_load(products: dict[Process, int], seconds: float) -> Results:
+def _measure_load(products: dict[ClientProcess, int], seconds: float) -> Results:
     """Let each client add and remove lines of its product, and return the figures of all."""
 
     def trade(length_s: float) -> list[Any]:
@@ -134,7 +121,7 @@ def _measure_load(products: dict[Process, int], seconds: float) -> Results:
 
 
 def _measure_system(
-    system: str, clients: list[Process], lines: int, seconds: float
+    system: str, clients: list[ClientProcess], lines: int, seconds: float
 ) -> dict[str, Results]:
     own_products = {client: number for number, client in enumerate(clients)}
     results = {
@@ -161,7 +148,7 @@ def run(
     """Run the benchmark, and return each system's results by run and by load."""
     wanted = [system for system in SYSTEMS if system in only or not only]
     absent = {system: reason for system in wanted if (reason := _missing(system))}
-    clients_by_system: dict[str, list[Process]] = {}
+    clients_by_system: dict[str, list[ClientProcess]] = {}
     systems: dict[str, list[dict[str, Results]]] = {}
     with ExitStack() as stack:
         temporary = tempfile.TemporaryDirectory(prefix="leftfold-bench-", dir=directory)

@@ -2,6 +2,7 @@
 
 report.py           a benchmark's options and output
 workers.py          runs a measurement in a process of its own
+client_processes.py starts clients that take instructions
 missing_packages.py says what to install
 memory_use.py       the memory of a process
 cpu_time.py         the CPU time of a process and its children

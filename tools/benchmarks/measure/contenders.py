@@ -3,7 +3,6 @@
 
 import asyncio
 import json
-import subprocess
 import sys
 import time
 from contextlib import AsyncExitStack, ExitStack, suppress
@@ -12,12 +11,11 @@ from typing import Any, Self
 
 from attrs import define
 
-from ....runtime.errors import OperatorError
-from ...replicas.child_process import tied_to_parent
 from ..load import plain_bank_app, turn_client
 from ..load.bank_client import Results, account_names
 from ..rivals.bank_interface import Server
 from ..rivals.postgresql_standbys import replicated_database
+from .client_processes import ClientProcess, instruct, read_answer, start_client
 from .cpu_time import process_tree, tree_cpu_ns
 from .local_deployment import CLIENT_PORT, LocalDeployment
 
@@ -34,7 +32,7 @@ class Contender:
     """Servers, and the process that calls them."""
 
     servers: list[Server]
-    client: subprocess.Popen[str]
+    client: ClientProcess
 
     def turn(self, calls: str, tasks: int, seconds: float) -> Results:
         """Let the client make `calls` ("transfers" or "queries") from this many tasks. Returns the
@@ -55,8 +53,8 @@ class Contender:
                 return
 
     def _order(self, *order: object) -> Any:
-        print(json.dumps(order), file=self.client.stdin, flush=True)
-        return _answer_of(self.client)
+        instruct(self.client, order)
+        return read_answer(self.client)
 
     def _cpu_ns(self) -> int:
         return sum(tree_cpu_ns(server.process.pid) for server in self.servers)
@@ -163,18 +161,7 @@ def _python(release: Path | None) -> list[str]:
 
 def _start_client(
     stack: ExitStack, python: list[str], project: Path, target: dict[str, Any]
-) -> subprocess.Popen[str]:
-    command = tied_to_parent([*python, turn_client.__file__, json.dumps(target)])
-    pipe = subprocess.PIPE
-    client = subprocess.Popen(command, cwd=project, stdin=pipe, stdout=pipe, text=True)
-    stack.enter_context(client)
-    stack.callback(client.kill)
-    _answer_of(client)
+) -> ClientProcess:
+    client = start_client(stack, [*python, turn_client.__file__, json.dumps(target)], project)
+    read_answer(client)  # The client says that it has connected.
     return client
-
-
-def _answer_of(client: subprocess.Popen[str]) -> Any:
-    assert client.stdout is not None
-    if line := client.stdout.readline():
-        return json.loads(line)
-    raise OperatorError("A client process has failed; its error is above.")

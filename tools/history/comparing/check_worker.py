@@ -2,10 +2,8 @@
 
 Loading a state is most of a replay's work. So this process loads each state once, and then forks
 for every replay. It checks the app APP in the directory SOURCES against the entries FIRST to LAST
-of the replica in DIRECTORY. Each fork writes its result to a channel of its own, as listed below
-the command:
-
-    python -P -m leftfold.tools.history.comparing.check_worker DIRECTORY APP SOURCES FIRST LAST CHANNEL...
+of the replica in DIRECTORY. worker.py starts it with the arguments `DIRECTORY APP SOURCES FIRST
+LAST CHANNEL...`. Each fork writes its result to a channel of its own:
 
 baseline    a JSON line about the build that is active at LAST; its answers from the state before
             FIRST on; an empty line, a JSON line with the attributes that its constructors have set,
