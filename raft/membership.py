@@ -1,4 +1,4 @@
-"""Cluster membership: the configuration of §6 of the paper as a value, and its valid changes.
+"""Cluster membership: the configuration of §6 of the Raft paper as a value, and its valid changes.
 
                       add            promote, once it has caught up          remove
     (a new id)  ────────────► LEARNER ─────────────► VOTER          LEARNER ────────► (gone)
@@ -16,9 +16,10 @@ server always uses the latest configuration in its log"), and is rolled back if 
 leader appends C_new automatically once C_old,new is committed.
 
 Guarantees: one change at a time, and never from a joint configuration; a new member starts as a
-learner; an id is never reused, because a lost directory has lost its votes. A rejected change
-returns a message. progress.py decides when a learner has caught up, and core.py when a change is
-committed. Addresses are opaque bytes, which only the program around this package reads.
+learner; an id is never reused, because a replica that has lost its data directory has forgotten its
+votes. A rejected change returns a message. progress.py decides when a learner has caught up, and
+core.py when a change is committed. Addresses are opaque bytes, which only the program around this
+package reads.
 
 Encoded, little-endian:
     0  u16 version (1) | u16 members | u32 0 | u64 highest id ever used
@@ -85,6 +86,7 @@ class Membership:
     """One configuration. It is joint while `outgoing` is not empty."""
 
     voters: frozenset[int] = field(default=frozenset(), converter=_ids)
+    # The old voters, while a change of voters is under way.
     outgoing: frozenset[int] = field(default=frozenset(), converter=_ids)
     learners: frozenset[int] = field(default=frozenset(), converter=_ids)
     # Learners that become voters automatically once they have caught up.
@@ -157,12 +159,15 @@ class Membership:
         """The body of a CONFIGURATION entry."""
         parts = [_HEAD.pack(VERSION, len(self.members), 0, self.last_id)]
         for id in sorted(self.members):
-            flags = (
-                _VOTER * (id in self.voters)
-                | _OUTGOING * (id in self.outgoing)
-                | _LEARNER * (id in self.learners)
-                | _JOINING * (id in self.joining)
-            )
+            flags = 0
+            if id in self.voters:
+                flags |= _VOTER
+            if id in self.outgoing:
+                flags |= _OUTGOING
+            if id in self.learners:
+                flags |= _LEARNER
+            if id in self.joining:
+                flags |= _JOINING
             address = self.address(id)
             parts += [_MEMBER.pack(id, flags, len(address), 0), address]
         return b"".join(parts)
@@ -180,6 +185,8 @@ class Membership:
             membership = cls._decoded(body)
         except AssertionError, ValueError:
             membership = None
+        # A configuration has only one encoding. So encoding it again finds all other damage, such
+        # as unknown flags or extra bytes.
         if membership is None or membership.encode() != body:
             raise ConfigurationUnreadable(
                 f"{len(body)} bytes are not a valid cluster configuration: {body[:24].hex()}…"
@@ -223,26 +230,28 @@ class Membership:
         return evolve(self, addresses=current)
 
     def _rejection_reason(self, change: Change) -> str:
+        """Return the reason to refuse the change, or "" if it is valid."""
         added = frozenset(id for id, _ in change.add)
         moved = frozenset(id for id, _ in change.move)
-        used = sorted(id for id in added if id <= self.last_id)
-        unknown = sorted((change.promote - added | change.remove | moved) - self.members)
-        voting = sorted(change.promote & self.voters)
-        both = sorted(change.remove & (added | change.promote | moved))
+        reused = sorted(id for id in added if id <= self.last_id)
+        must_be_members = (change.promote - added) | change.remove | moved
+        unknown = sorted(must_be_members - self.members)
+        already_voters = sorted(change.promote & self.voters)
+        removed_and_kept = sorted(change.remove & (added | change.promote | moved))
         longest = max((len(address) for _, address in change.add + change.move), default=0)
         if self.outgoing:
             return CHANGE_IN_PROGRESS
-        if used:
+        if reused:
             return (
-                f"Replica id {used[0]} has been used before, and ids are never reused: its votes "
+                f"Replica id {reused[0]} has been used before, and ids are never reused: its votes "
                 f"and acknowledgements may be lost. The next free id is {self.last_id + 1}."
             )
         if unknown:
             return f"Replica {unknown[0]} is not a member."
-        if voting:
-            return f"Replica {voting[0]} is already a voter."
-        if both:
-            return f"Replica {both[0]} cannot be removed and kept in one change."
+        if already_voters:
+            return f"Replica {already_voters[0]} is already a voter."
+        if removed_and_kept:
+            return f"Replica {removed_and_kept[0]} cannot be removed and kept in one change."
         if not self.voters - change.remove:
             return "A cluster needs at least one voter; the last one cannot be removed."
         if len(self.members | added) > MEMBERS_MAX:

@@ -40,6 +40,8 @@ class EventKind(Enum):
 class Observation:
     """One step, and the replica's state just after it (before it, for MESSAGE)."""
 
+    # `commit`, `last` and `durable` are log indexes. `message` is set for MESSAGE, and `first` for
+    # APPEND and TRUNCATE.
     what: EventKind
     id: int
     term: int

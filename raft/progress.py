@@ -22,6 +22,13 @@ A learner that is to become a voter catches up in rounds (thesis §4.2.1): a rou
 peer has what the leader had at its start. Once a round takes no longer than an election timeout,
 the peer has caught up: losing the leader right after the promotion would cost no more than that.
 
+The methods that keep track of the peer's signs of life have similar names:
+
+    spoke, heard           record any reply, and a reply to a heartbeat
+    is_heard, is_silent    tell whether the peer has replied lately
+    hearing, was_heard     export and import these signs for the *fast path*, which replicates
+                           without calling the core while nothing unusual happens (bulk_steps.py)
+
 Invariant: match < next. `match` never decreases within a term (a peer acknowledges only what is
 durable), unless the peer lost entries and says so.
 """
@@ -45,7 +52,8 @@ class ProgressState(Enum):
 
 @define
 class Progress:
-    """One peer, as seen by the leader of this term. `next` is the next index to send."""
+    """One peer, as seen by the leader of this term. `next` is the next index to send, and `match`
+    the highest index that the peer is known to have."""
 
     next: int
     match: int = 0
@@ -85,7 +93,8 @@ class Progress:
     bulk_window_bytes: int = 0
     # The heartbeats that the peer has answered while a probe or a bulk message is unanswered.
     quiet_heartbeats: int = 0
-    # The ticks of a snapshot or a catch-up that have not been counted as a heartbeat yet.
+    # The ticks that have passed during a snapshot or a catch-up. `spoke` adds them, and
+    # `count_heartbeat` takes away the whole heartbeat intervals among them.
     uncounted_ticks: int = 0
 
     def may_send(self, messages_max: int, bytes_max: int) -> bool:
@@ -117,7 +126,8 @@ class Progress:
         self.match = max(self.match, index)
         self.next = max(self.next, self.match + 1)
         # News of the peer's log, or the answer to the current probe, shows where the logs agree.
-        if self.state is not ProgressState.REPLICATE and (advanced or index == self.next - 1):
+        shows_agreement = advanced or index == self.next - 1
+        if self.state is not ProgressState.REPLICATE and shows_agreement:
             self._enter(ProgressState.REPLICATE)
             self.next = self.match + 1
         return advanced
@@ -134,6 +144,7 @@ class Progress:
         if self.state is ProgressState.PROBE and index != self.next - 1:
             return False  # It does not answer the current probe.
         self._enter(ProgressState.PROBE)
+        # Step back by at least one entry, and as far as the peer's hint, but not below `match`.
         self.next = max(min(index, retry + 1), self.match + 1)
         return True
 
@@ -255,7 +266,8 @@ class Progress:
         return self.outgoing is not None or (self.bulk and has_unanswered)
 
     def _pop_in_flight(self) -> None:
-        self.in_flight_bytes -= self.in_flight.popleft()[1]
+        _, size = self.in_flight.popleft()
+        self.in_flight_bytes -= size
         self.quiet_heartbeats = 0
 
     def _enter(self, state: ProgressState) -> None:

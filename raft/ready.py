@@ -10,6 +10,10 @@ reflect invariant I4 in ARCHITECTURE.md, "persist before promise":
     send_after_persist   promises that had to wait for a persist; that persist has been reported
                          durable, so send them like the others
 
+The *journal* is the process that writes the log to disk, and *logic* is the process that applies it
+to the state. A *promise* is a message that vouches for a write, such as a vote or an
+acknowledgement.
+
 The core holds a promise back until `persisted` covers it. A shell therefore cannot break I4 by
 sending in the wrong order, only by calling `persisted` too early. (The two kinds of message are
 kept apart so that tests can check each promise against the disk.)
@@ -51,10 +55,13 @@ longer in `membership` once the commit index reaches `membership_index`.
 
 **Damage.** If the log has unreadable entries in the middle, pass in the part before the first of
 them, along with `Damage`. The journal records the damage durably, and reports it at every start
-until `Ready.repaired`. It does the same for `Persist.damage`, a loss that the core has found.
-It removes the record before it writes that Ready's `persist`, which may hold entries that a replica
-under repair must not have (core.py).
-If it has dropped an unreadable last batch, it reports `doubt` at every start until `Ready.doubt_ended`.
+until `Ready.repaired`. The same holds for `Persist.damage`, a loss that the core has found. The
+journal removes the record before it writes the `persist` of the Ready that has `repaired`, since
+that write may hold entries that a replica under repair must not have (core.py).
+
+**Doubt.** If the journal has dropped an unreadable last batch, the replica cannot tell whether it
+had acknowledged that batch (doubt.py). The journal reports this `doubt` at every start until
+`Ready.doubt_ended`.
 """
 
 from attrs import define, frozen

@@ -28,6 +28,8 @@ from zlib import crc32
 from attrs import define, frozen
 
 QUIET_HEARTBEATS_MAX = 2
+"""A transfer has stalled once the peer has answered this many heartbeats without acknowledging a
+chunk."""
 
 _POSITION = Struct("<QQQQ")
 
@@ -64,8 +66,8 @@ class Outgoing:
     def may_fetch(self, in_flight_bytes_max: int) -> bool:
         """Is there something to send, and room for it?"""
         in_flight = self.next - self.acknowledged
-        free = not self.probing and self.fetching is None
-        return free and self.next < self.snapshot.size and in_flight < in_flight_bytes_max
+        is_idle = not self.probing and self.fetching is None
+        return is_idle and self.next < self.snapshot.size and in_flight < in_flight_bytes_max
 
     def answered(self, offset: int) -> None:
         """Record that everything up to `offset` is durable at the peer.
@@ -75,9 +77,11 @@ class Outgoing:
         chunks in flight were merely late, and `next` does not go back.
         """
         offset = min(offset, self.snapshot.size)
-        if self.probing and not (self.overdue and offset > self.acknowledged):
+        has_advanced = offset > self.acknowledged
+        were_chunks_late = self.overdue and has_advanced
+        if self.probing and not were_chunks_late:
             self.acknowledged = self.next = offset
-        elif offset > self.acknowledged:
+        elif has_advanced:
             self.acknowledged = offset
             self.next = max(self.next, offset)
         else:

@@ -1,4 +1,5 @@
-"""Imports the modules of a build from its archive (source_archive.py).
+"""Imports the modules of a *build*, one version of the app, from the archive of its sources that
+the log keeps (source_archive.py). build_loader.py puts the finder at the front of `sys.meta_path`.
 
 A build that may use files is written to a real directory, so that `__file__`, importlib.resources
 and pkgutil find its data files as they were. Files that the log does not keep are links to the
@@ -82,13 +83,14 @@ class ArchiveFinder(MetaPathFinder, InspectLoader):
 
     @property
     def uses_files(self) -> bool:
-        """Whether the build needs a directory."""
-        own = (
+        """Whether the build needs a directory: it has data files, or the app's own code may look
+        for files. OWN is leftfold's package, whose bundled apps may be in the archive too."""
+        app_sources = (
             module.text
             for name, module in self.archive.modules.items()
             if not name.startswith(f"{OWN}.")
         )
-        return bool(self.archive.extras.files) or any(map(USES_FILES.search, own))
+        return bool(self.archive.extras.files) or any(map(USES_FILES.search, app_sources))
 
     def write(self, parent: Path, current_files: Mapping[str, Path]) -> None:
         """Make the build's directory within `parent`, which is empty. It gets the archive's modules
@@ -142,6 +144,7 @@ class ArchiveFinder(MetaPathFinder, InspectLoader):
         return f"{name.replace('.', '/')}{'/__init__' if is_package else ''}.py"
 
     def _path(self, name: str) -> Path:
+        """Return a module's `__file__`. If the build has no directory, this is only a label."""
         return (self.root or Path(self._label)) / self._file(name)
 
     def find_spec(
@@ -163,7 +166,8 @@ class ArchiveFinder(MetaPathFinder, InspectLoader):
             if shared is not None and shared.loader is None:
                 self.imported.add(fullname)
                 return shared  # A package without a source, in which libraries may have modules.
-        is_package, file = module is None or module.is_package, self._path(fullname)
+        is_package = module is None or module.is_package
+        file = self._path(fullname)
         spec = spec_from_loader(fullname, self, origin=str(file), is_package=is_package)
         assert spec is not None
         spec.has_location = True
@@ -176,10 +180,10 @@ class ArchiveFinder(MetaPathFinder, InspectLoader):
         """Find a compiled module within one of the build's packages. The log keeps no such module, so
         it comes from the package that is installed."""
         top, *inner = name.split(".")
-        if top == OWN or name.rpartition(".")[0] not in {
-            *self.archive.modules,
-            *self.archive.packages,
-        }:
+        if top == OWN:
+            return None
+        parent = name.rpartition(".")[0]
+        if parent not in {*self.archive.modules, *self.archive.packages}:
             return None
         for entry in (self.directory, *sys.path):
             spec = PathFinder.find_spec(name, [str(Path(entry, top, *inner[:-1]))])
@@ -197,12 +201,13 @@ class ArchiveFinder(MetaPathFinder, InspectLoader):
             raise ModuleNotFoundError(f"No module named {name!r}", name=name)
 
     def exec_module(self, module: ModuleType) -> None:
-        """Run the module's source."""
+        """Run the module's source. Its classes are defined as they were when the build first ran,
+        and its side effects on libraries are contained (import_effects.py)."""
         code = self.get_code(module.__name__)
         extras = self.archive.extras
         minor = extras.libraries.get(PYTHON, "").partition(".")[2]
-        python = int(minor) if minor else None
-        with code_of_a_log(self.rules, python, extras.constants), contained():
+        recorded_python_minor = int(minor) if minor else None
+        with code_of_a_log(self.rules, recorded_python_minor, extras.constants), contained():
             exec(code, vars(module))  # noqa: S102 - this is how a loader runs a module
 
     def get_code(self, fullname: str) -> CodeType:

@@ -2,8 +2,9 @@
 
 The logic process is started with one build of the application, which this replica *offers*; the log
 says which build is *active*. Where these differ, the modules of the active build are imported from
-the sources that the log keeps (source_archive.py). The same happens for the same code, if its
-classes had another meaning under the log's cluster version.
+the sources that the log keeps (source_archive.py). The log also names a *cluster version*, which
+fixes leftfold's own rules (actors/protocol/rules.py). If classes are defined differently under that
+version, even the offered code is imported again from the log.
 
 Both builds have modules of the same names. `sys.modules` holds only the modules of the build that
 was loaded last, so that an `import` inside a handler finds its own build's modules. Each build has
@@ -16,6 +17,13 @@ and settings of its own. import_effects.py keeps the builds apart within librari
 2. The offered build.
 3. The build from the log that was loaded before (`_last`). It is kept because a release may fail.
 4. A new import from the log's sources.
+
+The loader uses three descriptions of a build. A `Build` is only its name, which is usually a hash
+of its code. A `SourceArchive` has its sources and data files. A `BuildRecord` is what the log
+stores: the name, the cluster version (`rules`), and the packed archive.
+
+`BuildLoader.of` runs at startup, and packs the offered build into such a record. `load` runs
+whenever the log names a build, and `_import` does the importing for both.
 
 `_enter` sets the offered build's modules and settings aside, and `_unload` brings them back. So a
 switch between two builds from the log always passes through the offered one.
@@ -100,7 +108,8 @@ class BuildLoader:
     local_files: DataFiles = field(factory=lambda: DataFiles({}, {}), init=False)
     """The files of the offered build, which stand in for the files that the log does not keep."""
     _decimal: DecimalContext | None = field(default=None, init=False)
-    """The recorded context with which the offered code runs."""
+    """The settings of the `decimal` context with which the offered code runs: those that its import
+    left, until the log provides others (`_use_recorded_context`)."""
     _tracebacks: dict[str, str] = field(factory=dict[str, str], init=False)
     """The source text that tracebacks show for the offered code. If the log has recorded another
     text, the sources from the log run instead."""
@@ -135,10 +144,12 @@ class BuildLoader:
             app, BuildRecord(build.text, NEWEST), directory, name, scratch=scratch, code=code
         )
         loader.code_name = str(build)
+        # The log stores the sources in up to `parts_max` parts, each of which must fit an entry.
         bytes_max = min(BYTES_MAX, parts_max * part_bytes_for(entry_bytes_max))
         try:
             archive = SourceArchive.of(app, name, directory, code)
-            loader._offered_modules, loader._decimal = set(archive.modules), archive.extras.decimal
+            loader._offered_modules = set(archive.modules)
+            loader._decimal = archive.extras.decimal
             loader._tracebacks = archive.tracebacks
             loader.local_files = archive.local_files
             archive, loader.omitted = archive.with_files(bytes_max)
@@ -149,7 +160,7 @@ class BuildLoader:
         resolve_annotations(app, archive.modules)
         if tried:
             inputs = packed + ascii((build.text, import_of(app).files)).encode()
-            loader.unkept = _unless_passed(
+            loader.unkept = _run_trial_unless_passed(
                 lambda: in_child(lambda: loader._try(build, archive)), inputs, last_trial
             )
         if not loader.unkept:
@@ -159,6 +170,7 @@ class BuildLoader:
 
     @property
     def _current_files(self) -> dict[str, Path]:
+        """All of the offered build's files on disk except its code, by their names in the build."""
         return self.local_files.wanted | self.local_files.others
 
     def _try(self, build: Build, archive: SourceArchive) -> str:
@@ -216,11 +228,12 @@ class BuildLoader:
             _restore_modules(last.modules)
             self._loaded = last
             return last.app
-        # `_unload` has just displaced `last`, so nothing can return to that build any more.
+        # If `_unload` has just displaced `last`, nothing can return to that build any more.
         if last is not None and last is not self._last:
-            passed, last = last.classes, None
-            free_build(passed)
-        known = set(_native.message_classes())
+            displaced_classes = last.classes
+            last = None  # This reference would keep the build alive while it is being freed.
+            free_build(displaced_classes)
+        classes_before = set(_native.message_classes())
         try:
             app = self._import_logged(build, archive, version)
         except ImportError as error:
@@ -231,8 +244,8 @@ class BuildLoader:
                 f"versions that they ran with. {self.changes(record)}".rstrip()
             ) from error
         assert self._finder is not None
-        new = (cls for cls in _native.message_classes() if cls not in known)
-        classes = [cls for cls in new if cls.__module__ in self._finder.imported]
+        new_classes = (cls for cls in _native.message_classes() if cls not in classes_before)
+        classes = [cls for cls in new_classes if cls.__module__ in self._finder.imported]
         self._loaded = ImportedBuild(build, app, self._finder, classes)
         return app
 
@@ -268,7 +281,8 @@ class BuildLoader:
         None.
 
         Logs of that release have no sources. They can be reconstructed if the build is the offered
-        application, combined with leftfold's bundled apps as they were then.
+        application, combined with leftfold's bundled apps as they were then. So this imports that
+        combination, computes its name as the first release did, and compares it with `named`.
         """
         if not named.is_first or named.is_same_as(Build.read(self.offered.names)):
             return None
@@ -279,12 +293,13 @@ class BuildLoader:
             archive = SourceArchive.of(self.app, self.name).with_first_parts()
             schema = self._import(named, archive).schema_json()
             self._unload()
-            first = Build((first_name(self.app, self.name.partition(":")[0], schema),))
+            app_module = self.name.partition(":")[0]
+            reconstructed = Build((first_name(self.app, app_module, schema),))
             sources = archive.pack()
         except ImportError, OperatorError:
             self._unload()
             return None
-        return BuildRecord(named.text, FIRST, sources) if first.is_same_as(named) else None
+        return BuildRecord(named.text, FIRST, sources) if reconstructed.is_same_as(named) else None
 
     def _import_logged(self, build: Build, archive: SourceArchive, rules: int) -> App:
         """Import an App from the log. Raises ImportError.
@@ -313,13 +328,16 @@ class BuildLoader:
             raise
 
     def _import(self, build: Build, archive: SourceArchive, rules: int = NEWEST) -> App:
-        """Import an App from its sources. Raises ImportError, whatever the modules raise."""
+        """Import an App from its sources, and leave its modules loaded. `rules` is the cluster
+        version under which its classes are defined. Raises ImportError, whatever the modules
+        raise."""
         finder = ArchiveFinder(build, archive, self.directory, rules)
         if finder.uses_files:
             self._write(finder)
         self._enter(finder)
         module, _, attribute = archive.app.partition(":")
         try:
+            # The import gets a fixed allowance of stack, however deep this call already is.
             with files_read(finder.kept_file) as read:
                 app = _native.call_with_stack(STACK_CALLS_MIN, _import_app, module, attribute)
         except MemoryError:
@@ -359,14 +377,15 @@ class BuildLoader:
     def _stand_ins_for(self, logged: Build, archive: SourceArchive) -> dict[str, Path]:
         """Return the files on disk that a logged build sees where it has no copy of its own.
 
-        If the build has the offered code, that code's data files are left out. The build would have
-        stored them if they had existed then.
+        If the logged build has the same code as the offered one, it does not see the data files
+        that the offered build stores. The same code stores the same files, so a file that the
+        logged build lacks did not exist when that build ran.
         """
         is_same_code = logged.strictly_matches(Build.read(self.offered.names))
-        if not (is_same_code and _names_all_data(archive)):
-            return self._current_files
-        stored = self.local_files.wanted.keys() - self.omitted
-        return {name: path for name, path in self._current_files.items() if name not in stored}
+        if is_same_code and _names_all_data(archive):
+            stored = self.local_files.wanted.keys() - self.omitted
+            return {name: path for name, path in self._current_files.items() if name not in stored}
+        return self._current_files
 
     def _enter(self, finder: ArchiveFinder) -> None:
         """Remove the offered build's modules, and make `import` ask this finder first."""
@@ -383,7 +402,8 @@ class BuildLoader:
         self._settings = use_settings(AppSettings(finder.archive.settings))
 
     def _unload(self) -> None:
-        """Put the offered build's modules back."""
+        """Undo `_enter`: put the offered build's modules and settings back. The build from the log
+        that was loaded becomes `_last`."""
         if self._finder is None:
             return
         sys.meta_path.remove(self._finder)
@@ -417,9 +437,9 @@ def _remove_modules(names: set[str]) -> dict[str, ModuleType]:
     found = [name for name in list(sys.modules) if real_name(name) in names]
     removed = {name: sys.modules.pop(name) for name in found}
     for name in removed:
-        package, _, last = name.rpartition(".")
+        package, _, attribute = name.rpartition(".")
         if package in sys.modules:
-            vars(sys.modules[package]).pop(last, None)
+            vars(sys.modules[package]).pop(attribute, None)
     return removed
 
 
@@ -427,25 +447,25 @@ def _restore_modules(modules: dict[str, ModuleType]) -> None:
     """Undo `_remove_modules`."""
     sys.modules.update(modules)
     for name, module in modules.items():
-        package, _, last = name.rpartition(".")
+        package, _, attribute = name.rpartition(".")
         if package in sys.modules and package not in modules:
-            setattr(sys.modules[package], last, module)
+            setattr(sys.modules[package], attribute, module)
 
 
-def _unless_passed(trial: Callable[[], str], inputs: bytes, note: Path | None) -> str:
+def _run_trial_unless_passed(trial: Callable[[], str], inputs: bytes, note: Path | None) -> str:
     """Run a trial, and return why it fails, or "" if it passes. It is skipped if the file `note`
     says that these inputs have passed before."""
     if note is None:
         return trial()
-    passed = (
-        f"{VERSION} {sys.hexversion:x} {blake2b(inputs, digest_size=16).hexdigest()}\n".encode()
-    )
+    inputs_hash = blake2b(inputs, digest_size=16).hexdigest()
+    fingerprint = f"{VERSION} {sys.hexversion:x} {inputs_hash}\n".encode()
     with suppress(OSError):
-        if note.read_bytes() == passed:
+        if note.read_bytes() == fingerprint:
             return ""
-    if not (failure := trial()):
+    failure = trial()
+    if not failure:
         with suppress(OSError):
-            note.write_bytes(passed)
+            note.write_bytes(fingerprint)
     return failure
 
 
@@ -458,6 +478,7 @@ def _has_code_and_data(build: Build, logged: Build, archive: SourceArchive) -> b
 def _names_all_data(archive: SourceArchive) -> bool:
     """Return whether an archive lists all of its build's data files. The first releases of leftfold
     stored none, so an old build may have had any."""
+    # The flag only serves to test for cluster version 16 or later.
     return Rules(archive.extras.written_for).data_releases_undone
 
 

@@ -16,8 +16,14 @@ build of its own, `App(build="2026-11-23.4")`. There is one exception among libr
 calls `context.schedule`, the versions of the libraries behind that are hashed.
 
 For an installed app (in site-packages), only its own package is hashed. The package of an installed
-base class is hashed too, if that class has fields or handlers (see `libraries_among`). Bundled apps
-are represented by their numbers in SHIPPED, so that their code can be rewritten.
+base class is hashed too, if that class has fields or handlers (see `libraries_among`). The
+*bundled* apps, which come with leftfold, are represented by their version numbers in SHIPPED, so
+that their code can be rewritten.
+
+`code_hash` gives a `Code` object the modules to start from. `Code.words` then parses one module
+after another, and yields its syntax tree as *words*, the strings that are hashed. Each import that
+leads to another module of the app adds that module to the end of the list. An `ImportRoot` decides
+whether a module is the app's.
 """
 
 import ast
@@ -83,12 +89,13 @@ def code_hash(app: App, module: str | None = None, code: Code | None = None) -> 
     code = code or Code()
     digest = blake2b(app.schema_json(), digest_size=DIGEST_BYTES)
     # The App's own module, if given, and then the modules of its classes, each once and in order.
-    names = dict.fromkeys((*((real_name(module),) if module else ()), *_modules_of(app)))
+    app_module = [real_name(module)] if module else []
+    names = dict.fromkeys([*app_module, *_modules_of(app)])
     libraries = libraries_among(names, app, module)
     for name in names:
         shipped = _shipped(name)
         if shipped:
-            digest.update(f"{_number(shipped)}\n".encode())
+            digest.update(f"{_shipped_version(shipped)}\n".encode())
         elif package_of(name) not in libraries:
             code.add_loaded(sys.modules[name])
     for package in app.packages:
@@ -125,7 +132,11 @@ def classes_of(app: App) -> list[type]:
 
 
 def libraries_among(names: Collection[str], app: App, module: str | None) -> set[str]:
-    """Find the installed packages among these modules that give the app neither fields nor handlers."""
+    """Find the top-level packages of these modules that are libraries, and so are not hashed.
+
+    A library gives the app neither fields nor handlers, is installed, and does not lie in one of
+    the app's directories. pydantic always counts as a library.
+    """
     own = defining_packages(classes_of(app)) | {*app.packages, package_of(module or "")}
     files = {name: getattr(sys.modules.get(name), "__file__", None) or "" for name in names}
     own_roots = {
@@ -157,7 +168,7 @@ def _shipped(name: str) -> str | None:
     return next((app for app in SHIPPED if f"{real_name(name)}.".startswith(f"{app}.")), None)
 
 
-def _number(shipped: str) -> str:
+def _shipped_version(shipped: str) -> str:
     """The value that is hashed instead of a bundled app's code."""
     library = LIBRARIES.get(shipped)
     release = ""
@@ -175,8 +186,12 @@ def fix_numbers(app: App) -> str:
     the suffix is `-fix3-fx3` for an app that uses both `fix` and `fx` at number 3.
     """
     used = {_shipped(name) for name in _modules_of(app)}
-    parts = (part for part in ("fix", "fx") if f"{OWN}.actors.{part}" in used)
-    return "".join(f"-{part}{SHIPPED[f'{OWN}.actors.{part}']}" for part in parts)
+    suffix = ""
+    for short_name in ("fix", "fx"):
+        bundled = f"{OWN}.actors.{short_name}"
+        if bundled in used:
+            suffix += f"-{short_name}{SHIPPED[bundled]}"
+    return suffix
 
 
 def matches_first_release(app: App) -> bool:
@@ -218,11 +233,14 @@ def _root_of(name: str, file: Path) -> ImportRoot:
     not match its name, it is only the directory of its top-level package."""
     module = file.parent if file.name == "__init__.py" else file.with_suffix("")
     parts = name.split(".")
-    # For `shop.orders` in /srv/shop/orders.py, `module` is /srv/shop/orders. The first result is
-    # then /srv, and the second, one level lower, is /srv/shop.
-    if module.parts[-len(parts) :] == tuple(parts) and INSTALLED.isdisjoint(file.parts):
-        return ImportRoot(module.parents[len(parts) - 1])
-    return ImportRoot([module, *module.parents][len(parts) - 1], parts[0])
+    # For `shop.orders` in /srv/shop/orders.py, `module` is /srv/shop/orders. The module was
+    # imported from /srv, and its top-level package is /srv/shop.
+    depth = len(parts) - 1
+    path_matches_name = module.parts[-len(parts) :] == tuple(parts)
+    if path_matches_name and INSTALLED.isdisjoint(file.parts):
+        return ImportRoot(module.parents[depth])
+    top_package = module if depth == 0 else module.parents[depth - 1]
+    return ImportRoot(top_package, parts[0])
 
 
 def roots_of(package: str) -> list[ImportRoot]:
@@ -255,7 +273,9 @@ class AppModule:
 
     def sibling(self, name: str) -> AppModule | None:
         """The module that this one imports by that name, if it belongs to the app."""
-        file = None if name.partition(".")[0] in ("", OWN) else self.root.find(name)
+        if name.partition(".")[0] in ("", OWN):
+            return None
+        file = self.root.find(name)
         return None if file is None else AppModule(name, file, self.root)
 
 
@@ -302,8 +322,10 @@ class Code:
         return source.sibling(name)
 
     def words(self) -> Iterator[str]:
-        """Yield the statements of all modules as words, one module after another. Each module is
-        followed by the modules that it imports."""
+        """Yield the statements of all modules as words, one module after another.
+
+        `sources` grows meanwhile, since reading a module adds the modules that it imports.
+        """
         done = 0
         while done < len(self.sources):
             source = self.sources[done]
@@ -344,7 +366,9 @@ class Code:
                 continue
             # Most modules are elsewhere, and comparing the names shows that without a look at the
             # disk.
-            for root in (root for root in roots if root.directory.name in path):
+            for root in roots:
+                if root.directory.name not in path:
+                    continue
                 file = Path(path)
                 if file not in self._numbers and root.find(name) == file and statements_in(file):
                     self._number(AppModule(name, file, root))
@@ -363,9 +387,12 @@ class Code:
         for statement in run:
             origin = ""
             if isinstance(statement, ast.ImportFrom):
-                above = len(source.package) - statement.level + 1
-                package = source.package[:above] if statement.level else []
-                origin = ".".join((*package, *filter(None, (statement.module,))))
+                # `level` counts the dots of a relative import. One dot is the module's own package.
+                depth = len(source.package) - statement.level + 1
+                origin_parts: list[str] = source.package[:depth] if statement.level else []
+                if statement.module:
+                    origin_parts.append(statement.module)
+                origin = ".".join(origin_parts)
             for alias in statement.names:
                 name = alias.asname or alias.name
                 module, member = (origin, alias.name) if origin else (alias.name, "")
@@ -377,6 +404,7 @@ class Code:
         """Describe what an import refers to: `name` in the module `origin`, or the whole module if
         `name` is empty. A module of the app is described by its number, which adds it to `sources`
         if it is new."""
+        # In `from shop import orders`, the name may itself be a module.
         module = self._find(source, f"{origin}.{name}") if name else None
         if module is not None:
             return f"module {self._number(module)}"
@@ -385,7 +413,7 @@ class Code:
             origin = f"module {self._number(module)}"
         elif origin.partition(".")[0] == OWN:
             shipped = _shipped(f"{origin}.{name}")
-            origin = _number(shipped) if shipped else OWN
+            origin = _shipped_version(shipped) if shipped else OWN
         else:
             self.other_imports.setdefault(origin.partition(".")[0], Place(str(source.file), line))
         return f"{origin}.{name}" if name else origin
@@ -396,7 +424,8 @@ def _is_schedule(node: ast.AST) -> bool:
     something else."""
     if not isinstance(node, ast.Attribute) or node.attr != "schedule":
         return False
-    return getattr(node.value, "id", getattr(node.value, "attr", "")) in ("context", "ctx")
+    owner_name = getattr(node.value, "id", getattr(node.value, "attr", ""))
+    return owner_name in ("context", "ctx")
 
 
 def statements_in(file: Path) -> list[ast.stmt]:

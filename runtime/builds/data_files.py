@@ -83,7 +83,7 @@ class DataFiles:
 @contextmanager
 def files_read(substitute: Callable[[Path], Path | None] = lambda _: None) -> Generator[list[Path]]:
     """Record the files that Python code opens for reading. `substitute` may return another file to
-    open instead."""
+    open instead. It works by replacing the built-in `open` for the duration of the block."""
     paths: list[Path] = []
     original, is_active = io.open, True
 
@@ -107,17 +107,9 @@ def files_read(substitute: Callable[[Path], Path | None] = lambda _: None) -> Ge
 def find_data_files(sources: list[AppModule], directory: Path, read: Iterable[Path]) -> DataFiles:
     """Find the files of an app with these modules, which was started in `directory` and has `read`
     these files while it was imported."""
-    # Collect the folders of the modules and of the packages above them, by their names in the
-    # build. The name "" is the folder from which the modules are imported.
-    folders = {"/".join(source.package): source.file.parent for source in sources}
-    for source in sources:
-        for up in range(1, len(source.package) + (not source.root.package)):
-            folders.setdefault("/".join(source.package[:-up]), source.file.parents[up])
-    # The files in site-packages itself do not belong to the app.
-    if "" in folders and not INSTALLED.isdisjoint(folders[""].parts):
-        del folders[""]
-    words = {word for source in sources for word in _words(source.file)}
-    # First take the files that were read at import.
+    folders = _folders_of(sources)
+    mentioned = {word for source in sources for word in _words(source.file)}
+    # First take the files that were read at import, except those in site-packages (INSTALLED).
     wanted: dict[str, Path] = {}
     for path in read:
         for prefix, folder in (*folders.items(), ("", directory)):
@@ -130,13 +122,14 @@ def find_data_files(sources: list[AppModule], directory: Path, read: Iterable[Pa
     for prefix, folder in sorted(folders.items()):
         for path in _entries(folder):
             name = f"{prefix}/{path.name}".lstrip("/")
-            if path.name in words and name not in folders and path.is_dir():
+            is_in_package = prefix != ""
+            is_named = path.name in mentioned
+            is_named_by_suffix = is_in_package and path.suffix in mentioned
+            if is_named and name not in folders and path.is_dir():
                 wanted |= islice(_files_under(name, path), FOLDER_FILES_MAX)
-            elif path.suffix in SUFFIXES and (
-                path.name in words or (prefix and path.suffix in words)
-            ):
+            elif path.suffix in SUFFIXES and (is_named or is_named_by_suffix):
                 wanted[name] = path
-            elif prefix:
+            elif is_in_package:
                 others[name] = path
     # Finally drop code and folders, and count a wanted file that may be a secret among the others.
     files = {
@@ -156,6 +149,21 @@ def find_data_files(sources: list[AppModule], directory: Path, read: Iterable[Pa
     }
     unkept = {name: path for name, path in files.items() if name not in kept}
     return DataFiles(kept, unkept, {source.name: source.file for source in sources})
+
+
+def _folders_of(sources: list[AppModule]) -> dict[str, Path]:
+    """Return the folders of these modules and of the packages above them, by their names in the
+    build, such as "shop/orders". The name "" is the folder from which the modules are imported."""
+    folders = {"/".join(source.package): source.file.parent for source in sources}
+    for source in sources:
+        # Go up to the folder "", unless only the module's top-level package belongs to the app.
+        levels = len(source.package) - 1 if source.root.package else len(source.package)
+        for up in range(1, levels + 1):
+            folders.setdefault("/".join(source.package[:-up]), source.file.parents[up])
+    # The files in site-packages itself do not belong to the app.
+    if "" in folders and not INSTALLED.isdisjoint(folders[""].parts):
+        del folders[""]
+    return folders
 
 
 def name_within(folder: Path, path: Path) -> str | None:
@@ -178,7 +186,9 @@ def _files_under(name: str, folder: Path) -> Iterator[tuple[str, Path]]:
     build. The directories of replicas, clusters and virtual environments are skipped."""
     entries = _entries(folder)
     is_foreign = any(path.name in (IDENTITY_NAME, "cluster.json", "pyvenv.cfg") for path in entries)
-    for path in () if is_foreign or folder.name in INSTALLED else entries:
+    if is_foreign or folder.name in INSTALLED:
+        return
+    for path in entries:
         if path.suffix in SUFFIXES:
             yield f"{name}/{path.name}", path
         elif path.is_dir() and not path.is_symlink() and not path.name.startswith("."):

@@ -67,6 +67,7 @@ def _share_metrics() -> None:
     registry: Any = getattr(
         sys.modules.get("prometheus_client.registry"), "CollectorRegistry", None
     )
+    # Do nothing if the library is not loaded, or if its `register` has been replaced already.
     if registry is None or registry.register.__module__ == __name__:
         return
     original = registry.register
@@ -91,8 +92,11 @@ class DjangoState:
     """Django's global state for a project. The default is its state before any is loaded."""
 
     variable: str | None = None
+    """The value of DJANGO_VARIABLE in the environment."""
     settings: object = None
+    """The object behind `django.conf.settings`."""
     registry: dict[str, Any] | None = None
+    """The attributes of `django.apps.apps`, which is the registry of apps and models."""
 
     def activate(self, own: Collection[str] = ()) -> DjangoState:
         """Give Django this state, and return the one that it had.
@@ -100,23 +104,24 @@ class DjangoState:
         If this state has no registry of models yet, a new one is made. It keeps the models of
         libraries, which are not imported again, but not the models of the modules in `own`.
         """
-        variable = os.environ.pop(DJANGO_VARIABLE, None)
+        previous_variable = os.environ.pop(DJANGO_VARIABLE, None)
         if self.variable is not None:
             os.environ[DJANGO_VARIABLE] = self.variable
         conf: Any = sys.modules.get("django.conf")
-        settings = None
+        previous_settings = None
         if conf is not None:
-            settings = conf.settings._wrapped
+            previous_settings = conf.settings._wrapped
             conf.settings._wrapped = conf.empty if self.settings is None else self.settings
         apps: Any = getattr(sys.modules.get("django.apps.registry"), "apps", None)
         if apps is None:
-            return DjangoState(variable, settings)
-        fields: dict[str, Any] = apps.__dict__
-        registry = dict(fields)
-        fields.update(self.registry or _new_registry(registry, own))
+            return DjangoState(previous_variable, previous_settings)
+        # Other modules hold the registry object itself, so only its attributes can be exchanged.
+        attributes: dict[str, Any] = apps.__dict__
+        previous_registry = dict(attributes)
+        attributes.update(self.registry or _new_registry(previous_registry, own))
         apps.get_models.cache_clear()
         apps.get_swappable_settings_name.cache_clear()
-        return DjangoState(variable, settings, registry)
+        return DjangoState(previous_variable, previous_settings, previous_registry)
 
 
 def _new_registry(before: dict[str, Any], own: Collection[str]) -> dict[str, Any]:
@@ -136,8 +141,8 @@ def _new_registry(before: dict[str, Any], own: Collection[str]) -> dict[str, Any
 
 
 def in_child(trial: Callable[[], str], bytes_max: int = REASON_BYTES_MAX) -> str:
-    """Run `trial` in a silent fork, and return why something cannot be imported, or an empty
-    string.
+    """Run `trial` in a fork whose output is discarded, and return the first `bytes_max` bytes of
+    its result. That result says why something cannot be imported, and is empty on success.
 
     The result is also empty if the fork fails or times out. A timeout proves nothing, since a fork
     may wait forever for a lock that another thread held.
@@ -162,11 +167,9 @@ def in_child(trial: Callable[[], str], bytes_max: int = REASON_BYTES_MAX) -> str
         output = pipe.read(1 + bytes_max) if waiting.poll(CHILD_S * 1e3) else b"."
     os.kill(pid, signal.SIGKILL)
     os.waitpid(pid, 0)
-    return (
-        output[1:].decode(errors="ignore")
-        if output
-        else "importing its modules again terminates the process"
-    )
+    if not output:
+        return "importing its modules again terminates the process"
+    return output[1:].decode(errors="ignore")
 
 
 def _run_child(trial: Callable[[], str], bytes_max: int, pipe: int, parent: int) -> NoReturn:

@@ -29,20 +29,24 @@ def versions_of(modules: Collection[str]) -> dict[str, str]:
     wanted = set(modules) - sys.stdlib_module_names - {OWN}
     names = {name for module in wanted if (name := _normalized(module)) in installed}
     # A module may be named differently from its distribution, as `yaml` is from PyYAML.
-    others = {
+    unmatched = {
         module
         for module in wanted
-        if _normalized(module) not in installed
-        and not INSTALLED.isdisjoint(
-            Path(getattr(sys.modules.get(module), "__file__", None) or "").parts
-        )
+        if _normalized(module) not in installed and _is_loaded_from_site_packages(module)
     }
-    if others:
-        names |= {name for name, (_, folder) in installed.items() if others & _modules_in(folder)}
+    if unmatched:
+        for name, (_, folder) in installed.items():
+            if unmatched & _modules_in(folder):
+                names.add(name)
     versions = {PYTHON: _python()} | {name: installed[name][0] for name in sorted(names - {OWN})}
     if "zoneinfo" in modules:
         versions[ZONE_FILES] = _zone_files()
     return versions
+
+
+def _is_loaded_from_site_packages(module: str) -> bool:
+    file = getattr(sys.modules.get(module), "__file__", None) or ""
+    return not INSTALLED.isdisjoint(Path(file).parts)
 
 
 def is_recorded(package: str, recorded: Mapping[str, str]) -> bool:
@@ -63,7 +67,9 @@ def changes_since(recorded: Mapping[str, str]) -> str:
         for name, version in recorded.items()
         if now.get(name) != version
     ]
-    named = ", ".join(changed[:CHANGES_NAMED_MAX]) + ", …" * (len(changed) > CHANGES_NAMED_MAX)
+    named = ", ".join(changed[:CHANGES_NAMED_MAX])
+    if len(changed) > CHANGES_NAMED_MAX:
+        named += ", …"
     return f"Changed since this build first ran: {named}." if changed else ""
 
 

@@ -22,7 +22,8 @@ from ..replica.settings_file import SettingsFile
 from .code_hash import OWN, AppModule, ImportRoot, roots_of, statements_in
 
 Mentions = dict[str, set[str]]
-"""The names in the statements that define each global name of some modules."""
+"""A map from each global name to the names that its definition uses. `def login(): User.find()`
+gives {"login": {"User", "find"}}. The globals of all modules share one map."""
 
 
 def login_warnings(old: Schema, app: App, file: SettingsFile) -> list[str]:
@@ -51,16 +52,21 @@ def login_warnings(old: Schema, app: App, file: SettingsFile) -> list[str]:
 
 def _change_of(route: Route, old: Schema, new: Schema) -> str:
     """How the method differs for a client; empty if it does not."""
-    now = new["messages"][str(route.message_id)]
+    new_message = new["messages"][str(route.message_id)]
+    # A message without a fixed id can only be recognized by its name.
     if message_id(route.message) is None:
-        was = next((each for each in old["messages"].values() if each["name"] == now["name"]), None)
+        name = new_message["name"]
+        old_message = next(
+            (each for each in old["messages"].values() if each["name"] == name), None
+        )
     else:
-        was = old["messages"].get(str(route.message_id))
-    if was is None or not was.get("taken") or was["taken"]["internal"]:
+        old_message = old["messages"].get(str(route.message_id))
+    # "taken" describes the method that handles a message. Clients cannot call an internal one.
+    if old_message is None or not old_message.get("taken") or old_message["taken"]["internal"]:
         return "which this release adds"
-    if _layout(was) != _layout(now):
+    if _layout(old_message) != _layout(new_message):
         return "whose arguments this release changes"
-    if _reply_layouts(was, old) != _reply_layouts(now, new):
+    if _reply_layouts(old_message, old) != _reply_layouts(new_message, new):
         return "whose reply this release changes"
     return ""
 
@@ -136,6 +142,8 @@ def _imported_by(statement: ast.stmt, module: AppModule) -> Iterator[str]:
 
 
 def _add_mentions(statement: ast.stmt, mentions: Mentions) -> None:
+    """Record that each name which the statement defines mentions all names that it uses. The alias
+    in `import … as` mentions the original name."""
     used = set[str]()
     for node in ast.walk(statement):
         match node:

@@ -142,21 +142,24 @@ class SourceArchive:
             # The remedy after the colon, an explicit build, would not provide sources either.
             raise OperatorError(str(error).partition(": ")[0]) from None
         files = {source.name: source.file for source in code.sources}
+        # The apps that come with leftfold are hashed only by a version number, so `code` lacks
+        # their modules. They are kept all the same, since a later leftfold may change them.
         for shipped in SHIPPED:
-            for imported, module in list(sys.modules.items()):
-                if f"{imported}.".startswith(f"{shipped}.") and module.__file__:
-                    files[imported] = Path(module.__file__)
+            for module_name, module in list(sys.modules.items()):
+                if f"{module_name}.".startswith(f"{shipped}.") and module.__file__:
+                    files[module_name] = Path(module.__file__)
         modules = {
-            known: Module(_text(file), file.name == "__init__.py") for known, file in files.items()
+            module_name: Module(_text(file), file.name == "__init__.py")
+            for module_name, file in files.items()
         }
-        imported = import_of(app)
-        named = {
+        app_import = import_of(app)  # It tells which packages and files the app's import has used.
+        named_in_imports = {
             top for source in code.sources for top in IMPORT.findall(modules[source.name].text)
         }
         text = "\n".join(modules[source.name].text for source in code.sources)
         paths = {source.name: str(source.file) for source in code.sources}
         extras = Extras(
-            libraries=versions_of(named | imported.packages),
+            libraries=versions_of(named_in_imports | app_import.packages),
             recursion_limit=app.recursion_limit,
             zones=installed_rules() if SCHEDULES.search(text) else {},
             zone_files=packed_installed_zones() if USES_ZONES.search(text) else b"",
@@ -165,7 +168,7 @@ class SourceArchive:
             written_for=NEWEST,
             constants=constant_findings(actor.cls for actor in app.actor_types.values()),
         )
-        local_files = find_data_files(code.sources, directory, imported.files)
+        local_files = find_data_files(code.sources, directory, app_import.files)
         return cls(name, modules, dict(settings_of(app).values), extras, local_files)
 
     def with_files(self, bytes_max: int) -> tuple[SourceArchive, list[str]]:
@@ -181,17 +184,22 @@ class SourceArchive:
                 content = path.read_bytes() if path.stat().st_size <= FILE_BYTES_MAX else None
             except OSError:
                 content = None
+            if content is None:
+                omitted.append(name)
+                continue
             # The size allows for the name twice, since an `__init__.py` may be added below, and for
             # the overhead of the encoding.
-            if content is None or (size := 2 * len(name) + 64 + len(zlib.compress(content))) > room:
+            size = 2 * len(name) + 64 + len(zlib.compress(content))
+            if size > room:
                 omitted.append(name)
                 continue
             room -= size
             files[name] = content
+            # importlib.resources imports the package that holds the file, so give that package an
+            # empty `__init__.py`.
             if "/" in name and path.with_name("__init__.py").is_file():
-                files[f"{name.rpartition('/')[0]}/__init__.py"] = (
-                    b""  # importlib.resources imports it.
-                )
+                folder = name.rpartition("/")[0]
+                files[f"{folder}/__init__.py"] = b""
         return evolve(self, extras=evolve(self.extras, files=files)), omitted
 
     def with_first_parts(self) -> SourceArchive:
@@ -210,8 +218,10 @@ class SourceArchive:
     def pack(self, bytes_max: int = BYTES_MAX) -> bytes:
         """The archive as bytes. Raises OperatorError if it is too large."""
         modules = {name: [module.text, module.is_package] for name, module in self.modules.items()}
-        # Releases without settings read exactly two parts.
-        parts = [self.app, modules, *([self.settings] if self.settings else [])]
+        parts: list[object] = [self.app, modules]
+        # Releases of leftfold from before settings read exactly two parts.
+        if self.settings:
+            parts.append(self.settings)
         packed = zlib.compress(json.dumps(parts, sort_keys=True).encode(), 9)
         if self.extras != Extras():
             packed += zlib.compress(msgspec.msgpack.encode(self.extras, order="sorted"), 9)
@@ -226,11 +236,11 @@ class SourceArchive:
     @lru_cache(2)  # The entry that activates a build asks several times, while clients wait.
     def unpack(cls, packed: bytes) -> SourceArchive:
         """Read what `pack` has written. 0.12.0 packed pydantic too, which is left out here."""
-        first = zlib.decompressobj()
-        app, modules, *settings = json.loads(first.decompress(packed))
+        first_stream = zlib.decompressobj()
+        app, modules, *settings = json.loads(first_stream.decompress(packed))
         extras = Extras()
-        if first.unused_data:
-            extras = msgspec.msgpack.decode(zlib.decompress(first.unused_data), type=Extras)
+        if first_stream.unused_data:
+            extras = msgspec.msgpack.decode(zlib.decompress(first_stream.unused_data), type=Extras)
         modules = {name: Module(*module) for name, module in modules.items()}
         archive = cls(app, modules, settings[0] if settings else {}, extras)
         return archive.without(PYDANTIC | PYDANTIC_HELPERS) if "pydantic" in modules else archive
@@ -238,13 +248,14 @@ class SourceArchive:
     def without(self, packages: Collection[str]) -> SourceArchive:
         """Return this archive without these top-level packages, so that the installed ones are used."""
 
-        def others[T](parts: dict[str, T], separator: str) -> dict[str, T]:
-            names = (name for name in parts if name.partition(separator)[0] not in packages)
-            return {name: parts[name] for name in names}
+        def remaining[T](by_name: dict[str, T], separator: str) -> dict[str, T]:
+            names = (name for name in by_name if name.partition(separator)[0] not in packages)
+            return {name: by_name[name] for name in names}
 
-        files, paths = others(self.extras.files, "/"), others(self.extras.paths, ".")
+        files = remaining(self.extras.files, "/")
+        paths = remaining(self.extras.paths, ".")
         extras = evolve(self.extras, files=files, paths=paths)
-        return evolve(self, modules=others(self.modules, "."), extras=extras)
+        return evolve(self, modules=remaining(self.modules, "."), extras=extras)
 
     @property
     def stored_libraries(self) -> set[str]:
@@ -261,8 +272,8 @@ class SourceArchive:
     @property
     def data_packages(self) -> set[str]:
         """The packages that hold data files."""
-        marks = (name for name in self.extras.files if name.endswith("/__init__.py"))
-        return {name.rpartition("/")[0].replace("/", ".") for name in marks}
+        init_files = (name for name in self.extras.files if name.endswith("/__init__.py"))
+        return {name.rpartition("/")[0].replace("/", ".") for name in init_files}
 
     @property
     def packages(self) -> set[str]:

@@ -1,7 +1,13 @@
 """Finds the mistakes that only an app's source files show. `leftfold schema --check`, `leftfold
 upgrade --check` and a starting replica report them.
 
-It imports none of those files, and none of its findings is replicated.
+There are three checks:
+
+    refuse_imports_outside   the app imports the author's code from a folder outside of its build
+    settings_as_defaults     an argument's default is a setting, whose value clients may not share
+    unused_functions         a migration or an invariant is defined, but the App does not have it
+
+This module imports none of the files that it reads, and none of its findings is replicated.
 """
 
 import ast
@@ -42,10 +48,10 @@ def refuse_imports_outside(code: Code) -> None:
     """Refuse a build that imports the author's own code from another folder, which no log would keep.
     Raises OperatorError."""
     inside = {source.name.partition(".")[0] for source in code.sources}
-    others = code.other_imports.keys() - inside - sys.stdlib_module_names - {OWN, ""}
+    outside = code.other_imports.keys() - inside - sys.stdlib_module_names - {OWN, ""}
     try:
         with all_at_once():
-            for name in sorted(others):
+            for name in sorted(outside):
                 _refuse_if_local(name, code.other_imports[name])
     except DefinitionError as error:
         raise OperatorError(f"{error}.") from None
@@ -99,13 +105,16 @@ def _names_of_settings(statements: list[ast.stmt]) -> set[str]:
             case _:
                 pass
     names = {"setting"}
-    while more := {name for bound, used in origins if used & names for name in bound} - names:
-        names |= more
-    return names
+    while True:
+        derived = {name for bound, used in origins if used & names for name in bound}
+        if derived <= names:
+            return names
+        names |= derived
 
 
 def _defaults_in(body: list[ast.stmt], owner: str = "") -> Iterator[tuple[str, str, ast.expr]]:
-    """Yield the default of each argument and field, after its owner's name and its own."""
+    """Yield (owner, name, default) for each argument and field that has a default. The owner is the
+    qualified name of its function or class."""
     for statement in body:
         match statement:
             case ast.ClassDef():
@@ -115,6 +124,7 @@ def _defaults_in(body: list[ast.stmt], owner: str = "") -> Iterator[tuple[str, s
             case ast.FunctionDef(args=given):
                 arguments = [*given.posonlyargs, *given.args, *given.kwonlyargs]
                 defaults = [*given.defaults, *given.kw_defaults]
+                # The defaults belong to the last arguments, so pair them from the end.
                 for argument, default in zip(arguments[::-1], defaults[::-1], strict=False):
                     if default is not None:
                         yield f"{owner}.{statement.name}".lstrip("."), argument.arg, default
@@ -153,24 +163,28 @@ class UnusedFunction:
 def unused_functions(app: App, code: Code) -> Iterator[UnusedFunction]:
     """The unused functions in the app's packages, and beside its top-level modules. Tests and other
     apps are left out, and so are the migrations that the App itself reports."""
-    homes = (sys.modules.get(actor.cls.__module__) for actor in app.actor_types.values())
+    actor_modules = (sys.modules.get(actor.cls.__module__) for actor in app.actor_types.values())
+    # These are the names of the functions that the App picks up, by their decorator's name.
     used = {
         "migration": {*app.migrations, *app.past_migrations},
-        "invariant": set(app.namespace).union(*map(dir, homes)),
+        "invariant": set(app.namespace).union(*map(dir, actor_modules)),
     }
     reported = " ".join(app.stray_migrations())
-    own = {source.file for source in code.sources}
+    build_files = {source.file for source in code.sources}
     actors = {actor.cls.__name__ for actor in app.actor_types.values() if not actor.is_keyless}
     for file in _files_near(code.sources):
         statements = _statements_if_marked(file)
         names = {name for statement in statements for name in _names_in(statement)}
         # A file outside of the build probably belongs to another app if it names `App`, or names
         # none of this app's actors.
-        if file not in own and ("App" in names or names.isdisjoint(actors)):
+        if file not in build_files and ("App" in names or names.isdisjoint(actors)):
             continue
-        for function in (each for each in statements if isinstance(each, ast.FunctionDef)):
+        for function in statements:
+            if not isinstance(function, ast.FunctionDef):
+                continue
+            is_reported = f".{function.name} " in reported
             for kind in used.keys() & map(_name_of, function.decorator_list):
-                if function.name not in used[kind] and f".{function.name} " not in reported:
+                if function.name not in used[kind] and not is_reported:
                     yield UnusedFunction(kind, function.name, file)
 
 
@@ -185,12 +199,20 @@ def _statements_if_marked(file: Path) -> list[ast.stmt]:
 def _files_near(sources: list[AppModule]) -> Iterator[Path]:
     """Return the Python files in the app's packages and beside its top-level modules, except
     tests."""
-    sources = [each for each in sources if each.name.partition(".")[0] != OWN]
-    flat = {each.file.parent for each in sources if not (each.package or each.root.package)}
-    files = [file for folder in flat for file in folder.glob("*.py")]
-    for package in {each.file.parents[len(each.package) - 1] for each in sources if each.package}:
-        for folder, inner, names in os.walk(package):
-            inner[:] = filter(_may_be_of_the_app, inner)
+    top_level_folders = set[Path]()
+    package_folders = set[Path]()
+    for source in sources:
+        if source.name.partition(".")[0] == OWN:
+            continue
+        if source.package:
+            outermost_package = source.file.parents[len(source.package) - 1]
+            package_folders.add(outermost_package)
+        elif not source.root.package:  # A lone installed module has only libraries beside it.
+            top_level_folders.add(source.file.parent)
+    files = [file for folder in top_level_folders for file in folder.glob("*.py")]
+    for package in package_folders:
+        for folder, subfolders, names in os.walk(package):
+            subfolders[:] = filter(_may_be_of_the_app, subfolders)
             files += (Path(folder, name) for name in names if name.endswith(".py"))
     return (file for file in sorted(files) if _may_be_of_the_app(file.stem))
 

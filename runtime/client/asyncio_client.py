@@ -27,8 +27,13 @@ The way of a call:
 4. `_pass_on` calls `_flush`, which resumes those tasks, and at once sends what they have submitted
    next.
 
-Meanwhile the task `_run` keeps a connection open. A signal handler may raise an exception between
-any two lines here. `_begin_step` and `_flush_again` recover from that.
+Meanwhile the task `_run` keeps a connection open. The base class, in cluster_client.py, has the
+methods that do not depend on asyncio, such as `_take`, `_request` and `_outcome`.
+
+A signal handler may raise an exception between any two lines here, which we call an *interrupt*.
+So each change of the session or the connection is a *step*, during which `_in_step` is set. If the
+flag is still set when the next step begins, the client drops the connection, and resends what is
+unanswered (`_begin_step`). Likewise, `_flush_again` repeats a `_flush` that has not finished.
 """
 
 import asyncio
@@ -116,7 +121,8 @@ class Client(ClusterClient):
             raise
         finally:
             opened.cancel()
-        if (failure := self.session.dead or self.session.open_failure) is not None:
+        failure = self.session.dead or self.session.open_failure
+        if failure is not None:
             await self.aclose()
             raise failure
         if not done:
@@ -155,7 +161,10 @@ class Client(ClusterClient):
                 runner.cancel()
             # Pending calls record their outcome in the event loop's next iteration.
             asyncio.get_running_loop().call_soon(self._stop_recording)
-        await (asyncio.sleep(0) if runner is None else asyncio.wait({runner}))
+        if runner is None:
+            await asyncio.sleep(0)
+        else:
+            await asyncio.wait({runner})
 
     def _running_loop(self) -> asyncio.AbstractEventLoop:
         """Return the client's event loop. The first call chooses it, and begins to connect."""
@@ -237,6 +246,7 @@ class Client(ClusterClient):
         """
         limit_s = self.deadline_s if deadline_s is None else deadline_s
 
+        # `Replies` calls this once it knows whether it is awaited, or iterated (`per_command`).
         def start(per_command: bool) -> AsyncGenerator[None]:
             loop = self._running_loop()
             batch.deadline_s = inf if per_command else loop.time() + limit_s
@@ -329,14 +339,20 @@ class Client(ClusterClient):
     ) -> Request:
         """Encode a call, and queue it for the next write. The caller then awaits the request."""
         loop = asyncio.get_running_loop()
-        if loop is not self._loop or not self._flushing:  # Check for a fork only once per write.
+        # `_running_loop` checks for a fork, which takes a system call. While a flush is scheduled,
+        # skip it, so that the check is made only once per write.
+        if loop is not self._loop or not self._flushing:
             self._running_loop()
         caller = None if caller is OWN_CALLER else other_caller(caller, self.caller)
         routes = self._codec.routes if caller is None else self._codec.routes_for_callers
-        request = (  # The common case of `_request`, without the cost of two calls.
-            not self._is_observed and encode_request(routes, key, message, is_query, caller)
-        ) or self._request(key, message, is_query, True, caller)
-        if not (self._has_new_commands or is_query):
+        # Try C first, which is the common case of `_request` without the cost of two calls. C
+        # returns None if it cannot encode the message.
+        request = None
+        if not self._is_observed:
+            request = encode_request(routes, key, message, is_query, caller)
+        if request is None:
+            request = self._request(key, message, is_query, True, caller)
+        if not self._has_new_commands and not is_query:
             self._notice_idleness()
             self._has_new_commands = True
         due_s = loop.time() + (self.deadline_s if deadline_s is None else deadline_s)
@@ -455,8 +471,9 @@ class Client(ClusterClient):
     # Recovery from interrupts and forks
 
     def _leave_parent(self) -> None:
-        # Dropping the connection now would take it out of the parent's selector too. So that is
-        # left to the next step, which comes only if this process runs the inherited loop.
+        # A forked child shares the parent's selector, so dropping the connection now would remove
+        # it for the parent too. Setting `_in_step` makes the next step drop it instead, and that
+        # step comes only if this process runs the inherited loop.
         self._in_step = self._link is not None
         super()._leave_parent()
         if self._closing:
@@ -497,8 +514,9 @@ class Client(ClusterClient):
     # The connection
 
     async def _run(self) -> None:
-        """Connect and reconnect until the client is closed or the session ends."""
-        now_s = asyncio.get_running_loop().time
+        """Connect and reconnect until the client is closed or the session ends. Each round of the
+        loop lasts as long as one connection."""
+        clock = asyncio.get_running_loop().time
         try:
             while self.session.dead is None and not self._closing:
                 self._watcher.tls = self._tls.refreshed()
@@ -513,8 +531,9 @@ class Client(ClusterClient):
                     self._link = None
                     if self.session.connected_now:
                         self.session.disconnected()
-                self._depart(link.departure or failover.CLOSED, now_s())
-                if asyncio.iscoroutine(reaction := self._report_restore()):
+                self._depart(link.departure or failover.CLOSED, clock())
+                reaction = self._report_restore()
+                if asyncio.iscoroutine(reaction):
                     self._reaction = asyncio.create_task(reaction)
         finally:
             self._watcher.close(self._lookout)
@@ -535,6 +554,7 @@ class Client(ClusterClient):
         """Handle `count` bytes that a connection has read into its buffer."""
         self._begin_step()
         session, loop = self.session, connection.loop
+        # A departure is a reason to leave the replica. Once there is one, the input is ignored.
         if connection.departure is None:
             departure = self._take(connection.link, count, loop.time())
             # The replica has refused a request. Either leave it, or retry here after a pause.
@@ -579,7 +599,7 @@ class Client(ClusterClient):
         if not self._flushing:
             call_soon = asyncio.get_running_loop().call_soon
             call_soon(self._flush)
-            call_soon(self._flush_again)
+            call_soon(self._flush_again)  # This is only needed if `_flush` is interrupted.
             self._flushing = True
 
     def _flush(self) -> None:
@@ -591,12 +611,16 @@ class Client(ClusterClient):
             if self._has_new_commands:
                 self._notice_idleness()
                 self._has_new_commands = False
+            # While the leader is overloaded, the session must regularly adjust how much it sends
+            # (throttle.py).
             if self.session.throttle.is_active and self.session.dead is None:
                 self._deadlines.call_after_pace(self._flush_soon)
                 self.session.pace(asyncio.get_running_loop().time())
             link = self._link
-            if link is not None and link.is_writable and (data := self.session.outgoing()):
-                link.write(data)
+            if link is not None and link.is_writable:
+                data = self.session.outgoing()
+                if data:
+                    link.write(data)
             self._in_step = False
             if not woken:
                 break
@@ -618,11 +642,12 @@ async def long_poll(client: Client, query: Command[Reply], wait_s: float) -> Rep
     polls = client.session.long_polls
     request = client._submit(b"", query, True, None)  # pyright: ignore[reportPrivateUsage]
     polls.add(request)
-    overdue = request.loop.call_later(wait_s, polls.discard, request)
+    # After `wait_s`, the answer is due like that of any other query.
+    timer = request.loop.call_later(wait_s, polls.discard, request)
     try:
         return await client._wait(request)  # pyright: ignore[reportPrivateUsage]
     finally:
-        overdue.cancel()
+        timer.cancel()
         polls.discard(request)
 
 

@@ -58,9 +58,12 @@ class Batch:
     caller: str | None = None
     """The caller for whom the commands are sent, or None for the session's own caller."""
     notice_idleness: Callable[[], None] = lambda: None
+    """Makes the next commands wait for a check of the session, if it has been unused for so long
+    that it may have expired."""
     deadline_s: float = field(default=inf, init=False)
     """When the whole call is due, unless each command has a deadline of its own."""
     _added: int = field(default=0, init=False)
+    """How many commands this call has read from its input."""
     _span: Any = field(default=None, init=False)
     """The span of the batch, until it has the position of the first reply."""
     requests: deque[Request] = field(factory=deque[Request], init=False)
@@ -72,7 +75,8 @@ class Batch:
     is_stopped: bool = field(default=False, init=False)
     """Whether the caller wants no more of the input to be read."""
     _taking: tuple[Request | None, int] = field(default=(None, 0), init=False)
-    """The request that `take` handled last, and where its outcome goes."""
+    """The request that `take` handled last, and the index of its outcome in `outcomes`. With these,
+    `close` can tell whether a signal has interrupted `take`."""
     _gaps: int = field(default=0, init=False)
     """The value of `Session.gaps` when this batch last looked at it. That counter rises whenever an
     expired session fails commands."""
@@ -106,12 +110,16 @@ class Batch:
         """How many commands to add now. If other calls fill the window, one command is still added,
         to wait in line with theirs."""
         if self._is_too_late:
+            # The rest of the input fails unsent, once the earlier commands have their outcomes.
             return 0 if self.requests else CHUNK
         window = self.session.window
-        if self.deadline_s == inf:
-            window = min(window, STREAM_START + STREAM_GROWTH * (self._added - len(self.requests)))
+        is_stream = self.deadline_s == inf
+        if is_stream:
+            finished = self._added - len(self.requests)
+            window = min(window, STREAM_START + STREAM_GROWTH * finished)
         room = min(CHUNK, self.session.room, window - len(self.requests))
-        return max(room, 0 if self.requests else 1)
+        room_min = 0 if self.requests else 1
+        return max(room, room_min)
 
     @property
     def _is_too_late(self) -> bool:
@@ -120,24 +128,32 @@ class Batch:
         return self._is_given_up or self.deadline_s <= self.session.missed_deadline_s
 
     def add(self, pairs: Iterable[Item[Any]], count: int) -> list[Request]:
-        """Submit up to `count` commands. One that cannot be encoded has the error as its outcome.
-        An error of the input ends it, and is kept in `input_error`."""
+        """Submit up to `count` commands, and return their requests, the newest first.
+
+        A command that cannot be encoded has the error as its outcome. If `pairs` itself raises an
+        error, the input ends, and the error is kept in `input_error`.
+        """
         self.notice_idleness()
         self._notice_gap()
         submit = _fail_behind_gap if self._has_gap else self.session.submit
         if self._is_too_late:
             submit = _fail_as_overloaded
         encode, append = self.encode, self.requests.append
-        before, routes, unread = len(self.requests), self.routes, islice(pairs, count)
-        # C submits the ordinary items. It returns the first other item, alone in a tuple.
+        routes = self.routes
+        count_before = len(self.requests)
+        unread = islice(pairs, count)
+        # C submits the ordinary items. It returns the first other item, alone in a tuple, or an
+        # empty tuple at the end of `unread`.
         while unusual := submit_pairs(routes, unread, append, submit, self._end_input, self.caller):
+            # The command of a function has no key. It is passed as the key, as in `ask(command)`.
             key, command = (*unusual, None) if isinstance(unusual[0], Command) else unusual[0]
             try:
                 request = encode_request(routes, key, command, False, self.caller)
                 request = request or encode(key, command, False)
             except Exception as error:
-                if not _repeats(error, encode, key, command, False):
+                if not _raises_again(error, encode, key, command, False):
                     raise
+                # An empty request holds the error, so that the outcomes stay in order.
                 request = Request(0, b"", b"")
                 request(None, error)
             append(request)
@@ -145,8 +161,9 @@ class Batch:
         if self.requests:
             self.session.open_batches.add(self)
         self.notice_idleness()  # Check again, since reading the input may have taken any time.
-        self._added += len(self.requests) - before
-        return list(islice(reversed(self.requests), len(self.requests) - before))
+        added = len(self.requests) - count_before
+        self._added += added
+        return list(islice(reversed(self.requests), added))
 
     def _notice_gap(self) -> None:
         """Find out whether one of this call's commands has failed because the session expired.
@@ -165,6 +182,7 @@ class Batch:
         if self._span is not None and requests and requests[0].settled:
             tracing.note_position(self._span, requests[0].reply)
             self._span = None
+        # C moves the ordinary outcomes. The loop handles each request at which C stops.
         take_replies(requests, outcomes)
         while requests and (overdue or requests[0].settled or requests[0].overdue):
             request = requests[0]
@@ -178,7 +196,7 @@ class Batch:
             except (Rejected, ClientError) as error:
                 outcome = error
             except Exception as error:
-                if not (request.settled and _repeats(error, request.outcome)):
+                if not (request.settled and _raises_again(error, request.outcome)):
                     raise
                 outcome = error
             outcomes.append(outcome)
@@ -216,7 +234,7 @@ def _fail_as_overloaded(request: Request) -> None:
     request(None, overloaded(is_query=False))
 
 
-def _repeats(error: Exception, function: Callable[..., Any], *arguments: Any) -> bool:
+def _raises_again(error: Exception, function: Callable[..., Any], *arguments: Any) -> bool:
     """Return whether calling the function again raises the same kind of error.
 
     If it does not, the error came from a signal handler, and must end the whole batch instead of

@@ -18,7 +18,11 @@ receives, for all threads. A `deadline` is a time on the monotonic clock.
 
 In `turns.run(action, deadline, otherwise, ...)`, the third argument runs instead of the action if
 the turn does not come. An optional fourth tells that the turn is no longer needed, as when another
-thread has received the reply.
+thread has received the reply. An optional fifth is called once before the thread begins to wait.
+
+The way of a call is `ask`, `_call`, `_wait`, `_pump`, `_exchange` and `_receive`. The base class,
+in cluster_client.py, has the methods that do no I/O: `_request` encodes the call, `_take` handles
+the received bytes, and `_outcome` returns the reply or raises the error.
 """
 
 import socket
@@ -131,7 +135,7 @@ class BlockingClient(ClusterClient):
             if self.session.open_failure is not None:
                 raise self.session.open_failure
         except BaseException:
-            self._since_draw = None
+            self._since_draw = None  # The next attempt to open the session draws a new id.
             self._drop()
             self._lookout.end_scouts()
             self._stop_recording()
@@ -233,6 +237,7 @@ class BlockingClient(ClusterClient):
         `replies = client.ask_many((name, Account.deposit(1)) for name in names)`. If an
         exception ends the call, see `outcomes_of`."""
         turns, deadline = self._thread_turns(), self._deadline(deadline_s)
+        # If the turn does not come by the deadline, every command fails unsent.
         return turns.run(
             lambda: self._ask_many(pairs, deadline, caller),
             deadline,
@@ -245,18 +250,21 @@ class BlockingClient(ClusterClient):
         # Each round takes as many commands from `pairs` as there is room for, exchanges bytes, and
         # collects the outcomes. After the deadline, the rest of `pairs` is still read, so that
         # every command gets an outcome.
-        batch, has_more, in_time = self._batch(caller), True, True
+        batch = self._batch(caller)
         batch.deadline_s = deadline
+        has_more = in_time = True
         try:
             with batch.traced():
                 unread = iter(pairs)
                 while has_more or batch.requests:
                     if has_more:
                         count = batch.room if in_time else CHUNK
-                        set_deadlines(added := batch.add(unread, count), deadline)
+                        added = batch.add(unread, count)
+                        set_deadlines(added, deadline)
                         has_more = len(added) == count
                     if in_time and batch.requests and not batch.requests[0].settled:
-                        in_time = self._pump(deadline, wait=not (has_more and batch.room))
+                        can_add_more = has_more and batch.room > 0
+                        in_time = self._pump(deadline, wait=not can_add_more)
                     batch.take(overdue=not in_time)
                 if batch.input_error is not None:
                     raise batch.input_error
@@ -334,7 +342,12 @@ class BlockingClient(ClusterClient):
         deadline_s: float | None,
         caller: str | None = OWN_CALLER,
     ) -> Request:
-        """Send a request, and wait until it is settled or overdue."""
+        """Send a request, and wait until it is settled or overdue.
+
+        If no other thread uses the client, this thread submits the request and waits for the reply
+        itself. Otherwise it leaves the request in the session's backlog, where the active thread
+        finds it. It then waits either for its own turn, or until that thread has got the reply.
+        """
         turns, deadline = self._thread_turns(), self._deadline(deadline_s)
         caller = None if caller is OWN_CALLER else other_caller(caller, self.caller)
         request = self._request(key, message, is_query, True, caller)
@@ -342,13 +355,13 @@ class BlockingClient(ClusterClient):
         if not is_query:
             self._notice_idleness()
 
-        def join() -> None:
+        def leave_to_active_thread() -> None:
             """Let whichever thread uses the connection next send this request too."""
             self._waiting.add(request)
             self.session.defer(request)
 
-        def in_turn() -> None:
-            if request in self._waiting:
+        def send_and_wait() -> None:
+            if request in self._waiting:  # It has been put into the backlog already.
                 self._waiting.discard(request)
                 self.session.admit()
             else:
@@ -357,9 +370,17 @@ class BlockingClient(ClusterClient):
 
         try:
             try:
-                turns.run(in_turn, deadline, _nothing, lambda: request.settled, join)
+                turns.run(
+                    send_and_wait,
+                    deadline,
+                    _nothing,
+                    lambda: request.settled,
+                    leave_to_active_thread,
+                )
             finally:
-                if not request.number:  # From here on, no other thread may send it.
+                # A request without a number has not been sent. Its call is ending, so no other
+                # thread may send it later.
+                if not request.number:
                     self.session.retract(request)
                 if self._waiting:
                     self._waiting.discard(request)
@@ -370,8 +391,9 @@ class BlockingClient(ClusterClient):
         return request
 
     def _make_room(self, request: Request) -> None:
-        # A withdrawn query keeps its slot in the window until it is answered, unless this thread
-        # gets its turn at once.
+        # Changing the session takes a turn, and the deadline 0.0 means not to wait for one. If
+        # another thread is active, a withdrawn query keeps its slot in the window until it is
+        # answered.
         self._turns.run(partial(super()._make_room, request), 0.0, _nothing)
 
     def resolve(
@@ -386,6 +408,8 @@ class BlockingClient(ClusterClient):
         turns, deadline = self._thread_turns(), self._deadline(deadline_s)
         number, unresolved = self._take_unresolved(request)
         if unresolved is None:
+            # This client has not sent the request, so it must be from the process whose session the
+            # client resumes. If it was not applied, and the caller has passed it, send it now.
             if self._is_resuming:
                 turns.run(partial(self._wait_for_resumption, deadline), deadline, _nothing)
             try:
@@ -452,7 +476,7 @@ class BlockingClient(ClusterClient):
                 named=wanted,
             )
             events = self._events(wanted, subscription, silence_s)
-            next(events)
+            next(events)  # This skips a placeholder: see `_events`.
             while subscription.number in self.session.subscriptions.starting:
                 if not self._pump(deadline):
                     self._since_draw = None
@@ -479,14 +503,15 @@ class BlockingClient(ClusterClient):
             yield cast(Any, None)
             deadline = None
             while True:
-                deadline = deadline or time.monotonic() + (inf if silence_s is None else silence_s)
+                if not deadline:
+                    deadline = time.monotonic() + (inf if silence_s is None else silence_s)
                 receive = partial(self._next_events, subscriptions, subscription, deadline)
                 is_silent = partial(_is_silent, subscription, deadline)
                 received = self._thread_turns().run(receive, inf, _nothing, is_silent)
                 if received is None:
                     return
                 if not received:
-                    time.sleep(HANDOVER_S)
+                    time.sleep(HANDOVER_S)  # Let another thread take a turn.
                 for event in wanted.events(received, subscriptions.cluster_id):
                     yield event
                     deadline = None
@@ -496,8 +521,8 @@ class BlockingClient(ClusterClient):
     def _next_events(
         self, subscriptions: Subscriptions, subscription: Subscription, deadline: float
     ) -> deque[frames.EventFrame] | None:
-        """Return the events that arrive within one turn, or None if there are none by the
-        deadline."""
+        """Return the events that arrive within one turn, which may be none. Return None if there
+        are none and the deadline has passed."""
         received = subscriptions.next_events(subscription)
         if not received:
             now_s = time.monotonic()
@@ -505,8 +530,8 @@ class BlockingClient(ClusterClient):
                 return None
             # Limit the wait to one turn only while connected. A backoff or a handshake may take
             # longer than a turn, and would then never finish.
-            is_settled = self._socket is not None and self.session.refusal is None
-            self._pump(min(deadline, now_s + HOLD_S) if is_settled else deadline)
+            is_being_served = self._socket is not None and self.session.refusal is None
+            self._pump(min(deadline, now_s + HOLD_S) if is_being_served else deadline)
             received = subscriptions.next_events(subscription)
         # Prefetch the next page, unless the session has ended: `_pump` could then raise its error
         # before these events are yielded.
@@ -568,13 +593,17 @@ class BlockingClient(ClusterClient):
         if deadline <= now_s:
             return False
         self._begin_step()
+        # Nobody has read the socket since the last call. If that was long ago, restart the
+        # measuring of silence, so that the pause is not held against the gateway.
         if now_s - self._pumped_s > self.patience_s / 3:
-            self._liveness.began(now_s)  # We were not listening, so the gateway was not silent.
+            self._liveness.began(now_s)
         try:
             if self._socket is None:
                 self._check_alive()
                 if not self._connect(deadline):
-                    return self._closing  # Then the next step fails the requests.
+                    # Either the deadline has passed, or the client is closing. In the second case,
+                    # True makes the caller pump again, which closes it and fails the requests.
+                    return self._closing
             if self.session.refusal is not None:
                 self._refused(self.session.refusal, deadline)
             self._exchange(deadline - time.monotonic() if wait else 0.0)
@@ -583,22 +612,25 @@ class BlockingClient(ClusterClient):
             self._depart(leave.departure, time.monotonic())
         except (OSError, UnicodeError) as error:
             self._drop()
-            departure, current = failover.on_exception(error), self._addresses.current
-            if departure.timed_out and time.monotonic() >= deadline and current:
+            departure = failover.on_exception(error)
+            address = self._addresses.current
+            if departure.timed_out and time.monotonic() >= deadline and address:
                 # Keep the previous reason, which says more than an attempt that the deadline has
                 # cut short.
-                reason = self._addresses.reasons.get(current, departure.reason)
+                reason = self._addresses.reasons.get(address, departure.reason)
                 departure = failover.TryNext(reason, timed_out=True)
             self._depart(departure, time.monotonic())
         self._pumped_s = time.monotonic()
         self._in_step = False
-        if self._has_moved:
+        if self._has_moved:  # The client has moved to a cluster that was restored from a backup.
             self._report_restore()
         return True
 
     def _connect(self, deadline: float) -> bool:
-        """Connect to the next address, after any backoff. Returns False past the deadline."""
-        if (tls := self._tls.refreshed()) is not None:
+        """Connect to the next address, after any backoff. Returns False if the deadline has passed,
+        or the client is closing."""
+        tls = self._tls.refreshed()
+        if tls is not None:
             self._lookout.io = ScoutThreads(tls, self.token)
         address, pause_s = self._lookout.next(time.monotonic())
         self._pause(pause_s, deadline)
@@ -623,8 +655,8 @@ class BlockingClient(ClusterClient):
         A signal handler that closes or uses the client may drop the connection at any point, so the
         socket is checked again before each use.
         """
-        connected, wait_for_socket, link = self._socket, self._wait_for_socket, self._link
-        if connected is None or wait_for_socket is None:
+        sock, wait_for_socket, link = self._socket, self._wait_for_socket, self._link
+        if sock is None or wait_for_socket is None:
             return
         if self.session.throttle.is_active:
             self.session.pace(time.monotonic())
@@ -633,15 +665,16 @@ class BlockingClient(ClusterClient):
             self._unsent = self.session.outgoing()
         if self._unsent:
             try:
-                self._unsent = self._unsent[connected.send(self._unsent) :]
+                # Keep only the bytes that the socket has not accepted.
+                self._unsent = self._unsent[sock.send(self._unsent) :]
             except NOT_YET:
                 pass
         timeout_s = max(0.0, min(left_s, self._check_liveness(), HOLD_S))
-        has_input = connected is self._socket and wait_for_socket(bool(self._unsent), timeout_s)
-        while has_input and connected is self._socket:
-            self._receive(connected, link)
+        has_input = sock is self._socket and wait_for_socket(bool(self._unsent), timeout_s)
+        while has_input and sock is self._socket:
+            self._receive(sock, link)
             # `poll` does not see what TLS has buffered.
-            has_input = isinstance(connected, ssl.SSLSocket) and connected.pending()
+            has_input = isinstance(sock, ssl.SSLSocket) and sock.pending()
 
     def _check_liveness(self) -> float:
         """Ping the replica if that is due, and return how long to wait for data. Raises _Leave if
@@ -659,12 +692,12 @@ class BlockingClient(ClusterClient):
             return 0.0
         return SCOUT_POLL_S if self._lookout.is_scouting else check_s
 
-    def _receive(self, connected: socket.socket, link: Link) -> None:
+    def _receive(self, sock: socket.socket, link: Link) -> None:
         try:
-            count = connected.recv_into(link.buffer)
+            count = sock.recv_into(link.buffer)
         except NOT_YET:
             return  # A TLS record is still incomplete.
-        if connected is not self._socket:
+        if sock is not self._socket:
             return
         departure = self._take(link, count, time.monotonic()) if count else failover.CLOSED
         if departure is not None:
@@ -672,6 +705,7 @@ class BlockingClient(ClusterClient):
         if self.session.connected_now:
             self._greet_by_s = None
         else:
+            # The greeting is still under way, and `_take` may have left its next part to send.
             self._unsent += link.unsent
             link.unsent = b""
 

@@ -59,14 +59,16 @@ def request_for(
 def _encode(
     routes: dict[type, Route], caller: str, key: Key, message: Command[Any], is_query: bool
 ) -> Request:
-    """Encode any message in Python, and add a route for the next one of its class."""
+    """Encode any message in Python, and add a route, with which C can encode the next message of
+    its class (codec.py)."""
     encoded_caller(caller)
     cls, inner = type(message), call(key, message)
-    sent = key_as_sent(cls, key)
-    kind: Any = next(name for name, base in KEY_TYPES.items() if isinstance(sent, base))
-    command = EncodedCommand(kind, inner.key, inner.message_id, inner.version, inner.body)
+    sent_key = key_as_sent(cls, key)
+    key_type: Any = next(name for name, base in KEY_TYPES.items() if isinstance(sent_key, base))
+    command = EncodedCommand(key_type, inner.key, inner.message_id, inner.version, inner.body)
     wrapper = QueryAs if is_query else AskAs
     body = encode_body(wrapper(caller, by_name(command, cls)))
+    # A message without a fixed id travels under its name, which the replica looks up.
     name = message_names(cls)[0] if message_id(cls) is None else ""
-    add_route(routes, key, Call(inner.message_id, b"", b"", cls, inner.version, kind), name)
+    add_route(routes, key, Call(inner.message_id, b"", b"", cls, inner.version, key_type), name)
     return Call(SYSTEM, NO_KEY, body, cls, message_version(wrapper)).request(is_query)

@@ -60,7 +60,8 @@ def keep_unknown_fields(message: object, body: bytes) -> None:
     for record, plain in _records_in(message, decode_any(body)):
         cls: type = record.__class__
         unknown = {name: plain[name] for name in plain if name not in _names_of(cls)}
-        # msgspec encodes the undeclared attributes of this class too, so they need no saving.
+        # For an *open* class, msgspec encodes every public attribute, even one that is no field. So
+        # such an attribute is sent anyway, and needs no saving.
         if is_open(cls):
             unknown = {name: value for name, value in unknown.items() if not hasattr(record, name)}
         if unknown:
@@ -70,7 +71,10 @@ def keep_unknown_fields(message: object, body: bytes) -> None:
 def may_carry_fields(cls: type) -> bool:
     """Return whether a message of this class may hold a record that carries unknown fields."""
     carriers = _notes.classes
-    return cls in carriers or not carriers.isdisjoint(vars(cls).get("__record_types__", ()))
+    if cls in carriers:
+        return True
+    contained_records = vars(cls).get("__record_types__", ())
+    return not carriers.isdisjoint(contained_records)
 
 
 def encode_with_carried_fields(message: object) -> bytes:
@@ -78,14 +82,15 @@ def encode_with_carried_fields(message: object) -> bytes:
     body = encode_request(message)
     if not may_carry_fields(type(message)):
         return body
-    fields = decode_any(body)
-    pairs = _records_in(message, fields, is_decoded=False)
+    # Decode the body into plain values, add the carried fields to those, and encode them again.
+    plain_message = decode_any(body)
+    pairs = _records_in(message, plain_message, is_decoded=False)
     carried = [(plain, note) for record, plain in pairs if (note := _notes.get(record))]
     if not carried:
         return body
     for plain, note in carried:
         plain.update((_STAND_IN + name, value) for name, value in note.items())
-    body = encode(fields, request_form)
+    body = encode(plain_message, request_form)
     for name in {name for _, note in carried for name in note}:
         body = body.replace(encode(_STAND_IN + name), with_mark(name))
     return body
@@ -106,8 +111,10 @@ def _names_of(cls: type) -> dict[str, str]:
 def _records_in(message: object, plain: Plain, *, is_decoded: bool = True) -> Iterator[Pair]:
     """Yield the message and every record inside it with its plain value, outermost first.
 
-    Once `__post_init__` or `__attrs_post_init__` (the HOOKS) has run, a record's contents may be in
-    another order than their plain values. Scalars (UNTOUCHED) contain no records, and are skipped.
+    `is_decoded` says that the message was decoded from `plain`, rather than encoded to it. Decoding
+    runs a record's `__post_init__` or `__attrs_post_init__` (the HOOKS), which may reorder its
+    contents, so that they no longer match the plain values by position. Scalars (UNTOUCHED) contain
+    no records, and are skipped.
     """
     waiting: list[Pair] = [(message, plain)]
     while waiting:
@@ -116,7 +123,10 @@ def _records_in(message: object, plain: Plain, *, is_decoded: bool = True) -> It
         cls: type = record.__class__
         has_run_hook = is_decoded and any(hasattr(cls, name) for name in HOOKS)
         for name, item in plain.items():
-            if item.__class__ not in UNTOUCHED and (field := _names_of(cls).get(name)):
+            if item.__class__ in UNTOUCHED:
+                continue
+            field = _names_of(cls).get(name)
+            if field:
                 pairs = [*_by_position(getattr(record, field, None), item)]
                 waiting += _by_content(pairs) if has_run_hook else pairs
 
@@ -134,7 +144,7 @@ def _by_position(value: Any, plain: Any) -> Iterator[Pair]:
             yield from _by_position([*cast(Any, value).values()], [*fields.values()])
     elif isinstance(plain, list) and isinstance(value, list | tuple | deque | set | frozenset):
         items = zip(cast(Any, value), cast(list[Any], plain), strict=False)
-        pairs = [pair for item, its in items for pair in _by_position(item, its)]
+        pairs = [pair for item, plain_item in items for pair in _by_position(item, plain_item)]
         yield from _by_content(pairs) if isinstance(value, set | frozenset) else pairs
 
 
@@ -147,13 +157,14 @@ def _by_content(pairs: list[Pair]) -> Iterator[Pair]:
     A record that a hook has changed gets no partner, which is better than getting another record's
     fields.
     """
-    plains = defaultdict[tuple[type, bytes], deque[Plain]](deque)
+    plains_by_encoding = defaultdict[tuple[type, bytes], deque[Plain]](deque)
     for cls in {record.__class__ for record, _ in pairs}:
         for _, plain in pairs:
             if plain.get(TAG, cls.__name__) == cls.__name__:
                 # The value may belong to another class, and a hook may raise anything.
                 with suppress(Exception):
-                    plains[cls, encode(_decoder(cls)(encode(plain)))].append(plain)
+                    decoded = _decoder(cls)(encode(plain))
+                    plains_by_encoding[cls, encode(decoded)].append(plain)
     for record, _ in pairs:
-        if partners := plains[record.__class__, encode(record)]:
+        if partners := plains_by_encoding[record.__class__, encode(record)]:
             yield record, partners.popleft()

@@ -6,6 +6,10 @@ asyncio_client.py and blocking_client.py add the sockets, clocks and waiting.
 A `Departure` is a reason to leave the current replica, and says where to go next
 (reconnecting/failover.py). A *roster* is a replica's list of the members and the leader.
 
+The class has three parts. "The connection" greets a replica, handles its frames (`_take`), and
+decides when to leave it. "Recording" sets up the history file and tracing. "A call and its outcome"
+encodes a call (`_request`), and turns the end of its wait into a reply or an error.
+
 A request is *settled* once it has a reply or an error. Every wait for one ends in one of two ways:
 
 - `_outcome`, if the request is settled or its deadline has passed.
@@ -145,9 +149,12 @@ class ClusterClient:
     )
     """Tells whether the session has been unused for so long that it may have expired."""
     _since_draw: Idleness | None = field(default=None, init=False, repr=False)
-    """The clocks' readings when the session's id was drawn for the first OPEN. A call that fails
-    resets this, since the process's memory image may be saved next, and each copy then needs a new
-    id."""
+    """The clocks' readings when the session's random id was drawn; None if the next attempt to open
+    the session must draw a new id.
+
+    A process's memory may be saved as an image, from which many copies are then started, and no two
+    of them may use one id. A pause since these readings suggests such a start. A call that fails
+    resets this to None, since the image may be saved next."""
     _ownership: Ownership = field(factory=Ownership, init=False, repr=False)
     _has_moved: bool = field(default=False, init=False, repr=False)
     """Whether the client has moved to a restored cluster, and has yet to call `on_restore`."""
@@ -168,6 +175,8 @@ class ClusterClient:
         self._adopt_session(self.session)
 
     def _adopt_session(self, session: Session) -> None:
+        """Make this the client's session. It gets a new codec, since the message ids that a codec
+        caches belong to one cluster."""
         codec = Codec()
         codec.ids = session.ids
         session.on_new_ids = codec.drop_routes_without_ids
@@ -258,10 +267,13 @@ class ClusterClient:
             # Keep the id unless the process was paused, since an unanswered OPEN may already have
             # created its session.
             clocks = time.time(), time.monotonic()
-            if (since_draw := self._since_draw) is None or since_draw.shows_pause(*clocks):
+            since_draw = self._since_draw
+            if since_draw is None or since_draw.shows_pause(*clocks):
                 session.draw_id()
                 self._since_draw = Idleness(*clocks)
         elif session.is_settled and not self.keep:
+            # No command is pending, so the session can be given up safely. Do that if it has been
+            # idle for long (`is_unconfirmed`), which is how a start from an image appears.
             self._notice_idleness()
             if session.is_unconfirmed:
                 # If an Unknown names the session, leave it open: another process may yet resolve
@@ -301,6 +313,8 @@ class ClusterClient:
     def _greet(self, link: Link) -> bytes:
         """Return the first bytes to send on a new connection."""
         has_tls = self._tls.context is not None
+        # A restored cluster has another id, so a client that follows restores must not insist on
+        # its own cluster here. `_take` checks the id in the replica's welcome instead.
         cluster_id = frames.ANY_CLUSTER if self.on_restore else self.session.cluster_id
         link.greeting = self._lookout.greeting(cluster_id, self.token, has_tls=has_tls)
         return link.greeting.begin()
@@ -308,7 +322,8 @@ class ClusterClient:
     def _take(self, link: Link, count: int, now_s: float) -> Departure | None:
         """Handle `count` bytes that were read into the link's buffer. Return the reason to leave
         this replica, if there is one."""
-        session, replies = self.session, self.session.replies
+        session = self.session
+        replies_before = session.replies
         self._liveness.heard(now_s)
         try:
             # `session.take` handles the ordinary replies and events in C. Only the other frames
@@ -316,12 +331,12 @@ class ClusterClient:
             for frame in link.decoder.remaining(link.buffer[:count], session.take):
                 link.unsent += link.greeting.answer(frame)
                 if isinstance(frame, frames.Welcome) and not session.connected_now:
-                    is_own = session.cluster_id in (frames.ANY_CLUSTER, frame.cluster_id)
-                    if self.on_restore and not is_own:
+                    is_own_cluster = session.cluster_id in (frames.ANY_CLUSTER, frame.cluster_id)
+                    if self.on_restore and not is_own_cluster:
                         return self._meet_other_cluster(frame, now_s)
-                    if is_own:
+                    if is_own_cluster:
                         self._ownership.lock.run(self._avoid_shared_session)
-                    session.connected(frame)
+                    session.connected(frame)  # This raises WrongCluster for another cluster.
                     self._lookout.greeted(frame, now_s)
                 elif isinstance(frame, frames.Roster) and session.connected_now:
                     self._lookout.take(frame, now_s)
@@ -330,10 +345,12 @@ class ClusterClient:
                     if frame.leader and link.has_served:
                         self._outage.end()
                 elif isinstance(frame, frames.Queued) and session.connected_now:
+                    # The leader is overloaded, and reports that our requests are waiting.
                     session.take_queued(frame, now_s)
                     if frame.is_leader_advancing:
                         self._liveness.answered()
                 elif isinstance(frame, frames.Error):
+                    # A forbidden subscription ends the connection, but not the use of this address.
                     if frame.code == FORBIDDEN and session.connected_now:
                         session.subscriptions.forbid(frame.text)
                         return TryNext(frame.text)
@@ -344,12 +361,12 @@ class ClusterClient:
             return on_exception(error)
         except WrongCluster as error:
             return Ban(str(error))
-        except LogReplaced:
+        except LogReplaced:  # The cluster has the same id, but has lost the end of its log.
             if self.on_restore:
                 return self._move_to(session.cluster_id)
             session.expire(SessionExpired(LOG_REPLACED))
         # The replica has answered something. So the window may have room, and the replica works.
-        if session.replies != replies:
+        if session.replies != replies_before:
             session.admit()
             self._liveness.answered()
             if link.retries or not link.has_served:
@@ -366,8 +383,8 @@ class ClusterClient:
         """
         # The id of a restored cluster names its origin. Never move back to the cluster from which
         # this client's own was restored.
-        own = restore_point(self.cluster_id)
-        is_origin = own is not None and welcome.cluster_id.startswith(own.origin)
+        own_restore = restore_point(self.cluster_id)
+        is_origin = own_restore is not None and welcome.cluster_id.startswith(own_restore.origin)
         if is_origin or restore_point(welcome.cluster_id) is None:
             return TryNext("it belongs to another cluster, which was not restored from a backup")
         self._lookout.greeted(welcome, now_s)
@@ -407,6 +424,8 @@ class ClusterClient:
         return None
 
     def _note_outage(self, now_s: float, reason: Callable[[], str]) -> None:
+        """Tell the outage log that the cluster is not serving, if the client has subscriptions.
+        Unlike a call, a subscription has no deadline at which it would report that."""
         if self.session.subscriptions and self.session.dead is None:
             self._outage.note(now_s, self.deadline_s, reason)
 
@@ -440,9 +459,10 @@ class ClusterClient:
         probe asks whether the session still exists (session_renewal.py)."""
         now_s, session = time.time(), self.session
         if abs(now_s - self._idleness.checked_s) > RESOLUTION_S:
-            monotonic_s, progress = time.monotonic(), (session.answered, session.confirmations)
+            monotonic_s = time.monotonic()
+            progress = session.answered, session.confirmations
             if self._idleness.needs_probe(now_s, monotonic_s, progress):
-                session.doubt()
+                session.doubt()  # This sets `is_unconfirmed`, which holds commands back.
             # This comes last, so that neither an interrupt nor another thread can miss a
             # suspension.
             self._idleness.note_check(now_s, monotonic_s)
@@ -459,7 +479,7 @@ class ClusterClient:
         whose commands share one span."""
         if not self._has_begun_recording:
             self._begin_recording()
-        if message is None:
+        if message is None:  # The call has no key, so its message was passed as `key`.
             key, message = key_and_message(key, message)
         if caller is None:
             request = self._codec.request(key, message, is_query)
@@ -478,7 +498,7 @@ class ClusterClient:
         caller = other_caller(caller, self.caller)
         routes = self._codec.routes if caller is None else self._codec.routes_for_callers
         if self._recorder is not None:
-            routes = {}
+            routes = {}  # Without routes, C leaves every command to `_request`, which records it.
         encode = partial(self._request, is_single=False, caller=caller)
         return Batch(
             self.session,
@@ -517,12 +537,15 @@ class ClusterClient:
         if request.settled and not is_resolvable:
             return
         if request.number and not request.is_query:
+            # The caller learns the command's number, which must therefore never be used again.
             self.session.pin(request.number, request)
-            known = error if isinstance(error, Unknown) else self._unknown(request)
-            self._unresolved[known.session_id, known.request] = request
+            unknown = error if isinstance(error, Unknown) else self._unknown(request)
+            self._unresolved[unknown.session_id, unknown.request] = request
             if len(self._unresolved) > UNRESOLVED_MAX + self.session.window:
-                del self._unresolved[next(iter(self._unresolved))]
+                oldest = next(iter(self._unresolved))
+                del self._unresolved[oldest]
             return
+        # Calling a request settles it, here with an error.
         request(None, Disconnected("the request was withdrawn"))
         self._make_room(request)
 
@@ -548,7 +571,7 @@ class ClusterClient:
         if request.is_query:
             self._abandon(request, error)
         else:
-            attach(error, [self._withdraw(request)])
+            attach(error, [self._withdraw(request)])  # The caller reads it with `outcomes_of`.
 
     def _overdue(self, request: Request) -> ClientError:
         """Return the error for a call whose deadline has passed."""
@@ -579,21 +602,24 @@ class ClusterClient:
         number = request.request if isinstance(request, Unknown) else request
         if isinstance(request, Unknown) and request.session_id:
             found = self._unresolved.pop((request.session_id, number), None)
-            # `first_id` is the session's id from before any renewal, and so the id of a resumed
-            # session.
+            # A session that expires is *renewed* under a new id. `first_id` is its id from before
+            # any renewal. If the client has resumed an earlier process's session, that is its id.
             if found is None and request.session_id not in (self.session.id, self.session.first_id):
                 raise SessionExpired(f"request {number} belongs to a session that has ended")
             if found is None and request.session_id != self.session.first_id:
                 # The request was made after a renewal, so it cannot be one of a resumed session's.
                 raise _not_unresolved(number)
             return number, found
+        # Only the number is known, so look for it in all sessions that this client has had.
         keys = [key for key in list(self._unresolved) if key[1] == number]
         if len(keys) > 1:
             raise ValueError(
                 f"several of this client's sessions had a request {number} with an unknown outcome: "
                 "pass the Unknown exception instead of its number"
             )
-        return number, self._unresolved.pop(keys[0], None) if keys else None
+        if not keys:
+            return number, None
+        return number, self._unresolved.pop(keys[0], None)
 
     @property
     def _is_resuming(self) -> bool:

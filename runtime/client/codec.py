@@ -13,6 +13,11 @@ for another cluster's actors, which travels among the events.
 
 A *decoder* is a Python function of (version, body) that handles every case. A *reader* is its
 counterpart for C.
+
+The file has three parts. First come the types that describe a request and its reply: `Reader`,
+`Call` and `Route`. `Codec` and `call` then encode requests, and the functions after them prepare
+the decoders and readers of each class. Last, `EventFilter` selects and decodes a subscription's
+events.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -176,7 +181,8 @@ class Call:
         decoders = _reply_decoders(self.message)
         # An unknown id belongs to the reply class without a fixed id, if there is one. The id 0
         # means that the reply is None.
-        decode = decoders.get(reply.message_id, decoders.get(None) if reply.message_id else None)
+        fallback = decoders.get(None) if reply.message_id else None
+        decode = decoders.get(reply.message_id, fallback)
         try:
             if decode is not None:
                 return decode(reply.version, reply.body)
@@ -187,6 +193,7 @@ class Call:
                 f"{reply.message_id}"
             )
         except Unreadable as error:
+            # A command gets a Reply. A query gets an Answer, and has changed nothing.
             if isinstance(reply, frames.Reply):
                 raise Unreadable(
                     f"The command was applied, but its reply is lost: {error}"
@@ -249,8 +256,10 @@ def add_route(routes: dict[type, Route], key: Any, encoded: Call, name: str = ""
         name,
         default_entries(cls),
     )
-    # Check this after adding the route. A check before could miss a record for which another thread
-    # has just dropped the routes.
+    # A record that the client has received may *carry* fields that its class lacks, and the codec
+    # in C would not send them back (carried_fields.py). When a class first has such a record, all
+    # routes are dropped. Another thread may do that at any time, so this check must come after the
+    # route is added: then either the check sees the record, or the other thread drops the route.
     if may_carry_fields(cls):
         routes[cls] = route._replace(codec=None, encode=encode_with_carried_fields)
 
@@ -297,8 +306,10 @@ class Codec:
         id, version, key_type = encoded.message_id, encoded.version, encoded.key_type
         # Use the id of the message's name if the session has learned it. Otherwise the id is 0, and
         # the session asks for it before it sends the request.
-        if key_type.startswith(NAMED) and (id := self.ids.get(key_type.removeprefix(NAMED), 0)):
-            key_type = ""
+        if key_type.startswith(NAMED):
+            id = self.ids.get(key_type.removeprefix(NAMED), 0)
+            if id:
+                key_type = ""
         request = Request(id, encoded.key, encoded.body, None, version, key_type, is_query)
         request.call = encoded
         add_route(self.routes, key, evolve(encoded, message_id=id, key_type=key_type))
@@ -309,6 +320,7 @@ _codecs = WeakSet[Codec]()
 
 
 def _drop_all_routes() -> None:
+    """Make every client of this process choose its encoders again: see `add_route`."""
     for codec in _codecs.copy():
         codec.routes.clear()
         codec.routes_for_callers.clear()
@@ -334,19 +346,19 @@ def _encoded_call(key: Key, message: Command[Any]) -> Call:
     cls = type(message)
     id, version = _id_and_version(cls)
     key = key_as_sent(cls, key)
-    kind = type(key)
+    key_class = type(key)
     if isinstance(key, int) and not -(1 << 63) <= key < 1 << 63:
         raise KeyOutOfRange(f"the key {key} does not fit into 64 bits")
     key_type = ""
     # If this process knows no actor that takes the message, only the replica can check the key's
     # type. `key_type` then names that type.
-    if kind not in keys_of(cls):
+    if key_class not in keys_of(cls):
         _check_key(cls, key)
         if id != SYSTEM and not keys_of(cls):
             key_type = next(name for name, base in KEY_TYPES.items() if isinstance(key, base))
     if message_id(cls) is None:
         key_type = NAMED + message_names(cls)[0]
-    encoded_key = encode_key(kind, key)
+    encoded_key = encode_key(key_class, key)
     body = with_omissions_marked(message, encode_with_carried_fields(message))
     return Call(id, encoded_key, body, cls, version, key_type)
 
@@ -406,16 +418,24 @@ def _readers(classes: Iterable[type]) -> Readers:
 
 
 def _reader(cls: type) -> Reader:
-    version, keeps_fields = message_version(_prepared(cls)), _keeps_fields(cls)
+    """Return the reader for a class. It uses a codec in C if the class has one, and otherwise a
+    decoding function."""
+    version = message_version(_prepared(cls))
+    keeps_fields = _keeps_fields(cls)
     codec = row_codec(cls) if is_boxed(cls) and not keeps_fields else _native_codec(cls)
     if codec:
         return Reader(version, codec, is_boxed(cls))
+    # With an outline, C notices a field that the class lacks, and leaves the body to Python, which
+    # keeps that field.
     return Reader(version, decoder(cls), is_boxed(cls), _outline(cls) if keeps_fields else None)
 
 
 def _keeps_fields(cls: type) -> bool:
     """Return whether `cls` holds a record that its receiver may send back (carried_fields.py)."""
-    return message_id(cls) != SYSTEM and (not is_boxed(cls) or "__record_types__" in vars(cls))
+    if message_id(cls) == SYSTEM:
+        return False
+    # A message is itself a record. A box is removed, so only the records inside it count.
+    return not is_boxed(cls) or "__record_types__" in vars(cls)
 
 
 @lru_cache(maxsize=4096)
@@ -513,14 +533,19 @@ def _events_of(actor: type) -> tuple[type, ...]:
 @frozen(eq=False)
 class EventFilter:
     """The events that a subscription wants, selected by actor class, key and message class. Each of
-    the three may be left open."""
+    the three is optional.
+
+    The replica selects by actor class and key. The client selects by message class (`wants`).
+    """
 
     actor_type: int
+    """The id of the actor class; 0 for any class, or if only the cluster knows the id."""
     key: bytes
+    """The encoded key; empty for any key."""
     key_kind: type
-    """The type to which an event's key is decoded. `actor_type` is 0 if it is left open or not
-    known yet, and `key` is empty if it is left open."""
+    """The type to which an event's key is decoded."""
     decoders: dict[int, Any]
+    """The decoder for each message id. `take_ids` fills this and `readers` from `classes`."""
     decoded_only: bool = False
     """Whether the subscription wants only the messages that it can decode."""
     readers: Readers = field(factory=dict[int | None, Any], kw_only=True, repr=False)
@@ -540,43 +565,53 @@ class EventFilter:
         all_private: bool = True,
     ) -> EventFilter:
         """Build the filter from the caller's arguments."""
-        messages = () if message is None else message if isinstance(message, tuple) else (message,)
+        messages: tuple[type, ...] = ()
+        if isinstance(message, tuple):
+            messages = message
+        elif message is not None:
+            messages = (message,)
         declared = None if actor is None else _declaration_of(actor)
+        # If the caller names no classes, decode all that the actor may emit.
         classes = messages or (_events_of(actor) if actor else ())
         for emitted in classes:
             if not is_message(emitted):
                 raise TypeError(f"{emitted!r} is not a message; decorate it with @message(id=...)")
-            # A plain actor, which has names, may emit any event class of its app.
+            # A subclass of `Actor`, which unlike an `@actor` class has `names`, may emit any event
+            # class of its app.
             may_be_borrowed = declared and declared.names and is_event(emitted)
             if declared and emitted not in declared.emits and not may_be_borrowed:
                 raise TypeError(f"{actor!r} does not emit {emitted.__qualname__}: see its `emits=`")
-        kinds = messages or (declared and declared.emits) or (None,)
-        if actor and not all_private and any(has_current_audience(actor, kind) for kind in kinds):
+        # Check the audience of each event class. If none is known, None asks about the actor class.
+        checked = messages or (declared and declared.emits) or (None,)
+        if actor and not all_private and any(has_current_audience(actor, each) for each in checked):
             raise TypeError(
                 f'{actor.__qualname__} has audience="current", which only the web server can check '
                 "for each user: pass all_private=True"
             )
         if declared is None and key is not None:
             raise TypeError("key= needs the actor's class too: pass it as actor=")
-        kind = declared.key if declared else bytes
+        key_kind = declared.key if declared else bytes
         if key is not None and (text_key := text_key_of(actor)):
             key = text_key.text(key)
-        encoded = b"" if key is None else encode_key(kind, key)
+        encoded_key = b"" if key is None else encode_key(key_kind, key)
         actor_type = (declared.id or 0) if declared else 0
+        # Collect the names of the classes without a fixed id. The subscription asks for their ids.
         names = [message_names(each)[0] for each in classes if message_id(each) is None]
-        actor_name = ACTOR + declared.names[0] if declared and not actor_type else ""
-        names += filter(None, [actor_name])
+        actor_name = ""
+        if declared and not actor_type:
+            actor_name = ACTOR + declared.names[0]
+            names.append(actor_name)
         wanted = cls(
-            actor_type,
-            encoded,
-            kind,
-            {},
-            bool(messages),
+            actor_type=actor_type,
+            key=encoded_key,
+            key_kind=key_kind,
+            decoders={},
+            decoded_only=bool(messages),
             classes=classes,
             names=names,
             actor_name=actor_name,
         )
-        wanted.take_ids({})
+        wanted.take_ids({})  # The classes with fixed ids can be prepared now.
         return wanted
 
     def take_ids(self, ids: Mapping[str, int]) -> int:
@@ -585,9 +620,12 @@ class EventFilter:
         self.decoders.clear()
         self.readers.clear()
         for cls in self.classes:
-            if id := message_id(cls) or ids.get(message_names(cls)[0]):
+            id = message_id(cls) or ids.get(message_names(cls)[0])
+            if id:
                 self.decoders[id], self.readers[id] = _decoder(cls), _reader(cls)
         if not self.decoded_only:
+            # Events of any other class arrive with None as their message. Posts are left to Python,
+            # which drops them.
             self.readers.update({None: None, POST: LEFT_TO_PYTHON})
         return ids.get(self.actor_name, self.actor_type)
 
@@ -604,6 +642,8 @@ class EventFilter:
     def _chunks(
         self, unread: Iterator[frames.EventFrame], cluster_id: bytes
     ) -> Iterator[Iterable[Event[Any]]]:
+        """Yield the events in chunks. C turns each frame into an Event if it can, and otherwise
+        leaves the frame in the chunk, and reports that in `has_frames`."""
         options = (
             frames.EventFrame,
             Event,

@@ -45,6 +45,7 @@ def with_omissions_marked(
     defaults = default_entries(cls)
     if not defaults:
         return body
+    # `omitted` is a bit mask: bit n is set if the constructor's argument n was omitted.
     if given is None:
         omitted = _native.omitted_arguments(message)
     else:
@@ -75,7 +76,8 @@ def _default_entry(cls: type, field: attrs.Attribute[Any]) -> bytes:
     # A renamed field travels under its former name, which C does not read with a mark.
     if default is attrs.NOTHING or field.name in former_names_of(cls):
         return b""
-    # A whole message is encoded, since the field's type decides on tags and nested names.
+    # The bytes of a value depend on the declared type of its field. So encode a whole message, with
+    # None in all other fields, and cut this field out of the result.
     sample = cast(Any, object).__new__(cls)
     for each in attrs.fields(cls):
         object.__setattr__(sample, each.name, default if each.name == field.name else None)

@@ -1,5 +1,7 @@
 """The asyncio client's interface in front of a `Folded`, for tests of a service.
 
+A `Folded` runs an app in the test's own process, without a cluster (actors/testing.py).
+
 Replies, errors and events are those of a healthy cluster: test_folded_client.py compares them with a
 real client's. There is no session or connection, so no call times out unless the test asks for that.
 """
@@ -85,11 +87,11 @@ class FoldedClient:
     ) -> Any:
         self._last_request = number = self._last_request + 1
         is_lost, self._loses_reply = self._loses_reply, False
-        reply = self._call(key, command, caller, is_query=False)
+        pending_call = self._call(key, command, caller, is_query=False)
         if not is_lost:
-            return await reply
+            return await pending_call
         try:
-            self._unresolved[number] = await reply
+            self._unresolved[number] = await pending_call
         except (Rejected, CommandFailed) as error:
             self._unresolved[number] = error
         raise Unknown(number)
@@ -157,6 +159,8 @@ class FoldedClient:
         start = now if after is None else after
 
         def is_visible(event: FoldedEvent, frame: EventFrame) -> bool:
+            # `event.to` lists the callers who may read a private event. It is None for a public
+            # one.
             if all_private or event.to is None:
                 return True
             if self.caller not in event.to:
@@ -169,6 +173,7 @@ class FoldedClient:
             audience = frame.actor_type, frame.key, frame.message_id, event.stored_sender
             with self._fold.machine.turn():
                 verdict = self._fold.machine.may_read(self.caller, *audience)
+            # If the machine cannot tell, the event can be neither delivered nor skipped.
             if verdict is None:
                 raise EventsLost(event.position)
             return verdict
@@ -208,9 +213,10 @@ class FoldedClient:
         if batch.is_stopped:
             return
         async for item in pairs if isinstance(pairs, AsyncIterable) else _as_async(pairs):
-            pair: Any = (item,) if hasattr(item, "__message_id__") else item
+            # An item is a key and a command, or only a command if that needs no key.
+            arguments: Any = (item,) if hasattr(item, "__message_id__") else item
             try:
-                outcome = await self.ask(*pair, caller=caller)
+                outcome = await self.ask(*arguments, caller=caller)
             except (Rejected, ClientError, CommandFailed, TypeError) as error:
                 outcome = error
             batch.outcomes.append(outcome)
@@ -229,6 +235,7 @@ class FoldedClient:
                 await asyncio.sleep(POLL_S)
 
     def _position(self) -> ClusterPosition:
+        """Return the position that follows all events of the last applied entry."""
         return position_in(CLUSTER, (self._fold.machine.state.index, END_OF_INDEX, END_OF_INDEX))
 
     def _check_open(self) -> None:

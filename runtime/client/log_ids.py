@@ -1,6 +1,9 @@
 """Numbers an App with the message ids of one cluster's log, for a worker or an exporter
 (protocol/assigned_ids.py).
 
+A class without a fixed id has only names, and the log assigns it an id. A *claim* is the App's
+record of one class: its current name, its former names, and its fixed id if it has one.
+
 The process may have newer code than the cluster. The ids of names that the log does not know yet are
 guesses, which may belong to other classes there, so they must not be used. An assigned id never changes:
 once all names have one, the cluster is not asked again.
@@ -28,6 +31,7 @@ class LogIds:
     app: App
     cluster_id: bytes = field(default=ANY_CLUSTER, init=False)
     _table: dict[str, int] | None = field(default=None, init=False)
+    """The id of each name that the log knows; None until the first `refresh`."""
     _guesses: set[tuple[bool, int]] = field(factory=set[tuple[bool, int]], init=False)
     """The ids that are only guesses, as pairs of (whether it is an actor type's, id)."""
 
@@ -45,7 +49,8 @@ class LogIds:
         if self._table is not None and not self._guesses:
             return
         claims = [claim for claim in self.app.claims if claim.id is None]
-        names, table = [name for claim in claims for name in claim.names], dict[str, int]()
+        names = [name for claim in claims for name in claim.names]
+        table = dict[str, int]()
         for at in range(0, len(names), NAMES_PER_QUERY):
             table |= (await cluster.query(ReadIds(names[at : at + NAMES_PER_QUERY]))).assigned
         # Another task may have received a later answer meanwhile.

@@ -17,8 +17,10 @@ A request that was refused each time because of a full disk is in no log. It fai
 Since numbers may have no gaps, its number then goes to the next command. If higher numbers are
 already in use, the number goes to a *filler* instead: an empty command that no actor accepts.
 
-Full memory is treated alike, except that a filler may also replace a request that could be in a
-log. If that request has already run, the cluster answers the filler with the request's reply.
+A request that was refused because memory was full fails in the same way, with MemoryFull. But here
+a filler also replaces a request that may be in a log, since resending that request would hold up
+later ones, which may free memory. This is safe: if the request has already run, the cluster answers
+the filler with the request's reply (`_replace`).
 
 A request waits in the backlog until the window has room. session.c numbers and frames requests, and
 takes the replies that arrive in order; this file handles everything else.
@@ -26,7 +28,7 @@ takes the replies that arrive in order; this file handles everything else.
 session.py opens, renews and resumes the session, and so decides when requests may be sent.
 throttled_pipeline.py handles overload, and subscriptions.py handles events.
 
-The stations of a command, by the fields that hold it:
+A command passes through these stages, which are named after the fields that hold it:
 
 1. `_backlog`, without a number. `admit` numbers it, and it then stays in `_commands` until it has
    an outcome.
@@ -38,6 +40,10 @@ The stations of a command, by the fields that hold it:
 Two flags of a request forbid giving its number to another command: it is `exposed` if it may be in
 a log, and `pinned` if its caller knows the number. A `raw` request is the session's own. An
 *interrupt* is an exception from a signal handler, which can come between any two lines.
+
+Before a request is sent, the session may have to ask the replica whether its key has the right
+type, or which id its message has. Both questions are called *key checks* (key_checks.py). A
+request's `key_type` is not empty while it needs one.
 """
 
 from bisect import bisect_left
@@ -85,7 +91,7 @@ class Pipeline(SessionCore):
 
     id, caller       the session, and for whom it is opened (UTF-8; handlers see it)
     opened           whether the session's state allows queries
-    is_unconfirmed   whether it makes commands wait nonetheless
+    is_unconfirmed   whether commands must wait even so, since the session may have expired
     dead             the error that ended the session, or None
     limit            narrows the window for commands, and that for queries, during an overload
     last_request     the highest number assigned
@@ -158,9 +164,9 @@ class Pipeline(SessionCore):
         """Whether an answer from the cluster is due."""
         queries = len(self._queries)
         if self.long_polls:
-            queries -= len(self._held_numbers())
-        is_asking = self._commands or queries or self._backlog or self.subscriptions.starting
-        return self.dead is None and (not self.opened or bool(is_asking))
+            queries -= len(self._long_poll_numbers())
+        pending = self._commands or queries or self._backlog or self.subscriptions.starting
+        return self.dead is None and (not self.opened or bool(pending))
 
     @property
     def is_settled(self) -> bool:
@@ -206,16 +212,20 @@ class Pipeline(SessionCore):
 
     def defer(self, request: Request) -> None:
         """Add a request to the backlog. Unlike `submit`, any thread may call this at any time."""
-        (self._query_backlog if request.is_query else self._backlog).append(request)
+        backlog = self._query_backlog if request.is_query else self._backlog
+        backlog.append(request)
 
     def retract(self, request: Request) -> None:
         """Take a request out of the backlog, if it is still there. Any thread may call this."""
+        backlog = self._query_backlog if request.is_query else self._backlog
         with suppress(ValueError):
-            (self._query_backlog if request.is_query else self._backlog).remove(request)
+            backlog.remove(request)
 
     def admit(self) -> None:
         """Number as many requests of the backlog as the window allows, and fail any that can never
         be sent."""
+        # `_admit` is in C. It stops at a request that can never be sent, and returns that request,
+        # which is then called with its error to settle it.
         while (request := self._admit()) is not None:
             request(None, self._unsendable(request))
 
@@ -250,9 +260,9 @@ class Pipeline(SessionCore):
 
         The replica will refuse them, and its refusal directs the client to the new leader.
         """
-        self._unsent_queries.extend(self._held_numbers().difference(self._unsent_queries))
+        self._unsent_queries.extend(self._long_poll_numbers().difference(self._unsent_queries))
 
-    def _held_numbers(self) -> set[int]:
+    def _long_poll_numbers(self) -> set[int]:
         """Return the numbers of the long polls that are in flight."""
         return {poll.number for poll in self.long_polls if poll.number in self._queries}
 
@@ -283,7 +293,8 @@ class Pipeline(SessionCore):
         self._position_class = position_class(welcome.cluster_id)
         self.connected_now = True
         self.window = welcome.window
-        # A replica that is still replaying its log accepts more than it announces.
+        # Never lower the limit: a replica that is still replaying its log accepts larger frames
+        # than it announces.
         self.frame_bytes_max = max(self.frame_bytes_max, welcome.frame_bytes_max)
         self._key_bytes_max = min(KEY_BYTES_MAX, welcome.frame_bytes_max // 4)
         if self.opened:
@@ -307,6 +318,7 @@ class Pipeline(SessionCore):
         self._in_flight = 0
         for waiting in (self._commands, self._queries):
             for request in waiting.values():
+                # A request that was sent and not answered may have reached a log.
                 request.exposed = request.exposed or request.in_flight
                 request.in_flight = False
         self._unsent[:] = sorted(self._commands)
@@ -315,11 +327,13 @@ class Pipeline(SessionCore):
 
     def _frame_requests(self) -> None:
         """Add the requests that may be sent now to the output."""
+        # Resend the next postponed query, once the previous one has its outcome.
         while self._postponed and self._resent_query not in self._queries:
             self._resent_query = self._postponed.popleft()
             self._unsent_queries.append(self._resent_query)
         keys = self._keys
-        # While refused requests wait to be sent again, a new one would only be out of order.
+        # Nothing is sent during a key check. Commands also wait while the session may have expired,
+        # and while refused ones have yet to be sent again, since a new one would be out of order.
         if self._unsent and not (self._returned or keys.waiting or self.is_unconfirmed):
             self._frame_unsent(self._commands, self._unsent, is_query=False)
         if self._unsent_queries and not keys.waiting:
@@ -332,6 +346,8 @@ class Pipeline(SessionCore):
         its key first, ask for that."""
         count = len(unsent) if len(numbered) <= self.limit else self._within_limit(numbered, unsent)
         held_back = len(unsent) - count
+        # `_frame` is in C, and removes from `unsent` what it has framed. So if more than
+        # `held_back` are left, it has stopped early, perhaps at a request that needs a key check.
         self._out.append(self._frame(is_query, self._keys.accepted, count))
         if len(unsent) > held_back and numbered[unsent[0]].key_type:
             self._check_key(numbered[unsent[0]])
@@ -341,8 +357,8 @@ class Pipeline(SessionCore):
         count."""
         numbers = (request.number for request in numbered.values() if not request.filler)
         unsent.sort()
-        # Count the unsent numbers below that of the first request beyond the limit.
-        return bisect_left(unsent, next(islice(numbers, self.limit, None), frames.LAST_REQUEST_MAX))
+        first_beyond_limit = next(islice(numbers, self.limit, None), frames.LAST_REQUEST_MAX)
+        return bisect_left(unsent, first_beyond_limit)
 
     def _check_key(self, request: Request) -> None:
         self._last_query += 1
@@ -356,7 +372,8 @@ class Pipeline(SessionCore):
     # Receiving
 
     def take(self, data: bytearray, at: int) -> int:
-        """Take events and in-order replies straight from the received bytes (a `frames.Take`)."""
+        """Take events and in-order replies straight from the received bytes, from the offset `at`
+        on, and return the offset at which that stopped. Other frames go to `receive`."""
         events: list[frames.EventFrame] = []
         at = self._take(data, at, events, frames.EventFrame, self._position_class)
         if events:
@@ -414,13 +431,14 @@ class Pipeline(SessionCore):
     def _take_id(self, request: Request, answer: frames.Answer) -> Exception | None:
         """Take the cluster's id for a message's name, and give it to all requests that wait for it.
         Returns an error if the cluster does not know the name."""
-        marked, name = request.key_type, request.key_type.removeprefix(NAMED)
+        prefixed_name = request.key_type
+        name = prefixed_name.removeprefix(NAMED)
         self.ids.update(ids_in(answer).assigned)
         if name not in self.ids:
             return unknown_name(name)
         self.on_new_ids()
         for pending in (request, *self.waiting()):
-            if pending.key_type == marked:
+            if pending.key_type == prefixed_name:
                 pending.message_id, pending.key_type = self.ids[name], ""
         return None
 
@@ -433,7 +451,7 @@ class Pipeline(SessionCore):
                 self._queue_for_resend(request, "")
             return
         self._end_flight(request)
-        self._note_reply(REPLY.size + len(reply.body))
+        self._note_reply(REPLY.size + len(reply.body))  # C estimates the size of later replies.
         # These steps are ordered so that, after an interrupt between any two, the request is still
         # pending and is sent again.
         self._answered(reply)
@@ -481,6 +499,7 @@ class Pipeline(SessionCore):
         self._returned.clear()
 
     def _fail_all(self, error: Exception) -> None:
+        """Fail every request and subscription, because the session has ended."""
         waiting = [*self._commands.values(), *self._queries.values()]
         self._commands.clear()
         self._queries.clear()
@@ -488,7 +507,7 @@ class Pipeline(SessionCore):
         self._unsent_queries.clear()
         for request in waiting:
             request.settle(None, _with_number(error, request))
-        self.admit()
+        self.admit()  # This fails the backlog, since a dead session can send nothing.
         self.subscriptions.end(error)
 
     def _check_alive(self) -> None:
@@ -548,10 +567,13 @@ class Pipeline(SessionCore):
         for number in sorted(self._returned):
             request = self._commands[number]
             # `full` is the reason of the last refusal, if that was a full disk or full memory.
-            if request.full and not (request.exposed or request.pinned or request.raw):
+            if not request.full or request.raw:
+                continue
+            must_keep_number = request.exposed or request.pinned
+            if not must_keep_number:
                 self._commands[number] = filler(number)
                 request.settle(None, failure(request.full))
-            elif request.full and not request.raw and self._is_memory_full:
+            elif self._is_memory_full:
                 self._replace(request)
         # Drop the fillers at the end, unless they may be in a log.
         while (last := self._commands.get(self.last_request)) is not None:
@@ -594,8 +616,10 @@ class Pipeline(SessionCore):
         # The replica has no room for this query's answer. Such queries are repeated one at a time,
         # so postpone this one unless it already has its turn.
         if frame.reason == ANSWERS_UNREAD:
-            is_again = frame.request == self._resent_query
-            (self._unsent_queries if is_again else self._postponed).append(frame.request)
+            if frame.request == self._resent_query:
+                self._unsent_queries.append(frame.request)
+            else:
+                self._postponed.append(frame.request)
             return
         if kind == SlotType.COMMAND:
             request = self._commands.get(frame.request)
@@ -605,7 +629,8 @@ class Pipeline(SessionCore):
             request.exposed = request.exposed or frame.reason == NOT_LEADER
             if frame.reason in (DISK_FULL, MEMORY_FULL):
                 request.full, self._is_memory_full = why(frame), frame.reason == MEMORY_FULL
-            # This refusal is final, so there is nothing to pause for.
+            # Full memory needs no pause, since `_fail_refused` fails or replaces the request before
+            # it would be resent.
             if frame.reason == MEMORY_FULL:
                 self.replies += 1
                 self._queue_for_resend(request, why(frame))
@@ -623,7 +648,7 @@ class Pipeline(SessionCore):
             if frame.reason == DISK_FULL:
                 request.key_type = ""
                 return
-        elif kind == SlotType.QUERY and frame.request > LOOKUPS:
+        elif kind == SlotType.QUERY and frame.request > LOOKUPS:  # Only lookups have such numbers.
             if not self.subscriptions.look_up_again(frame.request):
                 return
         elif kind == SlotType.QUERY:

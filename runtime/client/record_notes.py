@@ -74,6 +74,7 @@ class RecordNotes[Note]:
         self._held_max = max(HELD_MIN, 2 * len(self._held))
 
     def _add_class(self, cls: type) -> None:
+        """Begin to watch the functions that may copy a record of this class."""
         monitoring = sys.monitoring
         if self._tool_id is None:
             self._tool_id = next(id for id in TOOL_IDS if monitoring.get_tool(id) is None)
@@ -91,8 +92,11 @@ class RecordNotes[Note]:
         return, and that function's first argument is the original."""
         if type(result) not in self.classes:
             return
-        first = sys._getframe(1).f_locals[code.co_varnames[0]]  # pyright: ignore[reportPrivateUsage]
-        original = first if code.co_argcount else first[0]  # `evolve` takes *args.
+        copier_locals = sys._getframe(1).f_locals  # pyright: ignore[reportPrivateUsage]
+        first_parameter = copier_locals[code.co_varnames[0]]
+        # `evolve` takes only *args, so its first parameter is a tuple that begins with the
+        # original.
+        original = first_parameter if code.co_argcount else first_parameter[0]
         note = self.get(original)
         if note is not None and type(result) is type(original):
             self.attach(result, note)

@@ -141,6 +141,8 @@ static PyObject *new_decoded_by(PyObject *decode, int is_boxed, const uint8_t *b
     return decoded;
 }
 
+/* Decode a body with the reader for its message id. Leave it to Python if there is no reader, if the body has another
+ * version, or if it has a field that the reader's outline, the names that the class knows, does not list. */
 PyObject *new_decoded(PyObject *readers, PyObject *message_id, unsigned long version, const uint8_t *body, size_t length)
 {
     /* The key None holds the reader for all other ids. A reader that is None means that the body decodes as None. */
@@ -168,9 +170,13 @@ PyObject *new_decoded(PyObject *readers, PyObject *message_id, unsigned long ver
  * Such a body is left to Python. */
 static PyObject *new_rejection(PyObject *call, const char *body, size_t length)
 {
-    PyObject *reason = memchr(body, 0xFF, length) ? NULL : PyUnicode_DecodeUTF8(body, (Py_ssize_t)length, "replace");
-    PyObject *rejection = reason ? PyObject_CallMethodObjArgs(call, rejection_name, reason, NULL) : NULL;
-    Py_XDECREF(reason);
+    if (memchr(body, 0xFF, length))
+        return NULL;
+    PyObject *reason = PyUnicode_DecodeUTF8(body, (Py_ssize_t)length, "replace");
+    if (!reason)
+        return NULL;
+    PyObject *rejection = PyObject_CallMethodObjArgs(call, rejection_name, reason, NULL);
+    Py_DECREF(reason);
     return rejection;
 }
 
@@ -183,9 +189,12 @@ static PyObject *new_outcome(const struct request *self, int *is_rejected)
     struct reply head;
     memcpy(&head, frame, sizeof head);
     size_t length = (size_t)Py_SIZE(self->reply) - REPLY_BYTES;
-    if ((*is_rejected = head.status == STATUS_REJECTED))
+    *is_rejected = head.status == STATUS_REJECTED;
+    if (*is_rejected)
         return new_rejection(self->call, (const char *)frame + REPLY_BYTES, length);
-    PyObject *message_id = head.status == STATUS_OK ? PyLong_FromLong(head.tag) : NULL;
+    if (head.status != STATUS_OK)
+        return NULL;
+    PyObject *message_id = PyLong_FromLong(head.tag); /* A reply's tag is the id of its message class. */
     if (!message_id)
         return NULL;
     PyObject *reply = new_decoded(self->readers, message_id, head.version, frame + REPLY_BYTES, length);
@@ -193,6 +202,7 @@ static PyObject *new_outcome(const struct request *self, int *is_rejected)
     return reply;
 }
 
+/* `request.outcome()`: return the reply, or raise the error. What C cannot decode goes to `Call.outcome` in codec.py. */
 static PyObject *request_outcome(struct request *self, PyObject *Py_UNUSED(unused))
 {
     if (self->error) {
@@ -212,33 +222,46 @@ static PyObject *request_outcome(struct request *self, PyObject *Py_UNUSED(unuse
     return PyObject_CallMethodObjArgs(self->call, outcome_name, self->reply, NULL);
 }
 
+/* Move the outcome of a deque's first request to a list, and remove the request with the deque's `popleft`. Return
+ * whether that was done. A rejection is moved like a reply. */
+static int take_first_reply(PyObject *requests, PyObject *popleft, PyObject *outcomes)
+{
+    PyObject *first = PySequence_GetItem(requests, 0), *removed = NULL;
+    struct request *request = first ? as_request(first) : NULL;
+    int is_rejected;
+    int is_fast_path = request && request->reply && !request->error && !request->recording;
+    PyObject *outcome = is_fast_path ? new_outcome(request, &is_rejected) : NULL;
+    if (outcome && PyList_Append(outcomes, outcome) == 0)
+        removed = PyObject_Vectorcall(popleft, NULL, 0, NULL);
+    int is_taken = removed != NULL;
+    Py_XDECREF(removed);
+    Py_XDECREF(outcome);
+    Py_XDECREF(first);
+    return is_taken;
+}
+
 /* Move the outcomes of a deque's first requests to a list. It stops at a request that has no reply, is being recorded,
  * or is left to Python. */
 static PyObject *take_replies(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_ssize_t count)
 {
     if (!has_arguments(count, 2))
         return NULL;
-    PyObject *requests = arguments[0], *popleft = PyObject_GetAttr(requests, popleft_name);
-    for (int taken = popleft != NULL; taken && PySequence_Size(requests) > 0;) {
-        PyObject *first = PySequence_GetItem(requests, 0), *removed = NULL;
-        struct request *request = first ? as_request(first) : NULL;
-        int is_rejected;
-        int is_fast_path = request && request->reply && !request->error && !request->recording;
-        PyObject *reply = is_fast_path ? new_outcome(request, &is_rejected) : NULL;
-        if (reply && PyList_Append(arguments[1], reply) == 0)
-            removed = PyObject_Vectorcall(popleft, NULL, 0, NULL);
-        taken = removed != NULL;
-        Py_XDECREF(removed);
-        Py_XDECREF(reply);
-        Py_XDECREF(first);
+    PyObject *requests = arguments[0], *outcomes = arguments[1];
+    PyObject *popleft = PyObject_GetAttr(requests, popleft_name);
+    if (!popleft)
+        return NULL;
+    while (PySequence_Size(requests) > 0) {
+        if (!take_first_reply(requests, popleft, outcomes))
+            break;
     }
-    Py_XDECREF(popleft);
+    Py_DECREF(popleft);
     return PyErr_Occurred() ? NULL : Py_NewRef(Py_None);
 }
 
 /* Awaiting */
 
-/* Resume the task that awaits the request, in the event loop's next iteration. */
+/* Resume the task that awaits the request, in the event loop's next iteration, by calling
+ * `loop.call_soon(callback, request, context=context)`. Returns 0 with an exception if that fails. */
 static int wake_soon(struct request *self)
 {
     if (!self->callback || !self->loop)
@@ -284,15 +307,19 @@ static PyObject *wake(PyObject *Py_UNUSED(module), PyObject *const *arguments, P
     }
     if (PyErr_Occurred())
         return NULL; /* A task raised KeyboardInterrupt or SystemExit. The next call skips those that were woken. */
-    /* A request that has a callback now is being awaited again, so it stays in the list. */
+    /* Count the requests to remove. Waking has cleared their callbacks, so a request that has a callback now is being
+     * awaited again. That request and all after it stay in the list. */
     for (; woken < limit && woken < PyList_Size(requests); woken++) {
         struct request *request = as_request(PyList_GetItem(requests, woken));
         if (!request || request->callback)
             break;
     }
-    return PyErr_Occurred() || PyList_SetSlice(requests, 0, woken, NULL) < 0 ? NULL : Py_NewRef(Py_None);
+    if (PyErr_Occurred() || PyList_SetSlice(requests, 0, woken, NULL) < 0)
+        return NULL;
+    return Py_NewRef(Py_None);
 }
 
+/* Give each request of a list the same deadline. */
 static PyObject *set_deadlines(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_ssize_t count)
 {
     double deadline_s = has_arguments(count, 2) ? PyFloat_AsDouble(arguments[1]) : 0;
@@ -331,10 +358,12 @@ static PyObject *request_next(struct request *self)
 {
     if (self->settled || self->overdue)
         return NULL;
-    self->blocking = 1;
+    self->blocking = 1; /* asyncio.Task accepts a yielded object only if its `_asyncio_future_blocking` is set. */
     return Py_NewRef((PyObject *)self);
 }
 
+/* `request.add_done_callback(callback, context=context)`, which is how asyncio.Task calls it. The keyword's value
+ * follows the positional argument in `arguments`. */
 static PyObject *add_done_callback(struct request *self, PyObject *const *arguments, Py_ssize_t count, PyObject *names)
 {
     if (!has_arguments(count + (names ? PyTuple_Size(names) : 0), 2))
@@ -363,6 +392,8 @@ static PyObject *request_time_out(struct request *self, PyObject *Py_UNUSED(unus
     return wake_soon(self) ? Py_NewRef(Py_None) : NULL;
 }
 
+/* asyncio.Task calls this when it is woken. The outcome is not passed on that way: the client calls `outcome` after its
+ * `await`. */
 static PyObject *request_result(PyObject *Py_UNUSED(self), PyObject *Py_UNUSED(unused))
 {
     Py_RETURN_NONE;
@@ -391,7 +422,8 @@ static PyObject *request_settle(struct request *self, void *Py_UNUSED(closure))
 
 static PyObject *request_is_ready(struct request *self, void *Py_UNUSED(closure))
 {
-    return Py_NewRef(self->settled && (!self->recording || self->recording == Py_None) ? Py_True : Py_False);
+    int is_recorded = self->recording && self->recording != Py_None;
+    return Py_NewRef(self->settled && !is_recorded ? Py_True : Py_False);
 }
 
 static PyObject *request_key(struct request *self, void *Py_UNUSED(closure))

@@ -39,8 +39,9 @@ async def _wait_for_turn_to_shake_hands() -> None:
     If thousands of clients on one loop began together, all would time out before any had finished,
     again and again.
     """
-    new = asyncio.Semaphore(HANDSHAKES_PER_TURN_MAX)
-    async with _turnstiles.setdefault(asyncio.get_running_loop(), new):
+    new_turnstile = asyncio.Semaphore(HANDSHAKES_PER_TURN_MAX)
+    # Each task holds the semaphore until the loop's next iteration.
+    async with _turnstiles.setdefault(asyncio.get_running_loop(), new_turnstile):
         await asyncio.sleep(0)
 
 
@@ -61,6 +62,7 @@ class Watcher:
     tls: ssl.SSLContext | None
     token: str = field(repr=False)
     _alarm: asyncio.Future[None] | None = field(default=None, init=False)
+    """The future for which `_watch` waits between two checks. `wake` completes it."""
     _tasks: set[asyncio.Task[None]] = field(factory=set["asyncio.Task[None]"], init=False)
 
     async def use(
@@ -99,8 +101,10 @@ class Watcher:
             connection.leave(CLOSED)
 
     async def _connect(self, protocol: asyncio.BaseProtocol, address: Address) -> None:
+        """Connect to the first of the host's IP addresses that accepts, or raise the last error."""
         name, port = address
-        hosts, error = [name], OSError("the name has no address")
+        hosts = [name]
+        error = OSError("the name has no address")
         if not is_numeric(name):
             lookup = look_up(address)
             await asyncio.wrap_future(lookup.done)
@@ -110,11 +114,11 @@ class Watcher:
         tls = self.tls
         if tls is not None and isinstance(protocol, Connection):
             protocol.encryption, tls = Encryption(tls, name), None
-        expected = None if tls is None else name
+        certified_name = None if tls is None else name
         for host in hosts:
             try:
                 await asyncio.get_running_loop().create_connection(
-                    lambda: protocol, host, port, ssl=tls, server_hostname=expected
+                    lambda: protocol, host, port, ssl=tls, server_hostname=certified_name
                 )
                 return
             except ssl.SSLError:

@@ -4,13 +4,16 @@ The asyncio client, the blocking client and the web server all follow this one r
 perform the I/O for it:
 
     not the leader          go to the leader that it names, or else to the next address
-    the same, at the        retry after a pause, at most ELECTION_RETRIES_MAX times, while it names
-    expected successor      no leader: it is probably being elected
     draining                go to the next address
     not ready, disk full    retry after a pause; after RETRIES_MAX retries, go to the next address
     memory full, overload   stay, since no other replica would do better
-    another version or      never try this address again
-    another cluster
+    answers unread          stay too: the replica has no room for another large answer yet
+    wrong version           never try this address again
+    wrong cluster           never try this address again
+
+The first line has one exception. When the leader's connection closes, the client goes to the
+replica that it expects to win the election, the *successor*. While that one names no leader, it is
+probably being elected, so the client retries there, at most ELECTION_RETRIES_MAX times.
 
 A client with a single address stays and retries, unless the replica names a leader. reconnect.py
 chooses the next address and the pauses.

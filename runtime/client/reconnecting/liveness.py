@@ -85,9 +85,9 @@ class Liveness:
     def is_in_doubt(self, now_s: float) -> bool:
         """Whether an answer or a PONG is overdue."""
         waiting_s, pinged_s = self._waiting_s, self._pinged_s
-        return (waiting_s is not None and now_s >= waiting_s + self.doubt_s) or (
-            pinged_s is not None and now_s >= pinged_s + self.doubt_s
-        )
+        is_answer_overdue = waiting_s is not None and now_s >= waiting_s + self.doubt_s
+        is_pong_overdue = pinged_s is not None and now_s >= pinged_s + self.doubt_s
+        return is_answer_overdue or is_pong_overdue
 
     def check(
         self, now_s: float, *, waiting: bool, listening: bool = False
@@ -101,25 +101,33 @@ class Liveness:
             self._waiting_s = None
         elif self._waiting_s is None:
             self._waiting_s = now_s
-        patience_s, is_urgent = self.patience_s, waiting or listening
-        # Wait longer if there is nowhere else to go, nothing is urgent, or the leader is confirmed.
-        is_patient = not (self.several and is_urgent) or now_s - self.vouched_s < patience_s
-        least_s = SILENCE_S if is_patient and now_s - self._arrived_s < PING_S + SILENCE_S else 0.0
+        patience_s = self.patience_s
+        is_urgent = waiting or listening
+
+        # First decide whether to leave. Wait longer if there is nowhere else to go, nothing is
+        # urgent, or the leader is confirmed, unless a NAT may have dropped the connection.
+        is_vouched_for = now_s - self.vouched_s < patience_s
+        is_patient = not self.several or not is_urgent or is_vouched_for
+        has_recent_data = now_s - self._arrived_s < PING_S + SILENCE_S
+        limit_min_s = SILENCE_S if is_patient and has_recent_data else 0.0
         # Measured from the ping, since this process may have been too busy to send it earlier.
-        if self._pinged_s is not None and now_s - self._pinged_s >= max(patience_s, least_s):
+        if self._pinged_s is not None and now_s - self._pinged_s >= max(patience_s, limit_min_s):
             return "the gateway is silent", False, 0.0
         if self.several and self._waiting_s is not None:
-            limit_s = max(self._stalled_s or 2 * patience_s, least_s)
+            limit_s = max(self._stalled_s or 2 * patience_s, limit_min_s)
             if now_s - self._waiting_s >= limit_s:
                 self._stalled_s = min(2 * limit_s, STALLED_S_MAX)
                 return "requests are not answered", False, 0.0
-        check_s = min(patience_s / 3 if self.several else patience_s, self.doubt_s)
+
+        # The client stays. Decide whether to ping, and when to check again.
+        interval_s = patience_s / 3 if self.several else patience_s
+        check_s = min(interval_s, self.doubt_s)
         if self._pinged_s is not None:
             return "", False, check_s
-        # With this interval, a subscriber is in doubt 1.25 election timeouts after the last sign of
-        # life.
-        ping_s = min(patience_s / 3 if self.several else patience_s, 1.5 * self.doubt_s)
-        left_s = self._heard_s + (ping_s if is_urgent else PING_S) - now_s
+        # `doubt_s` is half an election timeout. So a subscriber that pings after 1.5 times that is
+        # in doubt 1.25 election timeouts after the last sign of life.
+        urgent_ping_s = min(interval_s, 1.5 * self.doubt_s)
+        left_s = self._heard_s + (urgent_ping_s if is_urgent else PING_S) - now_s
         if left_s > 0:
             return "", False, min(check_s, left_s)
         self._pinged_s = now_s

@@ -49,6 +49,7 @@ class Scout:
     is_given: bool = False
     """Whether the user gave its address."""
     trust: Trust = field(factory=Trust)
+    """How the client recognizes a member of its cluster (transport/greeting.py)."""
     welcome: frames.Welcome | None = field(default=None, init=False)
     roster: frames.Roster | None = field(default=None, init=False)
     failure: str = field(default="", init=False)
@@ -62,6 +63,7 @@ class Scout:
 
     def begin(self, token: str, *, has_tls: bool) -> bytes:
         """Return the bytes to send as soon as the socket is connected."""
+        # An address that neither the user nor TLS vouches for must not simply be sent the token.
         untrusted = None if self.is_given or has_tls else self.address
         self._greeting = Greeting(self.cluster_id, token, untrusted, self.trust)
         return self._greeting.begin()
@@ -114,6 +116,7 @@ class Lookout:
     _may_need_tls: bool = field(default=False, init=False)
     """Whether the connection has no TLS, and no replica has ever greeted this client."""
     _replica_id: int = field(default=0, init=False)
+    """The id of the *current replica*, which is the one that the client is connected to."""
     _orphaned_s: float = field(default=inf, init=False)
     """The time from which the current replica counts as leaderless for too long."""
     _scouts: dict[Address, Scout] = field(factory=dict[Address, Scout], init=False)
@@ -165,15 +168,16 @@ class Lookout:
 
     def take(self, roster: frames.Roster, now_s: float) -> None:
         """Take the roster that the current replica has sent."""
-        last, self.roster = self.roster, roster
+        previous, self.roster = self.roster, roster
         # Doubt is of use only if there are other members to ask. It begins after half an election
         # timeout, or after half the client's patience if that is shorter.
         if roster.members.keys() - {self._replica_id}:
             self.liveness.doubt_s = min(roster.election_ms / 1e3, self.liveness.patience_s) / 2
         if roster.leader:
             self._orphaned_s = inf
-        elif last is not None and (last.term, last.leader) == (roster.term, self._replica_id):
-            # The leader has lost its majority, and will not hear of a successor.
+        elif previous and previous.term == roster.term and previous.leader == self._replica_id:
+            # The current replica has stopped leading without learning of a newer term. So it has
+            # lost its majority, and will not hear of a successor: ask the others at once.
             self._orphaned_s = now_s
             self.io.wake()
         else:
@@ -199,7 +203,8 @@ class Lookout:
             return TryNext("the network has silently dropped the connection"), False, 0.0
         liveness.several = addresses.several
         reason, ping, check_s = liveness.check(now_s, waiting=waiting, listening=listening)
-        return TryNext(reason, timed_out=True) if reason else None, ping, check_s
+        departure = TryNext(reason, timed_out=True) if reason else None
+        return departure, ping, check_s
 
     def depart(self, departure: Departure, now_s: float) -> None:
         """Record that the connection has ended, or could not be made."""
@@ -244,20 +249,23 @@ class Lookout:
         """Return a redirect to a leader that the current replica does not know of, if a scout has
         learned of one. Also note when a scout confirms the current replica as the leader."""
         own, own_id = self.roster, self._replica_id
-        named = [
+        # These are the (term, leader) that the other replicas report.
+        reports = [
             (roster.term, roster.leader)
             for scout in self._scouts.values()
             if not scout.is_over and (roster := scout.roster) and roster.leader
             if scout.welcome and scout.welcome.replica_id != own_id
         ]
-        if own is None or not named:
+        if own is None or not reports:
             return None
-        term, leader = max(named)
+        term, leader = max(reports)
         # The scouts know more if their term is later, or if they know the leader of a term in which
         # the current replica knows none.
-        if term > own.term or (term == own.term and not own.leader and leader != own_id):
+        has_missed_leader = term == own.term and not own.leader and leader != own_id
+        if term > own.term or has_missed_leader:
             address = self.addresses.address_of(leader)
             hint = address_text(address) if address else ""
+            # `timed_out` makes the client avoid the current address, unless that is the leader's.
             return Redirect(f"replica {leader} leads now", hint, timed_out=leader != own_id)
         if (term, leader) == (own.term, own_id):
             self.liveness.vouched_s = now_s

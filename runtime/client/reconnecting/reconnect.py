@@ -21,7 +21,17 @@ spare if the client was given it, and is otherwise forgotten.
 A member whose address has failed may have moved, so the address that it advertises becomes spare
 too.
 
-The clients own the sockets, and pass the time to each call.
+So these are the kinds of address:
+
+    given        configured by the user
+    advertised   listed in a roster
+    known        tried in turn; at first these are the given ones
+    spare        given or advertised, but not known; scouts find out whether it works
+    cold         avoided for a while, since it has timed out
+    banned       never tried again
+
+A client calls `next` for an address, and later reports what happened there: `served`, `failed`,
+`redirected` or `ban`. The clients own the sockets, and pass the time to each call.
 """
 
 import random
@@ -79,6 +89,7 @@ class Addresses:
     reasons: dict[Address, str] = field(factory=dict[Address, str], init=False)
     """Each address's last failure, for error messages."""
     current: Address | None = field(default=None, init=False)
+    """The address that `next` returned last."""
     _at: int = field(default=0, init=False)
     """The index in `known` at which the search for the next address begins."""
     _hinted: Address | None = field(default=None, init=False)
@@ -99,7 +110,7 @@ class Addresses:
     _advertised: dict[int, Address] = field(factory=dict[int, Address], init=False)
     """Each member's address, according to the rosters."""
     _reached: dict[Address, int] = field(factory=dict[Address, int], init=False)
-    """The replica that last answered at each address, or else that advertises it."""
+    """For each address, the id of the replica that last answered there, or else advertises it."""
     _failed: set[Address] = field(factory=set[Address], init=False)
     """The known addresses that have failed since a replica last greeted there."""
     _is_last_round: bool = field(default=False, init=False)
@@ -118,10 +129,12 @@ class Addresses:
     @property
     def spare(self) -> list[Address]:
         """The addresses that may lead to a member that no working address leads to."""
-        reached = {self._reached.get(each) for each in self.known if each not in self._failed}
-        learned = (address for id, address in self._advertised.items() if id not in reached)
-        taken = {*self.known, *self._banned}
-        return [each for each in dict.fromkeys((*learned, *self.given)) if each not in taken]
+        working = [address for address in self.known if address not in self._failed]
+        reachable_ids = {self._reached.get(address) for address in working}
+        learned = (address for id, address in self._advertised.items() if id not in reachable_ids)
+        excluded = {*self.known, *self._banned}
+        candidates = dict.fromkeys((*learned, *self.given))
+        return [address for address in candidates if address not in excluded]
 
     @property
     def several(self) -> bool:
@@ -148,7 +161,8 @@ class Addresses:
         """Return the address to try now, and how long to pause first."""
         assert self.known, "no address is left to try"
         pause_s = 0.0
-        if self._attempts and self._attempts % len(self.known) == 0:
+        has_finished_round = self._attempts > 0 and self._attempts % len(self.known) == 0
+        if has_finished_round:
             pause_s = self.pause_s()
         self._attempts += 1
         hinted, self._hinted = self._hinted, None
@@ -161,10 +175,8 @@ class Addresses:
     def pause_s(self) -> float:
         """Return the next backoff, and lengthen the one after it. A client that retries on the same
         connection uses it too."""
-        pause_s, self._pause_s = (
-            self._pause_s,
-            min(self._pause_s * PAUSE_GROWTH, PAUSE_S[1]),
-        )
+        pause_s = self._pause_s
+        self._pause_s = min(pause_s * PAUSE_GROWTH, PAUSE_S[1])
         return pause_s * self.rng.uniform(0.5, 1.0)
 
     def served(self) -> None:
@@ -190,8 +202,9 @@ class Addresses:
     def _forget_former_addresses(self, id: int | None) -> None:
         """Forget the failed addresses of a member that has moved. An address that the user gave
         stays, since it may be a proxy's."""
-        former = {each for each in self._failed - {*self.given} if self._reached.get(each) == id}
-        self.known = [each for each in self.known if each not in former]
+        failed_learned = self._failed - {*self.given}
+        former = {address for address in failed_learned if self._reached.get(address) == id}
+        self.known = [address for address in self.known if address not in former]
 
     def greeted(self, address: Address, welcome: Welcome) -> None:
         """Record which replica is at this address.
@@ -229,12 +242,18 @@ class Addresses:
         """Return where this member has answered, or else the address that it advertises."""
         answered = [address for address in self.known if self._reached.get(address) == id]
         working = [address for address in answered if address not in self._failed]
-        return next(iter(working or answered), self._advertised.get(id))
+        if working:
+            return working[0]
+        if answered:
+            return answered[0]
+        return self._advertised.get(id)
 
     def failed(self, reason: str, now_s: float, *, timed_out: bool = False) -> None:
         """Record that the current address cannot be reached, has hung up, or has fallen silent."""
         address = self.current
         assert address is not None
+        # Without attempts, this address has served. If it is no longer known either, its member has
+        # left the cluster, and the end of its connection is not worth reporting.
         if address in self.known or self._attempts:
             self.reasons[address] = reason
         self._failed.add(address)
@@ -296,6 +315,7 @@ class Addresses:
         if address in self.known:
             self.known.remove(address)
         self._at = 0
+        # If that was the last of the user's addresses, the cluster may still be at a spare one.
         if address in self.given and self._banned >= {*self.given}:
             self.known += self.spare
             self._is_last_round = True
