@@ -19,6 +19,11 @@ with faster assignment.
 
 When the fields change, versions.py says how state that an older version wrote is read. The App
 (app.py) finds the actor for a message, and the machine runs it.
+
+Declaring takes two steps. A method's decorator, such as `handler` or `on_timer`, only records a
+`Mark` on the function. The class's decorator, `actor`, then builds the attrs class
+(`define_actor`), checks each marked function and describes it as a `Method` (`checked_method`), and
+stores the result on the class as a `Declaration`. Plain actors use those two functions too.
 """
 
 import dataclasses
@@ -81,6 +86,7 @@ class Mark:
     this is inferred."""
     web: bool = False
     was: tuple[str, ...] = ()
+    """The former names of a renamed method."""
     id: int | None = None
     message: type | None = None
     """The message class that the method takes, if no annotation can name it."""
@@ -305,6 +311,7 @@ def state(cls: C, /) -> C:
 @all_at_once()
 def _define_state(cls: C) -> C:
     check_body(cls, "state")
+    # An *upcaster* converts the fields of an older version (versions.py). Refuse the first one.
     for name, _, _ in upcasters(cls):
         raise DefinitionError(
             f"{cls.__qualname__}.{name}: a @state class has no version of its own; increase the "
@@ -473,8 +480,10 @@ def checked_method(
     parameters = list(signature_of(function).parameters.values())
     positional = [p for p in parameters if p.kind in (p.POSITIONAL_ONLY, p.POSITIONAL_OR_KEYWORD)]
     counts, expected = PARAMETERS[mark.kind]
-    count_min = counts[0] - 1 if context_is_optional else counts[0]
-    if len(positional) != len(parameters) or not count_min <= len(parameters) <= counts[-1]:
+    count_min, count_max = counts[0], counts[-1]
+    if context_is_optional:
+        count_min -= 1
+    if len(positional) != len(parameters) or not count_min <= len(parameters) <= count_max:
         raise DefinitionError(f"{where} must take {expected}")
     message = mark.message or _annotation(function, parameters[1], where)
     if not isinstance(message, type) or not is_message(message):
@@ -491,7 +500,7 @@ def checked_method(
     if key is not None and mark.kind not in RESULT_KINDS:
         note_key(message, key, cls.__qualname__)
     guard = guard_of(mark.allow, where, key or str, internal=bool(mark.internal))
-    takes_context = len(parameters) == counts[-1]
+    takes_context = len(parameters) == count_max
     return Method(
         mark.kind,
         bool(mark.internal),

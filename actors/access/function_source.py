@@ -49,22 +49,25 @@ def variables_of(function: FunctionType) -> Mapping[str, object]:
     defaults, closure variables and globals. Its other local variables map to None."""
     code = function.__code__
     parameters = code.co_varnames[: code.co_argcount]
-    own: dict[str, Any] = dict.fromkeys((*code.co_varnames, *code.co_cellvars))
-    own.update(zip(reversed(parameters), reversed(function.__defaults__ or ()), strict=False))
-    own |= function.__kwdefaults__ or {}
+    local_values: dict[str, Any] = dict.fromkeys((*code.co_varnames, *code.co_cellvars))
+    # The defaults belong to the last parameters, so pair them up from the end.
+    local_values.update(
+        zip(reversed(parameters), reversed(function.__defaults__ or ()), strict=False)
+    )
+    local_values |= function.__kwdefaults__ or {}
     for name, cell in zip(code.co_freevars, function.__closure__ or (), strict=True):
         with suppress(ValueError):  # The cell is still empty.
-            own[name] = cell.cell_contents
-    return Namespace(ChainMap(own, function.__globals__))
+            local_values[name] = cell.cell_contents
+    return Namespace(ChainMap(local_values, function.__globals__))
 
 
 def _source_of(function: FunctionType) -> str:
     """Return the source of a function's module. Its loader is asked first: a build from the log has
     the file names of code that has changed since."""
-    file, names = function.__code__.co_filename, function.__globals__
+    file, module_globals = function.__code__.co_filename, function.__globals__
     if not file.startswith("<"):
         with suppress(AttributeError, ImportError, KeyError):
-            return names["__loader__"].get_source(names["__name__"]) or ""
+            return module_globals["__loader__"].get_source(module_globals["__name__"]) or ""
     return "".join(linecache.getlines(file))
 
 
@@ -96,6 +99,7 @@ def _may_include(node: ast.AST, line: int) -> bool:
 
 
 def _find(code: CodeType, module: ast.Module) -> Definition | None:
+    """Return the definition in a module from which this code was compiled, or None."""
     definitions = _definitions_around(code.co_firstlineno, module)
     wanted = code.co_name, code.co_firstlineno
     found = [each for each in definitions if _name_and_line(each) == wanted]

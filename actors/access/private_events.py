@@ -196,11 +196,19 @@ def event_guard(event: type | None) -> Guard | None:
 
 
 def readers_of(cls: type, event: type | None = None) -> Admits:
-    """Return who receives the events that a class emits without `to=`."""
+    """Return who receives the events that a class emits without `to=`.
+
+    The result is LISTED if a function names the callers, and each event stores them. It is CURRENT
+    if the class has such a function and `audience="current"`, so that no callers are stored.
+    """
     guard = event_guard(event)
-    has_method = guard is None and has_audience_method(cls)
-    rule = Admits.LISTED if has_method else admitted_by(guard or class_guard(cls))
-    return Admits.CURRENT if rule is Admits.LISTED and _is_declared_current(cls) else rule
+    if guard is None and has_audience_method(cls):
+        admits = Admits.LISTED
+    else:
+        admits = admitted_by(guard or class_guard(cls))
+    if admits is Admits.LISTED and _is_declared_current(cls):
+        return Admits.CURRENT
+    return admits
 
 
 @frozen
@@ -226,7 +234,8 @@ class AudienceRule:
         admits, guard = readers_of(actor, event), event_guard(event)
         is_current = admits is Admits.CURRENT
         if guard is None and has_audience_method(actor):
-            return cls(admits, None, _callers_by_method(actor), is_current, not is_current)
+            callers = _callers_by_method(actor)
+            return cls(admits, None, callers, is_current, has_sender=not is_current)
         guard = guard or class_guard(actor)
         return cls(admits, guard, _allowed_callers(guard), is_current)
 
@@ -237,6 +246,7 @@ class AudienceRule:
 
 
 def _callers_by_method(cls: type) -> DefaultAudience:
+    """Check a class's @audience method, and return a function that calls it."""
     names = _audience_methods(cls)
     if len(names) > 1:
         listed = " and ".join(sorted(names))
@@ -246,6 +256,7 @@ def _callers_by_method(cls: type) -> DefaultAudience:
     count = len(signature_of(method).parameters)
     if count not in (1, 2):
         raise DefinitionError(f"{cls.__qualname__}.{name} must take (self) or (self, context)")
+    # The slice leaves out the context for a method that takes only `self`.
     return lambda actors, key, context: method(*(actors[key], context)[:count])
 
 
@@ -255,6 +266,8 @@ def only_the_owner(_actors: Mapping[bytes, Any], _key: bytes, context: Any) -> l
 
 
 def _allowed_callers(guard: Guard | None) -> DefaultAudience | None:
+    """Return a function that names the callers whom an `allow=` admits, or None if that rule names
+    no particular callers."""
     if guard is not None and guard.allow == OWNER:
         return only_the_owner
     if guard is None or not guard.is_function:

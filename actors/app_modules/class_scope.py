@@ -33,7 +33,8 @@ def replace_annotation(cls: type, name: str, hint: Any) -> None:
     annotations = {**own_annotations(cls), name: hint}
     cls.__annotations__ = annotations
     if dict in cls.__mro__:
-        # The assignment has removed this function, from which a TypedDict's subclasses inherit.
+        # This is a TypedDict. Its subclasses inherit their fields through `__annotate__`, which
+        # assigning `__annotations__` has just removed.
         cls.__annotate__ = lambda _format: dict(annotations)
 
 
@@ -95,9 +96,10 @@ def _uncover_types(owner: Any) -> None:
     annotate = getattr(owner, "__annotate__", None)
     if not inspect.isfunction(annotate) or "__classdict__" not in annotate.__code__.co_freevars:
         return
+    # The annotations see the class's members through the closure variable `__classdict__`.
     scope = (annotate.__closure__ or ())[annotate.__code__.co_freevars.index("__classdict__")]
-    # The scope may belong to a class that attrs has replaced, so the garbage collector can empty
-    # it at any time.
+    # Work on a copy. The dict may belong to a class that attrs has replaced, and the garbage
+    # collector empties that dict whenever it frees that class.
     members: dict[str, Any] = scope.cell_contents.copy()
     if hiding := hiding_members(members, annotate.__globals__):
         scope.cell_contents = {name: members[name] for name in members.keys() - hiding}

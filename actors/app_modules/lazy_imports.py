@@ -19,6 +19,7 @@ from ..protocol.rules import Definitions
 from .own_packages import is_declared_own
 
 OWN = __name__.partition(".")[0]
+"""The name of leftfold's own top package."""
 
 
 def import_own_modules(namespaces: Iterable[dict[str, Any]]) -> None:
@@ -31,10 +32,13 @@ def import_own_modules(namespaces: Iterable[dict[str, Any]]) -> None:
         namespace = waiting.pop()
         for name, value in list(namespace.items()):
             kind: Any = type(cast(object, value))  # `isinstance` would run the code of a proxy.
+            # Find the names of the modules that this value leads to.
             modules: list[Any]
             if kind is types.LazyImportType:
-                modules = [_target(value), _target(value).rpartition(".")[0]]
-                if not is_own_module(modules[0], packages):
+                # The target is either a module, or a name within its parent module.
+                target = _target(value)
+                modules = [target, target.rpartition(".")[0]]
+                if not is_own_module(target, packages):
                     continue
                 with suppress(ImportError):
                     namespace[name] = value.resolve()
@@ -45,10 +49,11 @@ def import_own_modules(namespaces: Iterable[dict[str, Any]]) -> None:
             else:
                 continue
             for module in modules:
-                inner = getattr(sys.modules.get(str(module)), "__dict__", None)
-                if inner is not None and id(inner) not in seen:
-                    seen.add(id(inner))
-                    waiting += [inner] if is_own_module(str(module), packages) else []
+                module_globals = getattr(sys.modules.get(str(module)), "__dict__", None)
+                if module_globals is not None and id(module_globals) not in seen:
+                    seen.add(id(module_globals))
+                    if is_own_module(str(module), packages):
+                        waiting.append(module_globals)
 
 
 def import_libraries(namespace: dict[str, Any], names: Iterable[str]) -> None:
@@ -73,7 +78,9 @@ def values_named(namespace: dict[str, Any], names: list[str], where: str) -> lis
             if type(value) is types.LazyImportType:
                 namespace[name] = value.resolve()
             elif value is None and f"{module}.{name}" in vars(sys)["lazy_modules"]:
-                getattr(sys.modules.get(str(module)), name, None)  # `lazy import package.name`
+                # After `lazy import package.name`, the package has no placeholder for its
+                # submodule. Reading the attribute imports it.
+                getattr(sys.modules.get(str(module)), name, None)
         except ImportError as error:
             target = f"{module}.{name}" if value is None else _target(value)
             if Definitions.are_checked and is_own_module(target, {_top(module)}):
@@ -113,6 +120,6 @@ def is_own_module(module: str, packages: set[str]) -> bool:
         return True
     with suppress(ImportError, ValueError):
         if (spec := find_spec(top)) is not None:
-            places = spec.submodule_search_locations or [spec.origin or ""]
-            return not any(map(is_installed, places))
+            paths = spec.submodule_search_locations or [spec.origin or ""]
+            return not any(map(is_installed, paths))
     return False

@@ -55,6 +55,8 @@ def is_opaque(value: object) -> bool:
 
 
 def _bears_inspection(subject: Any) -> bool:
+    """Try on an object what the checks may do with it, and return whether its answers make sense.
+    Some calls are made only to see whether they raise, which `is_opaque` catches."""
     cls = type(cast(object, subject))
     if cls is type:  # No code of a metaclass can run.
         return _names_its_module(subject)

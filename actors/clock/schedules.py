@@ -3,6 +3,14 @@
 A schedule is a timer that is set again, under the same id, just before its method runs. Both happen in
 one log entry, so each run happens exactly once. Cron expressions are read by cronsim, with the
 active build's rules for their zone (zones.py).
+
+A schedule has either a fixed period (`every_ns`) or a cron expression with a zone. A *build* is one
+version of the app, and records the rules of all time zones. `rules`, in contrast, are leftfold's
+own rules under the cluster version (protocol/rules.py).
+
+`new_schedule` checks a schedule and finds its first run, and `take_run` sets each further run. When
+a new build brings other time zone rules, `check_zones` and `follow_new_zones` adapt the pending
+runs. All times of runs come from `_next_run_ns`.
 """
 
 from collections.abc import Iterator
@@ -88,6 +96,7 @@ def take_run(state: State, timer: Timer, rules: Rules) -> Timer:
         tick = timer.tick or mark_of(schedule, rules)
         timers.restore(evolve(timer, deadline_ns=next_ns, tick=tick))
         timers.schedules[timer.id] = schedule
+    # The timer carries the zone's offset, so that its method can read `context.local_due`.
     if schedule.cron and schedule.zone != "UTC" and rules.due_times_kept:
         return with_utc_offset(timer, _utc_offset_s(schedule.zone, timer.deadline_ns, state.build))
     return timer
@@ -132,7 +141,9 @@ def check_zones(state: State, build: bytes) -> None:
     """Raise ActorsError if this build cannot continue a schedule, because its tzdata lacks the
     zone."""
     zones = environment_of(build).zones
-    for schedule in state.timers.schedules.values() if changes_zones(state.build, build) else ():
+    if not changes_zones(state.build, build):
+        return
+    for schedule in state.timers.schedules.values():
         if schedule.cron and zone_of(schedule.zone, zones) is None:
             raise ActorsError(
                 f"a schedule uses the time zone {schedule.zone}, which its tzdata lacks: "
@@ -147,17 +158,18 @@ def follow_new_zones(state: State, former_build: bytes, rules: Rules) -> None:
     at its instant, the run would come at 8:00, and again at 9:00. With clocks put forward, 9:00
     would pass without a run.
     """
-    old, new = environment_of(former_build).zones, environment_of(state.build).zones
+    old_zones, new_zones = environment_of(former_build).zones, environment_of(state.build).zones
     timers = state.timers
-    for id, schedule in (
-        timers.schedules.items() if changes_zones(former_build, state.build) else ()
-    ):
-        if old.get(schedule.zone) == new.get(schedule.zone) or not schedule.cron:
+    if not changes_zones(former_build, state.build):
+        return
+    for id, schedule in timers.schedules.items():
+        if old_zones.get(schedule.zone) == new_zones.get(schedule.zone) or not schedule.cron:
             continue
         timer, parked = timers.by_id[id], timers.parked.get(id)
-        # If the schedule is parked after a failure, its due time is in the parked copy.
+        # A schedule whose run has failed may be *parked*, which means set aside. Its due time is
+        # then in the record of that parking.
         due_ns = (parked or timer).deadline_ns
-        old_zone = zone_of(schedule.zone, old) if old else None
+        old_zone = zone_of(schedule.zone, old_zones) if old_zones else None
         moved_ns = _moved_run_ns(schedule, due_ns, old_zone, state.build, rules)
         if parked is not None:
             timers.parked[id] = evolve(parked, deadline_ns=moved_ns)
@@ -176,13 +188,14 @@ def _moved_run_ns(
     # would be repeated.
     if old_zone is None:
         return match_ns if match_ns - due_ns <= SHIFT_MAX_NS else due_ns
-    old_time, zone = datetime_of(due_ns).astimezone(old_zone), _zone(schedule.zone, build)
-    is_unmoved = old_time.utcoffset() == old_time.astimezone(zone).utcoffset()
+    old_time = datetime_of(due_ns).astimezone(old_zone)
+    new_zone = _zone(schedule.zone, build)
+    has_same_offset = old_time.utcoffset() == old_time.astimezone(new_zone).utcoffset()
     # The run keeps its instant if the zone's offset at that instant has not changed, or if the
     # expression follows elapsed time and still matches then. Otherwise it keeps its local time.
-    if is_unmoved or (match_ns == due_ns and not _has_fixed_times(schedule.cron)):
+    if has_same_offset or (match_ns == due_ns and not _has_fixed_times(schedule.cron)):
         return due_ns
-    return instant_ns(_first_occurrence(old_time, zone), "cron")
+    return instant_ns(_first_occurrence(old_time, new_zone), "cron")
 
 
 def _next_run_ns(
@@ -191,7 +204,8 @@ def _next_run_ns(
     """Return the time of the first run after `after_ns`, or None if log time ends first. A fixed
     period is counted from `last_ns`."""
     if schedule.every_ns:
-        next_ns = after_ns + schedule.every_ns - (after_ns - last_ns) % schedule.every_ns
+        into_period_ns = (after_ns - last_ns) % schedule.every_ns
+        next_ns = after_ns - into_period_ns + schedule.every_ns
         return next_ns if next_ns < NEVER_NS else None
     zone = _zone(schedule.zone, build)
     for moment in _matches(schedule.cron, datetime_of(after_ns), zone, rules):
@@ -207,10 +221,10 @@ def _matches(cron: str, after: datetime, zone: tzinfo, rules: Rules) -> Iterator
     try:
         # cronsim handles daylight saving time only for five fields. For six, match naive local
         # times here, and then find when the zone's clocks show each.
-        has_six = rules.six_fields_follow_clock_changes and len(cron.split()) == 6
-        if has_six and _has_fixed_times(cron):
-            on_the_clock = CronSim(cron, local.replace(tzinfo=None))
-            return (_first_occurrence(time, zone) for time in on_the_clock)
+        has_six_fields = rules.six_fields_follow_clock_changes and len(cron.split()) == 6
+        if has_six_fields and _has_fixed_times(cron):
+            naive_matches = CronSim(cron, local.replace(tzinfo=None))
+            return (_first_occurrence(time, zone) for time in naive_matches)
         return CronSim(cron, local)
     except CronSimError as error:
         raise ContextMisuse(f"{cron!r} is not a valid cron expression: {error}") from None
@@ -219,7 +233,7 @@ def _matches(cron: str, after: datetime, zone: tzinfo, rules: Rules) -> Iterator
 def _has_fixed_times(cron: str) -> bool:
     """Return whether the expression names its hours and minutes. If so, it follows the clock on the
     wall across a change to daylight saving time. With a `*` there, it follows elapsed time."""
-    minute, hour = cron.split()[-5:-3]
+    minute, hour = cron.split()[-5:-3]  # Count from the end, since seconds may come first.
     return not minute.startswith("*") and not hour.startswith("*")
 
 

@@ -53,31 +53,52 @@ def _installed(name: str) -> bytes:
 
 
 def _trimmed(tzif: bytes) -> bytes:
-    """Trim a TZif file to its offsets from SINCE_S on, without abbreviations."""
+    """Trim a TZif file to its offsets from SINCE_S on, without abbreviations.
+
+    A TZif file has two blocks, each with its own header, and then a footer with the rule for all
+    later years. The first block has 32-bit times, for old readers, and the second has the same data
+    with 64-bit times. A block begins with the times of the *transitions*, at which the clocks
+    change. Then come a byte for each transition, with the number of the local time type that it
+    begins, and those types.
+    """
     _, version, ut_flags, standard_flags, leaps, count, types, letters = HEADER.unpack_from(tzif)
-    if version == b"\0":
+    if version == b"\0":  # The oldest version has only the first block.
         return tzif
-    # Skip the first data block, which has the same data with 32-bit times for old readers.
-    at = HEADER.size + 5 * count + TYPE.size * types + letters + 8 * leaps
-    at += standard_flags + ut_flags
-    # Read the number of transitions from the second header, and then their times.
-    count = HEADER.unpack_from(tzif, at)[5]
-    at += HEADER.size
-    times = unpack_from(f">{count}q", tzif, at)
-    # `numbers` has the number of the type in force before the first transition, and after each.
-    numbers, types_at = b"\0" + tzif[at + 8 * count : at + 9 * count], at + 9 * count
+    # Skip the first block, in which a transition takes 4 + 1 bytes, and a leap second 8.
+    second_header_at = HEADER.size + 5 * count + TYPE.size * types + letters + 8 * leaps
+    second_header_at += standard_flags + ut_flags
+    _, _, _, _, _, transitions_count, _, _ = HEADER.unpack_from(tzif, second_header_at)
+    times_at = second_header_at + HEADER.size
+    type_numbers_at = times_at + 8 * transitions_count
+    types_at = type_numbers_at + transitions_count
+    times = unpack_from(f">{transitions_count}q", tzif, times_at)
+    # Type 0 is in force before the first transition.
+    type_numbers = b"\0" + tzif[type_numbers_at:types_at]
     # Keep the last transition before SINCE_S too. It may be the last of all, and the rule in the
     # file's footer applies only after the last transition.
-    first = max(0, bisect_right(times, SINCE_S) - 1)
-    offsets = [TYPE.unpack_from(tzif, types_at + TYPE.size * n)[0] for n in numbers[first:]]
-    distinct, times = list(dict.fromkeys(offsets)), times[first:]
-    # Write an empty 32-bit block, the 64-bit block, and the original footer.
+    first_kept = max(0, bisect_right(times, SINCE_S) - 1)
+    kept_times = times[first_kept:]
+    # These are the offset before the first kept transition, and the offset after each.
+    offsets = [
+        TYPE.unpack_from(tzif, types_at + TYPE.size * number)[0]
+        for number in type_numbers[first_kept:]
+    ]
+    # The new file has one type for each distinct offset, and one empty abbreviation for all.
+    distinct_offsets = list(dict.fromkeys(offsets))
+    no_abbreviation = b"\0"
     return b"".join(
         (
-            HEADER.pack(b"TZif", version, 0, 0, 0, 0, 1, 1) + TYPE.pack(0, 0, 0) + b"\0",
-            HEADER.pack(b"TZif", version, 0, 0, 0, len(times), len(distinct), 1),
-            pack(f">{len(times)}q", *times) + bytes(map(distinct.index, offsets[1:])),
-            *(TYPE.pack(offset, 0, 0) for offset in distinct),
-            b"\0" + tzif[tzif.rindex(b"\n", 0, -1) :],
+            # The 32-bit block has no transitions, and only the one type that the format requires.
+            HEADER.pack(b"TZif", version, 0, 0, 0, 0, 1, 1),
+            TYPE.pack(0, 0, 0),
+            no_abbreviation,
+            # The 64-bit block.
+            HEADER.pack(b"TZif", version, 0, 0, 0, len(kept_times), len(distinct_offsets), 1),
+            pack(f">{len(kept_times)}q", *kept_times),
+            bytes(map(distinct_offsets.index, offsets[1:])),
+            *(TYPE.pack(offset, 0, 0) for offset in distinct_offsets),
+            no_abbreviation,
+            # The original footer, which is one line between two newlines.
+            tzif[tzif.rindex(b"\n", 0, -1) :],
         )
     )

@@ -65,11 +65,14 @@ class _Column:
     def _elsewhere(self, value: Any, spot: Spot) -> str | None:
         """Return the path to refer to instead of showing the value at `spot`, or None to show
         it."""
+        # A `Spot` is a position within the cell, and only the cell's own value has a depth of 0.
+        # Below that, refer to the value of any cell instead of showing it.
         if spot.depth and id(value) in self.positions:
             return self.place_of(self.positions[id(value)])
         first = self._shown.setdefault(id(value), spot)
         if first is spot:
             return None
+        # The object was shown before. Repeat it only while this cell has room.
         size = 1 + len(value) if isinstance(value, MUTABLE) else 1  # pyright: ignore
         if size > self._room:
             return first.path()

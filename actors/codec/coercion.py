@@ -24,6 +24,8 @@ def coerced(value: object, members: list[inspect.Type], *, prefers_text: bool = 
     if not hints or type(value) in hints:
         return value
     union = cast(Any, Union)[hints]
+    # `exact` is the value as JSON's own rules read it, such as a date from its text. `lenient` is
+    # the value if strings may also stand for numbers and bools.
     exact = _converted(value, union, strict=True)
     if exact is not _REFUSED and prefers_text:
         return value
@@ -33,6 +35,7 @@ def coerced(value: object, members: list[inspect.Type], *, prefers_text: bool = 
     if lenient is _REFUSED and exact is _REFUSED and bool in map(type, constants(members)):
         # msgspec does not coerce to a bool for a Literal.
         lenient = _converted(value, bool, strict=False)
+    # If coercion has failed, or has found no other type, leave the value to the strict conversion.
     if lenient is _REFUSED or type(lenient) is type(exact):
         return value
     return lenient.value if isinstance(lenient, Enum) else lenient

@@ -76,14 +76,15 @@ def _is_alike(given: Any, declared: Any, levels: int = FACTORY_LEVELS_MAX) -> bo
         return given is declared
     if getattr(given, "__closure__", None):
         return given.__code__ is getattr(declared, "__code__", None)
-    looks_inside = RUNNING_ENTRY.rules.inner_factories_compared
-    if looks_inside and _is_same_function(given, declared):
+    compares_deeply = RUNNING_ENTRY.rules.inner_factories_compared
+    if compares_deeply and _is_same_function(given, declared):
         return True
     made, expected = given(), declared()
-    if looks_inside and type(made) is type(expected) is defaultdict:
-        inner = made.default_factory, expected.default_factory
-        has_same_items = repr({**made}) == repr({**expected})
-        return has_same_items and (not levels or _is_alike(*inner, levels - 1))
+    if compares_deeply and type(made) is type(expected) is defaultdict:
+        inner_given, inner_declared = made.default_factory, expected.default_factory
+        if repr({**made}) != repr({**expected}):
+            return False
+        return levels == 0 or _is_alike(inner_given, inner_declared, levels - 1)
     return type(made) is type(expected) and repr(made) == repr(expected)
 
 
@@ -157,13 +158,16 @@ def described(info: inspect.Type) -> inspect.Type:
     if isinstance(info, inspect.CustomType) and info.cls is ZoneInfo:
         return ZoneType()
     if isinstance(info, inspect.DataclassType) and hasattr(info.cls, GIVEN):
+        # This is a pydantic model. Hide GIVEN, the field that lists which of its fields were set.
         fields = (field for field in info.fields if field.name != GIVEN)
         return inspect.DataclassType(info.cls, tuple(fields))
     if isinstance(info, inspect.CustomType) and is_model_text(info.cls):
+        # This stands for pydantic's SecretStr or one of its URLs (model_texts.py).
         return cast(Any, info.cls).info
     if not (isinstance(info, inspect.CustomType) and is_collection(info.cls)):
         return info
     collection = cast(type[Collection], info.cls)
+    # Describe the collection as its list or dict type does, and cache that on its class.
     if "_described" not in vars(collection):
         plain: Any = inspect.type_info(collection.plain)
         parts = {name: getattr(plain, name) for name in plain.__struct_fields__}

@@ -79,6 +79,7 @@ def zone_parts(zone: Any) -> ZoneParts:
     if zone is None:
         return None
     if type(zone) is timezone:
+        # This gives the offset, followed by the name only if the zone was created with one.
         offset, *name = cast(Any, zone).__getinitargs__()
         return (offset // MICROSECOND, *name) if name else offset // MICROSECOND
     if type(zone) is ZoneInfo and zone.key in zone_names():
@@ -117,7 +118,7 @@ def check_zone_is_kept(zone: tzinfo) -> None:
     except AttributeError, TypeError:
         is_fixed = False
     if not is_fixed:
-        zone_parts(zone)
+        zone_parts(zone)  # This raises unless the zone has a known name.
 
 
 def is_restored_as_it_is(moment: datetime) -> bool:
@@ -137,7 +138,8 @@ def at_fixed_offset(moment: datetime) -> datetime:
 
 
 def rank_in_set(moment: datetime) -> tuple[Any, ...]:
-    """Return a sort key that orders any two datetimes that are not equal."""
+    """Return a sort key that orders any two datetimes that are not equal. A naive datetime cannot
+    be compared with an aware one, so its key begins with another name."""
     if moment.tzinfo is UTC:
         return "datetime", moment
     if moment.tzinfo is None:
@@ -164,6 +166,7 @@ def read_text_with_zone(text: str) -> datetime | None:
         zone = zone_named(match["zone"])
     except ValueError as error:
         raise msgspec.ValidationError(str(error)) from None
+    # When clocks go back, a local time occurs twice. Choose the occurrence with the text's offset.
     for fold in 0, 1:
         local = moment.replace(tzinfo=zone, fold=fold)
         if moment.tzinfo is None or local.utcoffset() == moment.utcoffset():
@@ -211,8 +214,10 @@ def rfc_3339(moment: datetime) -> str:
     """Write a datetime as RFC 3339 text. That format has no seconds in an offset, which zones had
     before they were standardized. Such an offset is rounded up, so that midnight keeps its date."""
     offset = moment.utcoffset()
-    if offset is not None and (excess := -offset % MINUTE):
-        moment = (moment + excess).replace(tzinfo=timezone(offset + excess))
+    if offset is not None:
+        to_next_minute = -offset % MINUTE
+        if to_next_minute:
+            moment = (moment + to_next_minute).replace(tzinfo=timezone(offset + to_next_minute))
     return msgspec.to_builtins(moment)
 
 
@@ -220,7 +225,8 @@ def as_marked_timestamp(moment: datetime) -> bytes:
     """Encode a datetime as a timestamp with its offset in the nanoseconds. An offset that no zone
     has today needs the extension instead, which older cluster versions refuse."""
     steps, rest = divmod(moment.utcoffset() or timedelta(0), OFFSET_STEP)
-    if rest or steps not in OFFSET_STEPS or not steps:
+    # An offset of zero needs no mark: `exactly` writes it as an ordinary timestamp.
+    if rest or steps not in OFFSET_STEPS or steps == 0:
         return exactly(at_fixed_offset(moment))
     nanoseconds = 1_000 * moment.microsecond + OFFSET_STEPS.index(steps)
     return MARKED.pack(MARK, nanoseconds, (moment - EPOCH) // SECOND)

@@ -129,7 +129,9 @@ static PyObject *marked_names(PyObject *Py_UNUSED(module), PyObject *body)
     if (names && !add_marked_names(names, &reader))
         Py_CLEAR(names);
     PyBuffer_Release(&view);
-    return names || PyErr_Occurred() ? names : not_a_message();
+    if (!names && !PyErr_Occurred())
+        return not_a_message();
+    return names;
 }
 
 int add_default_marks(PyObject *module)

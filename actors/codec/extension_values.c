@@ -8,6 +8,13 @@
  *
  * As in typed_values.c, only the usual cases are handled. A reader declines with NULL and a writer with 0, and
  * Python then takes the whole message.
+ *
+ * In MessagePack, a value's first byte, its *head*, gives its type, and often its length. An *extension* is a run of
+ * bytes with a type code that leftfold chooses. A reader takes bytes with the `next...` functions (msgpack_reader.h).
+ * A writer appends at `*at`, moves that pointer, and never passes `end` (msgpack_writer.h). A variable named
+ * `new_...` owns its reference.
+ *
+ * The file begins with the framing of extensions, and then has one section for each of the three kinds.
  */
 #include "extension_values.h"
 
@@ -20,6 +27,7 @@ enum { GIVEN_CODE = 33, TYPED_CODE = 34 };
 static const uint8_t GIVEN_NAME[] = "\xa9__given__";
 enum { GIVEN_NAME_BYTES = sizeof GIVEN_NAME - 1 };
 
+/* The Python function that converts a datetime outside of UTC from or to its bytes, or NULL to decline them. */
 _Thread_local PyObject *local_time_function;
 
 static PyObject *name_dict, *name_fields_set, *name_extra, *name_private, *name_offset, *name_decimal;
@@ -41,10 +49,14 @@ static int next_extension(struct reader *reader, uint8_t head, uint8_t code, str
 {
     uint64_t length = 0;
     /* These heads stand for the lengths 1, 2, 4, 8 and 16. After 0xc7 and 0xc8, the length follows in 1 or 2 bytes. */
-    if (head >= 0xd4 && head <= 0xd8)
+    if (head >= 0xd4 && head <= 0xd8) {
         length = (uint64_t)1 << (head - 0xd4);
-    else if ((head != 0xc7 && head != 0xc8) || !next_number(reader, head == 0xc7 ? 1 : 2, &length))
+    } else if (head == 0xc7 || head == 0xc8) {
+        if (!next_number(reader, head == 0xc7 ? 1 : 2, &length))
+            return 0;
+    } else {
         return 0;
+    }
     const uint8_t *start = next(reader, 1 + (size_t)length);
     if (!start || *start != code)
         return 0;
@@ -66,6 +78,14 @@ static int write_extension(uint8_t **at, const uint8_t *end, uint8_t code, const
 /* Models (fields/models.py). `field->read` is the codec of the model's fields, and `field->write` is an int with a bit
  * for each field that has a default. */
 
+static inline int is_optional(unsigned long optional, size_t field_number) { return (int)(optional >> field_number & 1); }
+
+/* Count the entries in a model's map: its fields, and `__given__` if any field is optional. */
+static inline size_t count_entries(const struct message_codec *codec, unsigned long optional)
+{
+    return optional ? codec->count + 1 : codec->count;
+}
+
 /* If these bytes come next, skip them and return 1. */
 static int next_is(struct reader *reader, const uint8_t *bytes, size_t length)
 {
@@ -75,7 +95,8 @@ static int next_is(struct reader *reader, const uint8_t *bytes, size_t length)
     return 1;
 }
 
-/* Add the names in a `Given` to a set. They must be those of optional fields, in the order of the class. */
+/* Read the entry `__given__`, an extension that holds an array of names, and add those names to a set. They must be
+ * those of optional fields, in the order of the class. */
 static int read_given(struct reader *reader, const struct message_codec *codec, unsigned long optional, PyObject *names)
 {
     struct reader content;
@@ -83,11 +104,12 @@ static int read_given(struct reader *reader, const struct message_codec *codec, 
     if (!head || !next_extension(reader, *head, GIVEN_CODE, &content))
         return 0;
     uint64_t left;
-    if (!(head = next(&content, 1)) || !next_array(&content, *head, &left))
+    head = next(&content, 1);
+    if (!head || !next_array(&content, *head, &left))
         return 0;
     for (size_t number = 0; left && number < codec->count; number++) {
         const struct codec_field *field = &codec->fields[number];
-        if (!(optional >> number & 1) || !next_is(&content, field->name, field->name_bytes))
+        if (!is_optional(optional, number) || !next_is(&content, field->name, field->name_bytes))
             continue;
         if (PySet_Add(names, codec->typed[number].name) < 0)
             return 0;
@@ -110,8 +132,8 @@ PyObject *read_model(struct reader *reader, uint8_t head, const struct typed_fie
 {
     const struct message_codec *codec = (const struct message_codec *)field->read;
     unsigned long optional = PyLong_AsUnsignedLongMask(field->write);
-    /* Expect a short map (0x80) with all fields, and with `__given__` if any field is optional. */
-    if (head != (0x80 | (codec->count + (optional != 0))))
+    /* Expect a short map, whose head is 0x80 with the number of entries in its low bits. */
+    if (head != (0x80 | count_entries(codec, optional)))
         return NULL;
     PyObject *new_fields = PyDict_New(), *new_names = PySet_New(NULL);
     int done = new_fields && new_names;
@@ -120,10 +142,12 @@ PyObject *read_model(struct reader *reader, uint8_t head, const struct typed_fie
         PyObject *name = codec->typed[number].name;
         PyObject *new_value = next_is(reader, part->name, part->name_bytes) ? read_field(codec, part, reader) : NULL;
         done = new_value && PyDict_SetItem(new_fields, name, new_value) == 0;
-        done = done && (optional >> number & 1 || PySet_Add(new_names, name) == 0);
+        if (done && !is_optional(optional, number)) /* a required field always counts as given */
+            done = PySet_Add(new_names, name) == 0;
         Py_XDECREF(new_value);
     }
-    done = done && (!optional || read_given(reader, codec, optional, new_names));
+    if (done && optional)
+        done = read_given(reader, codec, optional, new_names);
     PyObject *model = done ? new_model(codec->type, new_fields, new_names) : NULL;
     Py_XDECREF(new_names);
     Py_XDECREF(new_fields);
@@ -138,9 +162,15 @@ static int write_given(uint8_t **at, const uint8_t *end, const struct message_co
     PyObject *new_names = PyObject_GenericGetAttr(model, name_fields_set);
     int done = new_names && PySet_Check(new_names);
     for (size_t number = 0; done && number < codec->count; number++) {
-        int is_given = optional >> number & 1 ? PySet_Contains(new_names, codec->typed[number].name) : 0;
-        done = is_given == 0 || (is_given == 1 && write_name(&content_at, content + sizeof content, &codec->fields[number]));
-        content[0] += is_given == 1;
+        if (!is_optional(optional, number))
+            continue;
+        int is_given = PySet_Contains(new_names, codec->typed[number].name);
+        if (is_given < 0) {
+            done = 0;
+        } else if (is_given) {
+            done = write_name(&content_at, content + sizeof content, &codec->fields[number]);
+            content[0]++;
+        }
     }
     Py_XDECREF(new_names);
     return done && write_run(at, end, GIVEN_NAME, GIVEN_NAME_BYTES) &&
@@ -152,7 +182,7 @@ int write_model(uint8_t **at, const uint8_t *end, const struct typed_field *fiel
     const struct message_codec *codec = (const struct message_codec *)field->read;
     unsigned long optional = PyLong_AsUnsignedLongMask(field->write);
     PyObject *new_fields = PyObject_GenericGetDict(model, NULL);
-    int done = new_fields && write_map_head(at, end, codec->count + (optional != 0));
+    int done = new_fields && write_map_head(at, end, count_entries(codec, optional));
     for (size_t number = 0; done && number < codec->count; number++) {
         PyObject *value = PyDict_GetItemWithError(new_fields, codec->typed[number].name);
         done = write_name(at, end, &codec->fields[number]) && write_field_value(at, end, codec, number, value, integers);
@@ -169,19 +199,23 @@ int write_model(uint8_t **at, const uint8_t *end, const struct typed_field *fiel
 /* Deeper values are left to Python, which enforces the real limit. */
 enum { UNTYPED_DEPTH_MAX = 32 };
 
-/* Most objects of JSON repeat a few keys. Sharing them saves creating and hashing each. */
+/* Most dicts repeat a few keys. This cache holds the latest short ASCII key for each hash, which saves creating and
+ * hashing the same str again. */
 enum { SHARED_KEYS = 256, SHARED_KEY_BYTES_MAX = 31 };
 static PyObject *shared_keys[SHARED_KEYS];
+
+static inline int is_short_str(uint8_t head) { return head >= 0xa0 && head <= 0xbf; }
 
 /* Read a key of a dict, which is a str or an int. */
 static PyObject *read_key(struct reader *reader)
 {
     const uint8_t *head = next(reader, 1);
+    if (!head)
+        return NULL;
     uint64_t length;
-    const uint8_t *text = head ? next_str(reader, *head, &length) : NULL;
-    if (!text)
-        /* `*head >> 5 == 5` is the head of a short string */
-        return head && *head >> 5 != 5 ? read_int(reader, *head) : NULL;
+    const uint8_t *text = next_str(reader, *head, &length);
+    if (!text) /* either a str is cut off, or this is no str */
+        return is_short_str(*head) ? NULL : read_int(reader, *head);
     size_t hash = 0;
     for (size_t at = 0; at < length && at < SHARED_KEY_BYTES_MAX; at++)
         hash = 31 * hash + text[at];
@@ -243,7 +277,7 @@ static PyObject *read_typed_text(struct reader *content, const struct typed_fiel
     PyObject *new_name = NULL;
     if (is_decimal)
         new_name = Py_NewRef(name_decimal);
-    else if (next_is(content, (const uint8_t *)"\x92", 1))
+    else if (next_is(content, (const uint8_t *)"\x92", 1)) /* an array of two items */
         new_name = read_key(content);
     /* A Decimal whose class name is encoded in a longer form than DECIMAL_START is left to Python. Here it would miss
      * the check of `is_numeral` below. */
@@ -269,20 +303,23 @@ PyObject *read_untyped(struct reader *reader, uint8_t head, const struct typed_f
 {
     uint64_t count;
     struct reader content;
-    /* The heads are tested in this order: str, int, float, None or bool, bytes, map, array and extension. */
-    if (head >> 5 == 5 || (head >= 0xd9 && head <= 0xdb))
+    if (is_short_str(head) || (head >= 0xd9 && head <= 0xdb))
         return read_str(reader, head);
     if (head <= 0x7f || head >= 0xe0 || (head >= 0xcc && head <= 0xd3))
         return read_int(reader, head);
     if (head == 0xcb)
         return read_float(reader);
-    if (head == 0xc0 || head == 0xc2 || head == 0xc3)
-        return Py_NewRef(head == 0xc0 ? Py_None : head == 0xc3 ? Py_True : Py_False);
+    if (head == 0xc0)
+        return Py_NewRef(Py_None);
+    if (head == 0xc2)
+        return Py_NewRef(Py_False);
+    if (head == 0xc3)
+        return Py_NewRef(Py_True);
     if (head >= 0xc4 && head <= 0xc6)
         return read_bytes(reader, head);
-    if (head >> 4 == 8 || head == 0xde || head == 0xdf)
+    if (head >> 4 == 8 || head == 0xde || head == 0xdf) /* a map */
         return next_map(reader, head, &count) ? read_untyped_dict(reader, count, field, depth) : NULL;
-    if (head >> 4 == 9 || head == 0xdc || head == 0xdd)
+    if (head >> 4 == 9 || head == 0xdc || head == 0xdd) /* an array */
         return next_array(reader, head, &count) ? read_untyped_list(reader, count, field, depth) : NULL;
     return next_extension(reader, head, TYPED_CODE, &content) ? read_typed_text(&content, field) : NULL;
 }
@@ -310,9 +347,10 @@ static int write_typed_text(uint8_t **at, const uint8_t *end, const struct typed
 /* Write a value under `Any`. No Python code runs in here, so no container can change while it is written. */
 int write_untyped(uint8_t **at, const uint8_t *end, const struct typed_field *field, PyObject *value, int depth)
 {
-    unsigned int kind = kind_of(value);
+    unsigned int kind = kind_of(value); /* a HOLDS_ flag for a scalar that MessagePack has, or else 0 */
     if (kind)
         return write_of_kind(at, end, value, kind);
+    /* A list or a dict in an actor's state is *tracked*: it has a subclass that logs its writes. Use the base class. */
     PyTypeObject *type = is_tracked(value) ? shape_of(value)->type : Py_TYPE(value);
     if (type != &PyList_Type && type != &PyDict_Type)
         return write_typed_text(at, end, field, value);
@@ -339,7 +377,9 @@ PyObject *read_local_time(struct reader *reader, uint8_t head, const struct type
     const uint8_t *start = reader->at - 1;
     if (!local_time_function || !skip_scalar(reader, head))
         return NULL;
-    int is_text = head >> 5 == 5 || head == 0xd9;
+    /* msgspec reads a datetime that is written as text. Python's function reads leftfold's own forms, and returns
+     * None for any other value. */
+    int is_text = is_short_str(head) || head == 0xd9;
     PyObject *new_bytes = bytes_from(start, (size_t)(reader->at - start));
     PyObject *moment = new_bytes ? PyObject_CallOneArg(is_text ? field->read : local_time_function, new_bytes) : NULL;
     Py_XDECREF(new_bytes);

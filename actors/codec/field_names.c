@@ -40,7 +40,7 @@ static PyObject *outline_named(PyObject *pairs, Py_ssize_t *next_at, const uint8
 {
     Py_ssize_t size = PyList_GET_SIZE(pairs);
     for (Py_ssize_t left = size / 2; left; left--) {
-        Py_ssize_t at = *next_at + 1 < size ? *next_at : 0;
+        Py_ssize_t at = *next_at + 1 < size ? *next_at : 0; /* wrap around after the last pair */
         *next_at = at + 2;
         if (is_named(PyList_GET_ITEM(pairs, at), name, length))
             return PyList_GET_ITEM(pairs, at + 1);
@@ -57,9 +57,12 @@ static int fields_follow(struct reader *reader, uint64_t count, PyObject *record
         PyObject *outline = name ? outline_named(record, &next_at, name, length) : NULL;
         if (!outline)
             return 0;
+        /* An outline of None means that the value holds no record. If that value is also the last of the whole
+         * message, no name can come after it, so it need not even be skipped. */
         if (outline == Py_None && count == 1 && depth == 0)
-            break; /* no name comes after this value */
-        if (!(outline == Py_None ? skip_value(reader) : follows(reader, outline, depth + 1)))
+            break;
+        int value_follows = outline == Py_None ? skip_value(reader) : follows(reader, outline, depth + 1);
+        if (!value_follows)
             return 0;
     }
     return 1;

@@ -25,7 +25,8 @@ from .records import CLASSES_MAX
 from .unions import TAG, expanded
 
 MARKED_NAME_HEAD = b"\xda"
-"""The first byte of a field's name that has a mark (default_marks.h)."""
+"""The first byte of a field's name that has a *mark*. A sender marks an argument that only holds
+its default, by writing the name's length in a longer form than needed (default_marks.h)."""
 
 
 @frozen(init=False)
@@ -95,20 +96,22 @@ class _Record:
     that field's names and to a description of its contents."""
 
     cls: type
-    fields: dict[str, tuple[tuple[str, ...], _Place]]
+    fields: dict[str, tuple[tuple[str, ...], _Contents]]
 
 
 @define(eq=False)
-class _Place:
-    """Where a value of one type may hold objects. A union fills in several of these attributes."""
+class _Contents:
+    """What a value of one declared type may contain, as far as that can lead to records. A union
+    fills in several of these attributes, and a scalar type none."""
 
     records: dict[str, _Record] = Factory(dict[str, _Record])
     """The classes that the value itself may have, by name."""
-    item: _Place | None = None
+    item: _Contents | None = None
     """The items of a list or of another collection."""
-    positions: list[_Place] | None = None
+    positions: list[_Contents] | None = None
     """Each position of a tuple of fixed length."""
-    key_and_value: list[_Place] | None = None
+    key_and_value: list[_Contents] | None = None
+    """The keys and the values of a dict, as a list of two."""
 
 
 class Renamer:
@@ -124,7 +127,7 @@ class Renamer:
         """The former names with a mark, as a sender that knows of no rename may write them
         (default_marks.h)."""
         self._records: dict[type, _Record] = {}
-        self._root = self._place_for(inspect.type_info(hint))
+        self._root = self._contents_of(inspect.type_info(hint))
 
     def may_find_names_in(self, body: bytes) -> bool:
         """Return whether this msgpack may need renaming."""
@@ -138,28 +141,28 @@ class Renamer:
         the type stay as they are, for a decoder to refuse."""
         return _renamed(value, self._root, naming)
 
-    def _place_for(self, info: inspect.Type) -> _Place:
-        place = _Place()
-        self._fill(place, info)
-        return place
+    def _contents_of(self, info: inspect.Type) -> _Contents:
+        contents = _Contents()
+        self._fill(contents, info)
+        return contents
 
-    def _fill(self, place: _Place, info: inspect.Type) -> None:
+    def _fill(self, contents: _Contents, info: inspect.Type) -> None:
         info = expanded(info)
         if hint := table_hint(info):
             info = inspect.type_info(hint)
         match info:
             case inspect.UnionType():
                 for member in info.types:
-                    self._fill(place, member)
+                    self._fill(contents, member)
             case inspect.DataclassType():
                 record = self._record_for(info)
-                place.records[record.cls.__name__] = record
+                contents.records[record.cls.__name__] = record
             case inspect.CollectionType():
-                place.item = self._place_for(info.item_type)
+                contents.item = self._contents_of(info.item_type)
             case inspect.TupleType():
-                place.positions = [*map(self._place_for, info.item_types)]
+                contents.positions = [*map(self._contents_of, info.item_types)]
             case inspect.DictType():
-                place.key_and_value = [*map(self._place_for, (info.key_type, info.value_type))]
+                contents.key_and_value = [*map(self._contents_of, (info.key_type, info.value_type))]
             case _:
                 pass
 
@@ -171,9 +174,11 @@ class Renamer:
             former = former_names_of(cls)
             for field in info.fields:
                 names = (field.name, *former.get(field.name, ()))
-                record.fields |= dict.fromkeys(names, (names, self._place_for(field.type)))
-                self.encoded_names.update(map(msgspec.msgpack.encode, names[1:]))
-                self._marked_names.update(map(with_mark, names[1:]))
+                contents = self._contents_of(field.type)
+                record.fields |= dict.fromkeys(names, (names, contents))
+                former_names = names[1:]
+                self.encoded_names.update(map(msgspec.msgpack.encode, former_names))
+                self._marked_names.update(map(with_mark, former_names))
         return self._records[cls]
 
 
@@ -195,47 +200,51 @@ def _cached_renamer(hint: Any) -> Renamer | None:
     return renamer if renamer.encoded_names else None
 
 
-def _renamed(value: Any, place: _Place, naming: Naming) -> Any:
+def _renamed(value: Any, contents: _Contents, naming: Naming) -> Any:
+    """Rename the fields in one plain value, whose declared type `contents` describes."""
     # A container keeps its class, since the key of a dict must stay hashable.
     kind: type[Any] = value.__class__
     if issubclass(kind, list | tuple):
-        return value.__class__(_renamed_items(value, place, naming))
+        return value.__class__(_renamed_items(value, contents, naming))
     if not issubclass(kind, dict):
         return value
-    if place.key_and_value:
-        return value.__class__(_renamed_items(value.items(), place, naming))
-    for name, record in place.records.items():
-        if len(place.records) == 1 or value.get(TAG) == name:
+    if contents.key_and_value:
+        return value.__class__(_renamed_items(value.items(), contents, naming))
+    # This dict is a record. If the type allows several classes, the dict's tag names its class.
+    for name, record in contents.records.items():
+        if len(contents.records) == 1 or value.get(TAG) == name:
             return value.__class__(_renamed_fields(value, record, naming))
     return value
 
 
-def _renamed_items(items: Any, place: _Place, naming: Naming) -> Iterable[Any]:
+def _renamed_items(items: Any, contents: _Contents, naming: Naming) -> Iterable[Any]:
     """Rename within the items of a list or a tuple, or within a dict's (key, value) pairs."""
     is_array = items.__class__ in (list, tuple)
-    if is_array and place.item:
-        return [_renamed(item, place.item, naming) for item in items]
-    if is_array and place.positions:
-        placed = zip(items, place.positions, strict=False)
-        surplus = items[len(place.positions) :]
-        return [*(_renamed(item, inner, naming) for item, inner in placed), *surplus]
-    if place.key_and_value:  # JSON may have a dict as an array of pairs.
-        pair = _Place(positions=place.key_and_value)
+    if is_array and contents.item:
+        return [_renamed(item, contents.item, naming) for item in items]
+    if is_array and contents.positions:
+        items_with_contents = zip(items, contents.positions, strict=False)
+        surplus = items[len(contents.positions) :]
+        return [*(_renamed(item, inner, naming) for item, inner in items_with_contents), *surplus]
+    if contents.key_and_value:  # JSON may have a dict as an array of pairs.
+        pair = _Contents(positions=contents.key_and_value)
         return [_renamed(item, pair, naming) for item in items]
     return items
 
 
 def _renamed_fields(fields: dict[Any, Any], record: _Record, naming: Naming) -> dict[Any, Any]:
+    """Copy a record's fields under the names that `naming` chooses. An unknown field is kept as it
+    is. A field may arrive under several of its names, but only with equal values."""
     result: dict[Any, Any] = {}
-    for written, value in fields.items():
-        if written not in record.fields:
-            result[written] = value
+    for written_name, value in fields.items():
+        if written_name not in record.fields:
+            result[written_name] = value
             continue
-        names, place = record.fields[written]
+        names, contents = record.fields[written_name]
         chosen = [*naming(record.cls, names)]
         for name in chosen:
-            inner = _with_choice(naming, record.cls, name) if len(chosen) > 1 else naming
-            renamed = _renamed(value, place, inner)
+            inner_naming = _with_choice(naming, record.cls, name) if len(chosen) > 1 else naming
+            renamed = _renamed(value, contents, inner_naming)
             if name in result and result[name] != renamed:
                 raise msgspec.ValidationError(
                     f"{record.cls.__name__}.{names[0]} has different values under two of its "

@@ -1,19 +1,33 @@
 """The general msgpack encoder and decoder for messages and state: `encode` and `decoder`. They wrap
-msgspec, and add integers of any size and the other values that it lacks.
+msgspec, and add the values that it lacks. The file is named after the first of these:
 
-msgpack's own integers have 64 bits. A larger integer is an extension of type 1: the number in two's
-complement, little-endian, in as few bytes as it needs. This module always tries msgspec first, and
-encodes a value piece by piece only if that overflows. So apps without such numbers pay nothing.
+- An integer of more than 64 bits is an extension of type 1: the number in two's complement,
+  little-endian, in as few bytes as it needs. Older cluster versions do not support such integers
+  (rules.py): `encode_64_bits` raises OverflowError there, and a message with one is refused.
+- A Table is written as the dict with the same items, and made from one.
+- A set is written in sorted order (set_order.py).
+- A record in a union of classes is written with a *tag*, which names its class (unions.py).
+- A *local* datetime, which is neither naive nor in UTC, keeps its zone or its offset. Its *form* is
+  the encoding that is chosen for it (datetimes.py). A client's request uses a *marked timestamp*:
+  an ordinary timestamp that also carries the offset, and has an unusual header to show that.
+- A renamed field of a message is written under its oldest name (former_names.py).
 
-Older cluster versions do not support such integers (rules.py): `encode_64_bits` raises
-OverflowError there, and a message with one is refused.
+A value takes one of three routes to its bytes:
 
-A Table is written as the dict with the same items, and made from one. A set is written in sorted order
-(set_order.py), a member of a union with its tag (unions.py), and a datetime with its zone (datetimes.py).
+    `_encode_with_msgspec`   the usual route, which is fast, but raises OverflowError for a large
+                             integer, and writes a local datetime as UTC
+    `_encode_in_python`      the slow route for those two cases, which ends in `_write`
+    `encoded_in_c`           a shortcut for messages with `Any`, pydantic models or local
+                             datetimes, which may decline (extended_codec.py)
 
-A *local* datetime is neither naive nor in UTC, and its *form* is one of the encodings in
-datetimes.py. `RUNNING_ENTRY` has the rules of the log entry that is being applied, since a replay
-must write the same bytes as the original run.
+`encode` chooses among them. `encode_zoneless`, `encode_sorted`, `encode_only_fields` and `encoder`
+are its variants for particular callers. The second half of the file decodes, from `decoder` on, and
+`_write` comes last.
+
+*Plain* values are what decoding without types gives: dicts, lists and scalars. `RUNNING_ENTRY` has
+the rules of the log entry that is being applied, since a replay must write the same bytes as the
+original run. Each flag in `RUNNING_ENTRY.rules` is true under the newest cluster version, and false
+only under the versions from before that behavior (protocol/rules.py).
 """
 
 from collections import deque
@@ -43,7 +57,9 @@ from .unions import TaggedUnion, decode_member, is_tagged_union, tagged
 
 T = TypeVar("T")
 EXTENSION = 1
+"""The type code of the msgpack extension for large integers."""
 LEAST, MOST = -(1 << 63), (1 << 64) - 1
+"""The range of msgpack's own integers."""
 NUMPY_KINDS = "biufU"
 """The kinds of NumPy's dtypes for booleans, integers, floats and text."""
 NATIVE = (bytes, datetime, msgspec.msgpack.Ext)
@@ -59,7 +75,7 @@ class Untyped:
     exists: ClassVar[bool] = False
 
 
-def _from_table(value: Any) -> object:
+def _to_encodable(value: Any) -> object:
     """Convert a Table, or any other value that msgspec cannot encode, to a value that it can. This
     is the encoders' `enc_hook`."""
     if type(value) is Table:
@@ -70,17 +86,17 @@ def _from_table(value: Any) -> object:
         return datetimes.zone_parts(value)
     if isinstance(value, date) and type(value).__module__ == "freezegun.api":
         return _real_date(value)
-    if (
-        RUNNING_ENTRY.rules.ordinary_values_taken
-        and (plain := _equal_plain_value(value)) is not None
-    ):
-        return plain
-    if (
-        RUNNING_ENTRY.rules.models_sent
-        and (extension := encodable(value, _encode_exactly)) is not None
-    ):
-        return extension
-    return msgspec.msgpack.encode(value)  # This raises, with the text that replies have always had.
+    if RUNNING_ENTRY.rules.ordinary_values_taken:
+        plain = _equal_plain_value(value)
+        if plain is not None:
+            return plain
+    if RUNNING_ENTRY.rules.models_sent:
+        extension = encodable(value, _encode_exactly)  # A secret, a URL or an `Extension`.
+        if extension is not None:
+            return extension
+    # The value cannot be encoded. Without this hook, msgspec raises its own error for it. That
+    # error's text becomes part of a replicated reply, so it must not be reworded.
+    return msgspec.msgpack.encode(value)
 
 
 def _equal_plain_value(value: Any) -> object:
@@ -89,9 +105,11 @@ def _equal_plain_value(value: Any) -> object:
     if cls is range:
         return list(value)
     is_scalar = cls.__module__ == "numpy" and cls.__name__ != "ndarray" and hasattr(value, "item")
-    if is_scalar and value.dtype.kind in NUMPY_KINDS and type(item := value.item()) is not cls:
-        return item
-    return None
+    if not is_scalar or value.dtype.kind not in NUMPY_KINDS:
+        return None
+    item = value.item()
+    # A scalar that has no equivalent in Python, such as a long double, returns itself.
+    return None if type(item) is cls else item
 
 
 def _real_date(fake: date) -> date:
@@ -101,33 +119,36 @@ def _real_date(fake: date) -> date:
     return real.fromisoformat(fake.isoformat())
 
 
-def _decode_custom(hint: Any, items: object) -> object:
+def _decode_custom(hint: Any, plain: object) -> object:
     """Build a value of a type that msgspec does not know, from what it has decoded without types.
     This is the decoders' `dec_hook`."""
     if hint is ZoneInfo:
-        return datetimes.zone_named(items)
+        return datetimes.zone_named(plain)
     if is_tagged_union(hint):
-        return decode_member(hint, items, _convert)
+        return decode_member(hint, plain, _convert)
     if is_collection(hint):
-        return hint.build(_convert(items, hint.plain))
+        return hint.build(_convert(plain, hint.plain))
     if is_model_text(hint):
-        return hint.build(items)
-    return Table(_convert(items, dict_hint(hint)))
+        return hint.build(plain)
+    return Table(_convert(plain, dict_hint(hint)))
 
 
 def _convert(value: object, cls: Any) -> Any:
     return msgspec.convert(value, cls, builtin_types=(bytes,), dec_hook=_decode_custom)
 
 
-encode_64_bits: Callable[[object], bytes] = msgspec.msgpack.Encoder(enc_hook=_from_table).encode
+encode_64_bits: Callable[[object], bytes] = msgspec.msgpack.Encoder(enc_hook=_to_encodable).encode
 
 
 Encode = Callable[[object], bytes]
 
 
 def usual_form(cls: type) -> datetimes.Form | None:
-    """Choose the default form of local datetimes. A message gets the form of requests, since every
-    decoder reads that."""
+    """Choose the default form of the local datetimes in a value of this class, or None for UTC.
+
+    A message class may be a request, a reply or an event, and its reader is not known here. So it
+    gets marked timestamps, which every decoder can read. Any other value keeps its full zones.
+    """
     if not RUNNING_ENTRY.keeps_zones:
         return None
     return datetimes.as_marked_timestamp if hasattr(cls, "__message_id__") else datetimes.exactly
@@ -150,29 +171,36 @@ def encode(value: object, form_of: FormOf = usual_form) -> bytes:
     msgspec encodes it in one pass. Two cases take a second, slow pass in Python (`_write`): an
     integer overflows, or a local datetime has lost a zone that should be kept.
     """
-    # Messages with `Any` or pydantic models have a faster path in C. If that declines, the values
-    # under `Any` are first replaced by ones that msgpack can restore.
-    if Untyped.exists and (
-        "__lowered__" in (notes := vars(type(value))) or "__holds_models__" in notes
-    ):
-        if body := encoded_in_c(value, form_of):
-            return body
-        value = _lowered(value)
+    # Messages with `Any` or pydantic models have a faster path in C. fields/field_rules.py marks
+    # their classes, with `__lowered__` and `__holds_models__` respectively. If C declines, the
+    # values under `Any` are first replaced by ones that msgpack can restore.
+    if Untyped.exists:
+        class_attributes = vars(type(value))
+        if "__lowered__" in class_attributes or "__holds_models__" in class_attributes:
+            if body := encoded_in_c(value, form_of):
+                return body
+            value = _lowered(value)
     plain = _with_oldest_names(value, _encode_exactly) if Renamer.is_needed else value
     try:
         if RUNNING_ENTRY.sorts_sets:
-            body = _native.with_sorted_sets(_encode_in_one_pass, plain)
+            body = _native.with_sorted_sets(_encode_with_msgspec, plain)
         elif TaggedUnion.exists:
-            body = _encode_in_one_pass(plain)
+            body = _encode_with_msgspec(plain)
         else:  # Most apps take this path, so it saves a call.
             body = encode_64_bits(plain)
     except OverflowError:  # It has a large integer, or a datetime that UTC does not reach.
-        return _encode_piecewise(plain, form_of(type(value)))
+        return _encode_in_python(plain, form_of(type(value)))
     # msgspec has written every aware datetime as a timestamp in UTC. If that may have dropped a
     # zone which should be kept, encode the value again.
-    if _may_have_lost_zone(plain, body) and (form := form_of(type(value))):
-        return encoded_in_c(value, form_of) or _with_zones(plain, form) or body
-    return body
+    if not _may_have_lost_zone(plain, body):
+        return body
+    form = form_of(type(value))
+    if form is None:  # The datetimes are meant to become UTC.
+        return body
+    # C takes the message itself, since it writes the oldest names of the fields on its own.
+    if body_from_c := encoded_in_c(value, form_of):
+        return body_from_c
+    return _with_zones(plain, form) or body  # `body` is right if no datetime was local after all.
 
 
 def encode_zoneless(value: object) -> bytes:
@@ -183,10 +211,10 @@ def encode_zoneless(value: object) -> bytes:
         value = _with_oldest_names(value, _encode_exactly)
     try:
         if RUNNING_ENTRY.sorts_sets:
-            return _native.with_sorted_sets(_encode_in_one_pass, value)
-        return _encode_in_one_pass(value) if TaggedUnion.exists else encode_64_bits(value)
+            return _native.with_sorted_sets(_encode_with_msgspec, value)
+        return _encode_with_msgspec(value) if TaggedUnion.exists else encode_64_bits(value)
     except OverflowError:
-        return _encode_piecewise(value, None)
+        return _encode_in_python(value, None)
 
 
 def encoder(message: type, form_of: FormOf) -> Encode:
@@ -212,11 +240,15 @@ def encode_only_fields(value: object, form_of: FormOf = output_form) -> bytes:
     fields (`is_open` in records.py). This is slower."""
     value = _lowered(value)
     form = form_of(type(value))
-    plain = _with_oldest_names(value, partial(_encode_by_field, form=form and datetimes.exactly))
-    return _native.with_sorted_sets(partial(_encode_by_field, form=form), plain)
+    # Renaming encodes the value and decodes it again. If zones are kept, that round trip must keep
+    # them whole, so that the final pass can still write them in `form`.
+    round_trip_form = None if form is None else datetimes.exactly
+    plain = _with_oldest_names(value, partial(_write_without_converting, form=round_trip_form))
+    return _native.with_sorted_sets(partial(_write_without_converting, form=form), plain)
 
 
-def _encode_by_field(value: object, form: datetimes.Form | None) -> bytes:
+def _write_without_converting(value: object, form: datetimes.Form | None) -> bytes:
+    """Encode a value with `_write` alone. Unlike msgspec, that writes only a record's fields."""
     out = bytearray()
     _write(tagged(value), out, form)
     return bytes(out)
@@ -227,9 +259,9 @@ def _encode_exactly(value: object) -> bytes:
     datetimes."""
     form = datetimes.exactly if RUNNING_ENTRY.rules.zones_kept else None
     try:
-        body = _encode_in_one_pass(value)
+        body = _encode_with_msgspec(value)
     except OverflowError:
-        return _encode_piecewise(value, form)
+        return _encode_in_python(value, form)
     if form and _may_have_lost_zone(value, body):
         return _with_zones(value, form) or body
     return body
@@ -239,14 +271,14 @@ def _with_zones(value: object, form: datetimes.Form) -> bytes | None:
     """Encode a value with its local datetimes in this form, or return None if it has none after
     all. The search in C also sees attributes that are not encoded. Those may differ between
     replicas, and so must not decide how the rest is written."""
-    local: list[datetime] = []
+    local_datetimes: list[datetime] = []
 
     def write_local(moment: datetime) -> bytes:
-        local.append(moment)
+        local_datetimes.append(moment)
         return form(moment)
 
-    body = _encode_piecewise(value, write_local)
-    return body if local else None
+    body = _encode_in_python(value, write_local)
+    return body if local_datetimes else None
 
 
 def _lowered(value: object) -> object:
@@ -257,34 +289,44 @@ def _lowered(value: object) -> object:
 
 
 def _with_oldest_names(value: object, write: Callable[[object], bytes]) -> object:
-    """Replace a message that has renamed fields with its plain values (former_names.py)."""
+    """Replace a message that has renamed fields with its plain values, in which each field has its
+    oldest name (former_names.py). The plain values come from encoding the message with `write`, and
+    decoding it without types. Any other value is returned as it is."""
     cls = type(value)
     if not vars(cls).get("__has_former_names__") or "__message_id__" not in vars(cls):
         return value
     renamer = renamer_for(cls)
+    # There is no renamer if only the fields of a NamedTuple were renamed. A NamedTuple is written
+    # as an array, without names, so nothing has to change. Under cluster versions without the rule
+    # `values_compared`, such a message failed the assertion below, and a replay must fail too.
     if renamer is None and RUNNING_ENTRY.rules.values_compared:
-        return value  # Only the fields of a NamedTuple were renamed, and those have no name here.
+        return value
     assert renamer is not None
     body = _native.with_sorted_sets(write, value)
     return renamer.renamed(decode_any(body), oldest_name)
 
 
-def _encode_in_one_pass(value: object) -> bytes:
+def _encode_with_msgspec(value: object) -> bytes:
+    """Add the tags of unions, and encode the value in one pass."""
     return encode_64_bits(tagged(value))
 
 
-def _encode_piecewise(value: object, form: datetimes.Form | None) -> bytes:
+def _encode_in_python(value: object, form: datetimes.Form | None) -> bytes:
     """Encode a value in Python, which is slow but supports large integers and local datetimes."""
-    write = partial(_in_pieces, form=form)
+    write = partial(_convert_and_write, form=form)
     return _native.with_sorted_sets(write, value) if RUNNING_ENTRY.sorts_sets else write(value)
 
 
-def _in_pieces(value: object, form: datetimes.Form | None) -> bytes:
+def _convert_and_write(value: object, form: datetimes.Form | None) -> bytes:
+    """Let msgspec convert a value to plain values, so that fields come in msgspec's order, and then
+    encode those with `_write`."""
     value = tagged(value)
     out = bytearray()
     try:
         value = convert_sorted(_to_builtins, value)
-    except TypeError:  # A key has become a dict.
+    except TypeError:
+        # A record that is a dict's key has become a dict, which has no hash. `_write` can encode
+        # the unconverted value instead.
         if not RUNNING_ENTRY.encodes_object_keys:
             raise
     _write(value, out, form)
@@ -292,7 +334,7 @@ def _in_pieces(value: object, form: datetimes.Form | None) -> bytes:
 
 
 def _to_builtins(value: object) -> Any:
-    return msgspec.to_builtins(value, builtin_types=NATIVE, enc_hook=_from_table)
+    return msgspec.to_builtins(value, builtin_types=NATIVE, enc_hook=_to_encodable)
 
 
 def decoder(cls: type[T]) -> Callable[[bytes], T]:
@@ -303,7 +345,7 @@ def decoder(cls: type[T]) -> Callable[[bytes], T]:
     If msgspec stumbles over an extension, `_decode_extended` takes over.
     """
     decode_64_bits = msgspec.msgpack.Decoder(
-        cls, dec_hook=_decode_custom, ext_hook=_read_value
+        cls, dec_hook=_decode_custom, ext_hook=_read_restored_extension
     ).decode
     is_message = hasattr(cls, "__message_id__")
 
@@ -357,6 +399,8 @@ def _decode_extended(body: bytes, cls: type[T], error: msgspec.ValidationError) 
 
 
 def _from_plain(plain: object, cls: type[T]) -> T:
+    """Build an instance of a class from plain values. If the class declares `Any`, this first
+    reverses `_lowered`."""
     return _convert(restored(plain) if hasattr(cls, "__lowered__") else plain, cls)
 
 
@@ -391,17 +435,20 @@ def read_extension(code: int, data: memoryview) -> object:
     return int.from_bytes(data, "little", signed=True)
 
 
-def _read_value(code: int, data: memoryview) -> object:
+def _read_restored_extension(code: int, data: memoryview) -> object:
+    """Read an extension as `read_extension` does, but turn a `Typed` into the value that it stands
+    for, such as a Decimal under `Any`."""
     value = read_extension(code, data)
     return restored(value) if type(value) is Typed else value
 
 
 decode_untyped = msgspec.msgpack.Decoder(ext_hook=read_extension).decode
-"""The value as dicts, lists and so on."""
+"""Decodes a body to plain values."""
 
 
 def _write(value: Any, out: bytearray, form: datetimes.Form | None) -> None:
-    """Encode a value piece by piece."""
+    """Append a value's msgpack to `out`. This walks the containers and records, writes large
+    integers and local datetimes itself, and leaves every other scalar to msgspec."""
     if type(value) is int and not LEAST <= value <= MOST:
         data = value.to_bytes(value.bit_length() // 8 + 1, "little", signed=True)
         out += encode_64_bits(msgspec.msgpack.Ext(EXTENSION, data))

@@ -70,7 +70,9 @@ FINE_TIME = re.compile(rb"\.(?<=:\d\d\.)\d{7}")
 day."""
 BOOLEAN_KEYS = {"True": True, "False": False, "true": True, "false": False}
 BASE64_GROUP = 4
+"""The length of any text in base64 is a multiple of this."""
 MEMBERS_LISTED_MAX = 32
+"""How many of an enum's members an error lists."""
 HUGE_CHARACTERS_MIN = 3_500
 """Only an integer of more digits is written in hexadecimal."""
 _TEXTS = tuple(row.info for row in FIELD_TYPES if row.group == "text")
@@ -113,7 +115,7 @@ def _refuse_untyped_float(text: str) -> NoReturn:
     raise msgspec.ValidationError("it is read in the exact way")
 
 
-class _Reading(NamedTuple):
+class _Options(NamedTuple):
     """The options of one translation, which `from_plain` and `translated` explain."""
 
     strict: bool
@@ -135,8 +137,8 @@ def translated(
 ) -> object:
     """Translate plain values to the forms that msgspec converts, which is the first step of
     `from_plain`. With `skips_pydantic`, whatever pydantic is to validate stays as it was sent."""
-    how = _Reading(strict, is_typed, skips_pydantic)
-    return _translated(with_current_names(data, cls), type_info(cls), how)
+    options = _Options(strict, is_typed, skips_pydantic)
+    return _translated(with_current_names(data, cls), type_info(cls), options)
 
 
 def validating_classes(data: Any, members: list[inspect.Type]) -> tuple[Any, ...]:
@@ -144,20 +146,24 @@ def validating_classes(data: Any, members: list[inspect.Type]) -> tuple[Any, ...
     for pydantic to validate. A `mode="before"` validator may accept anything, so pydantic also gets
     a value other than a dict, if no other member of the union could take it."""
     records = [member.cls for member in members if isinstance(member, inspect.DataclassType)]
-    classes = tuple(cls for cls in records if is_pydantic(get_origin(cls) or cls))
-    if not classes:
+    pydantic_classes = tuple(cls for cls in records if is_pydantic(get_origin(cls) or cls))
+    if not pydantic_classes:
         return ()
     if data.__class__ is not dict:
         # This is no object. pydantic gets it, unless the union has a member that is neither a
-        # record nor None (`has_other`), or the value is a None that the union allows.
-        has_none = _find(members, inspect.NoneType) is not None
-        has_other = len(members) > len(records) + has_none
-        return () if has_other or (has_none and data is None) else classes
+        # record nor None, or the value is a None that the union allows.
+        allows_none = _find(members, inspect.NoneType) is not None
+        other_members_count = len(members) - len(records)
+        if allows_none:
+            other_members_count -= 1
+        if other_members_count > 0 or (allows_none and data is None):
+            return ()
+        return pydantic_classes
     # This is an object. Among several records, its `$type` chooses one. Failing that, pydantic gets
     # the object only if all the records are pydantic's.
     if len(records) > 1 and (record := record_type(data, members)):
-        return (record.cls,) if record.cls in classes else ()
-    return classes if len(classes) == len(records) else ()
+        return (record.cls,) if record.cls in pydantic_classes else ()
+    return pydantic_classes if len(pydantic_classes) == len(records) else ()
 
 
 def with_current_names(data: object, cls: type) -> object:
@@ -172,11 +178,14 @@ def from_bare_text(text: str, info: inspect.Type) -> object:
     members = alternatives(info)
     # Text such as "nan" or "0x1f" stands for a number by the rules of this file. It is returned
     # unchanged, since `translated` converts it later.
-    is_translated = _from_scalar(text, members) is not text
-    return text if is_translated else coerced(text, members, prefers_text=False)
+    if _from_scalar(text, members) is not text:
+        return text
+    return coerced(text, members, prefers_text=False)
 
 
 def _decode_custom(hint: Any, value: object) -> object:
+    """Build a value of a type that msgspec does not know, from its translated plain value. This is
+    the `dec_hook` of `_convert`."""
     if hint is ZoneInfo:
         return zone_named(value)
     if is_collection(hint):
@@ -224,39 +233,46 @@ def _expanded_class(cls: type) -> inspect.Type:
 def may_be_pairs(info: inspect.DictType) -> bool:
     """Return whether a dict of this type may be written as pairs: if a key can be something other
     than text or a number, or if two keys can look alike, as 1 and "1" or two NaNs do."""
-    keys = alternatives(info.key_type)
-    if isinstance(keys[0], inspect.LiteralType) and len(set(map(type, keys[0].values))) > 1:
+    key_types = alternatives(info.key_type)
+    first = key_types[0]
+    if isinstance(first, inspect.LiteralType) and len(set(map(type, first.values))) > 1:
         return True
-    unnamed = (*_ARRAYS, inspect.NoneType, inspect.DataclassType, inspect.AnyType)
-    return len(keys) > 1 or isinstance(keys[0], (*unnamed, inspect.FloatType, inspect.DecimalType))
+    unfit_as_names = (*_ARRAYS, inspect.NoneType, inspect.DataclassType, inspect.AnyType)
+    with_nan = (inspect.FloatType, inspect.DecimalType)
+    return len(key_types) > 1 or isinstance(first, (*unfit_as_names, *with_nan))
 
 
 def _find(members: list[inspect.Type], kind: type[T] | tuple[type[T], ...]) -> T | None:
+    """Return the first member of this kind, or None. Most callers only ask whether there is one."""
     return next((member for member in members if isinstance(member, kind)), None)
 
 
-def _translated(data: Any, info: inspect.Type, how: _Reading, *, is_key: bool = False) -> Any:
+def _translated(data: Any, info: inspect.Type, options: _Options, *, is_key: bool = False) -> Any:
     """Translate data to what msgspec accepts for its type. Data that does not fit is left for
     msgspec to refuse. `is_key` says that the result must be hashable."""
     members = alternatives(info)
     # A value that is declared as `Any` has no type to follow, so only its fractions are converted.
     # An operator's input is read so only since the rule `models_sent`, which has allowed `Any` in
     # messages. In older log entries, it takes the general route below.
-    may_be_untyped = not how.is_typed or RUNNING_ENTRY.rules.models_sent
-    if isinstance(members[0], inspect.AnyType) and may_be_untyped:
+    supports_any = not options.is_typed or RUNNING_ENTRY.rules.models_sent
+    if isinstance(members[0], inspect.AnyType) and supports_any:
         return _with_floats(data)
-    if how.skips_pydantic and validating_classes(data, members):
+    if options.skips_pydantic and validating_classes(data, members):
         return data
     if type(data) is list:
-        return _from_array(cast(list[Any], data), members, how, is_key)
+        return _from_array(cast(list[Any], data), members, options, is_key)
     if type(data) is dict:
-        return _from_object(cast(dict[str, Any], data), members, how, is_key)
+        return _from_object(cast(dict[str, Any], data), members, options, is_key)
     scalar = _from_scalar(data, members)
     # What an operator types is logged, and read by each replica. Accepting more of such input would
     # change the outcome of old log entries in a replay.
-    if type(scalar) is float and not how.is_typed and _stands_for_integer(scalar, data, members):
+    if (
+        type(scalar) is float
+        and not options.is_typed
+        and _stands_for_integer(scalar, data, members)
+    ):
         return int(scalar)
-    return _finished(scalar, members, how)
+    return _finished(scalar, members, options)
 
 
 def _with_floats(data: Any) -> Any:
@@ -276,24 +292,24 @@ def _stands_for_integer(number: float, sent: object, members: list[inspect.Type]
     return bool(_find(members, inspect.IntType)) or int in map(type, constants(members))
 
 
-def _finished(scalar: object, members: list[inspect.Type], how: _Reading) -> object:
+def _finished(scalar: object, members: list[inspect.Type], options: _Options) -> object:
     """Apply the last conversions to a scalar or a key. In order: an operator's bytes are read as
     hexadecimal; anyone else's time gets its missing seconds, and loses digits beyond microseconds;
     a datetime gets the zone that its text names, if zones are kept; the scalar is coerced, unless
     `strict`; and an operator's name of an enum member becomes that member's value."""
-    if how.is_typed and type(scalar) is str and _find(members, inspect.BytesType):
+    if options.is_typed and type(scalar) is str and _find(members, inspect.BytesType):
         try:
             return bytes.fromhex(scalar)
         except ValueError:
             raise msgspec.ValidationError("Expected bytes in hexadecimal") from None
     is_time = type(scalar) is str and _find(members, (inspect.DateTimeType, inspect.TimeType))
-    if is_time and not how.is_typed:  # An operator's input is logged, so its reading is fixed.
+    if is_time and not options.is_typed:  # An operator's input is logged, so its reading is fixed.
         scalar = BEYOND_MICROSECONDS.sub("", WITHOUT_SECONDS.sub(r"\1:00", str(scalar)))
     if is_time and _find(members, inspect.DateTimeType) and RUNNING_ENTRY.keeps_zones:
         scalar = read_text_with_zone(str(scalar)) or scalar
-    if not how.strict:
+    if not options.strict:
         scalar = coerced(scalar, members)
-    return _from_enum_name(scalar, members) if how.is_typed else scalar
+    return _from_enum_name(scalar, members) if options.is_typed else scalar
 
 
 def _from_enum_name(scalar: object, members: list[inspect.Type]) -> object:
@@ -302,15 +318,15 @@ def _from_enum_name(scalar: object, members: list[inspect.Type]) -> object:
     enum = _find(members, inspect.EnumType)
     if enum is None or scalar is None or scalar in constants(members):
         return scalar
-    named = enum.cls.__members__
-    if isinstance(scalar, str) and scalar in named and not _find(members, inspect.StrType):
-        return named[scalar].value
+    by_name = enum.cls.__members__
+    if isinstance(scalar, str) and scalar in by_name and not _find(members, inspect.StrType):
+        return by_name[scalar].value
     # Nothing but the enum can take the scalar. If it is invalid, list the members in the error.
     if all(member is enum or isinstance(member, inspect.NoneType) for member in members):
         try:
             msgspec.convert(scalar, enum.cls)  # It may be a combination of flags.
         except msgspec.ValidationError:
-            listed = [f"{name} ({member.value!r})" for name, member in named.items()]
+            listed = [f"{name} ({member.value!r})" for name, member in by_name.items()]
             if len(listed) > MEMBERS_LISTED_MAX:
                 listed[MEMBERS_LISTED_MAX:] = ["..."]
             raise msgspec.ValidationError(f"Expected one of {', '.join(listed)}") from None
@@ -361,8 +377,11 @@ def _from_text(text: str, members: list[inspect.Type]) -> object:
 def _not_rounded(number: Decimal, members: list[inspect.Type]) -> Decimal:
     """Refuse a number that coercion to an integer would round. Coercion goes through a float, so as
     to accept 1.5e1."""
-    is_integer = _find(members, inspect.IntType) and not _find(members, inspect.FloatType)
-    if is_integer and (rounded := float(number)).is_integer() and rounded != number:
+    needs_integer = _find(members, inspect.IntType) and not _find(members, inspect.FloatType)
+    if not needs_integer:
+        return number
+    rounded = float(number)
+    if rounded.is_integer() and rounded != number:
         raise msgspec.ValidationError(f"Expected `int`, got {number!s:.40}, which would be rounded")
     return number
 
@@ -386,25 +405,28 @@ def record_type(fields: Any, members: list[inspect.Type]) -> inspect.DataclassTy
 
 
 def _from_array(
-    items: list[Any], members: list[inspect.Type], how: _Reading, is_key: bool
+    items: list[Any], members: list[inspect.Type], options: _Options, is_key: bool
 ) -> object:
     """Translate a JSON array, which stands either for a collection, or for a dict that is written
     as [key, value] pairs. An array that fits neither is returned unchanged."""
     mapping = _find(members, inspect.DictType)
     are_pairs = mapping is not None and all(map(_is_pair, items))
     types = item_types(members)
-    # Read the array as a collection, if the type allows one. The exception is for a union that also
-    # allows a dict, such as `list[int] | dict[int, int]`. There, `[[1, 2]]` is the dict, because it
-    # consists of pairs, and the list could not hold a pair. `[]` is the list.
-    if types and not (are_pairs and items and _takes_no_array(members)):
-        typed = zip(items, types, strict=False)
-        return tuple(_translated(item, info, how, is_key=is_key) for item, info in typed)
+    # A union such as `list[int] | dict[int, int]` allows both readings. There, `[[1, 2]]` is the
+    # dict, because it consists of pairs, and the list could not hold a pair. `[]` is the list.
+    if types:
+        may_be_dict = are_pairs and len(items) > 0
+        if not may_be_dict or _first_item_may_be_array(members):
+            items_with_types = zip(items, types, strict=False)
+            return tuple(
+                _translated(item, info, options, is_key=is_key) for item, info in items_with_types
+            )
     if mapping is None or not are_pairs:
         return items
     pairs = [
         (
-            _translated(key, mapping.key_type, how, is_key=True),
-            _translated(item, mapping.value_type, how),
+            _translated(key, mapping.key_type, options, is_key=True),
+            _translated(item, mapping.value_type, options),
         )
         for key, item in items
     ]
@@ -414,11 +436,11 @@ def _from_array(
         raise msgspec.ValidationError("A key of a dict is not of its declared type") from None
 
 
-def _takes_no_array(members: list[inspect.Type]) -> bool:
-    """Return whether the first item of the union's array cannot be an array itself, such as a
-    pair."""
+def _first_item_may_be_array(members: list[inspect.Type]) -> bool:
+    """Return whether the first item of the union's collection may itself be written as an array,
+    such as a pair."""
     first = next(iter(item_types(members) or ()))
-    return not _find(alternatives(first), (*_ARRAYS, inspect.DictType, inspect.AnyType))
+    return _find(alternatives(first), (*_ARRAYS, inspect.DictType, inspect.AnyType)) is not None
 
 
 def _is_pair(item: Any) -> bool:
@@ -426,29 +448,29 @@ def _is_pair(item: Any) -> bool:
 
 
 def _from_object(
-    fields: dict[str, Any], members: list[inspect.Type], how: _Reading, is_key: bool
+    fields: dict[str, Any], members: list[inspect.Type], options: _Options, is_key: bool
 ) -> object:
     """Translate a JSON object, which stands for a dict if the type allows one, and otherwise for a
     record. A record that is a key is built at once, since a dict of its fields has no hash."""
     if mapping := _find(members, inspect.DictType):
-        keys = alternatives(mapping.key_type)
-        pairs = ((_from_name(name, keys, how), item) for name, item in fields.items())
+        key_types = alternatives(mapping.key_type)
+        pairs = ((_from_name(name, key_types, options), item) for name, item in fields.items())
         return {
-            _finished(key, keys, how): _translated(item, mapping.value_type, how)
+            _finished(key, key_types, options): _translated(item, mapping.value_type, options)
             for key, item in pairs
         }
     record = record_type(fields, members)
     if record is None:
         return fields
-    known = fields | {
-        field.name: _translated(fields[field.name], field.type, how)
+    translated_fields = fields | {
+        field.name: _translated(fields[field.name], field.type, options)
         for field in record.fields
         if field.name in fields
     }
-    return _convert(known, record.cls) if is_key else known
+    return _convert(translated_fields, record.cls) if is_key else translated_fields
 
 
-def _from_name(name: str, members: list[inspect.Type], how: _Reading) -> object:
+def _from_name(name: str, members: list[inspect.Type], options: _Options) -> object:
     """Convert a name in a JSON object to a dict's key. The first of these that the key's type
     allows and the name fits is chosen: a `str`, an integer, a float, another type that is written
     as text (such as a date), a bool, and the special numbers of `_from_text`. So, as in msgspec,
@@ -464,13 +486,16 @@ def _from_name(name: str, members: list[inspect.Type], how: _Reading) -> object:
     if _find(members, inspect.FloatType):
         with suppress(msgspec.ValidationError):
             return _number_of_name(name, float)
-    # A textual type keeps the name as text, but leaves the spellings of a bool to the test after
-    # this one. The exception is a key that may be bytes: "True" and "true" are valid base64 too,
-    # and stay text. An operator writes bytes in hexadecimal, so there they are not base64.
-    is_base64 = not how.is_typed and len(name) % BASE64_GROUP == 0
-    may_be_base64 = is_base64 and _find(members, inspect.BytesType)
-    if _find(members, _types_that_write(name)) and (name not in BOOLEAN_KEYS or may_be_base64):
-        return name
+    # A type that is written as text keeps the name as it is. But a spelling of a bool is left to
+    # the next test, unless the key may be bytes: "True" and "true" are valid base64 too. That does
+    # not hold for an operator's input, which has bytes in hexadecimal.
+    if _find(members, _types_that_write(name)):
+        if name not in BOOLEAN_KEYS:
+            return name
+        may_be_base64 = not options.is_typed and len(name) % BASE64_GROUP == 0
+        if may_be_base64 and _find(members, inspect.BytesType):
+            return name
+    # The name is a bool if the type allows bools, or is a Literal that lacks this very string.
     if name in BOOLEAN_KEYS:
         literal = _find(members, inspect.LiteralType)
         if _find(members, inspect.BoolType) or (literal and name not in literal.values):
@@ -488,7 +513,7 @@ def is_read_back(key: object, info: inspect.Type) -> bool:
     """Return whether a key in the format STATE survives being written as a name in a JSON object:
     text must be read back as text, and a number as a number."""
     try:
-        read = _from_name(str(key), alternatives(info), _Reading(strict=True, is_typed=True))
+        read = _from_name(str(key), alternatives(info), _Options(strict=True, is_typed=True))
     except msgspec.ValidationError:
         return False
     return type(read) is type(key) or key in NON_FINITE

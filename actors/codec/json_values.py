@@ -126,8 +126,9 @@ def is_surely_finite(body: bytes) -> bool:
 def to_plain(value: object, format: JsonFormat = MESSAGES) -> Any:
     """Convert a value to dicts, lists, strings and numbers, which `msgspec.json` can write."""
     if format.is_for_state:
+        # State may have shared objects and cycles. Make it a tree, with a `$ref` for each repeat.
         value = unfolded(value)
-    return _plain(value, format, not _is_message(value), 0)
+    return _plain(value, format, may_have_tag=not _is_message(value), depth=0)
 
 
 def _is_message(value: object) -> bool:
@@ -137,7 +138,11 @@ def _is_message(value: object) -> bool:
 
 
 def _with_tags(value: object) -> bytes:
-    return _encode(tagged(value) if _is_message(value) else tagged([value])[0])
+    """Encode a value with msgspec, with a `$type` on each record that is a member of a union."""
+    if _is_message(value):
+        return _encode(tagged(value))
+    # `tagged` never tags the outermost value, so wrap the value in a list for that call.
+    return _encode(tagged([value])[0])
 
 
 def _plain(value: Any, format: JsonFormat, may_have_tag: bool, depth: int) -> Any:
@@ -167,14 +172,15 @@ def _plain(value: Any, format: JsonFormat, may_have_tag: bool, depth: int) -> An
         return _plain(value._value_, format, False, depth)
     if _is_record(cls):
         return _plain_record(value, format, may_have_tag, depth)
-    may_have_tag |= format.is_for_state
+    if format.is_for_state:  # In this format, any record within a container may get its tag.
+        may_have_tag = True
     if issubclass(cls, (dict, Table)):
         return _plain_dict(value, format, may_have_tag, depth)
     if issubclass(cls, (list, tuple, set, frozenset, deque)):
         members = in_order(list(value)) if issubclass(cls, (set, frozenset)) else value
         items = [_plain(member, format, may_have_tag, depth) for member in members]
         return tuple(items) if issubclass(cls, tuple) and not format.is_for_state else items
-    if cls is Typed:
+    if cls is Typed:  # A value under `Any`, with the name of its class (extensions.py).
         return _plain(ordinary(value), format, False, depth)
     if is_secret(value):
         return MASK
@@ -187,16 +193,20 @@ def _plain(value: Any, format: JsonFormat, may_have_tag: bool, depth: int) -> An
 
 
 def _plain_record(value: Any, format: JsonFormat, may_have_tag: bool, depth: int) -> dict[str, Any]:
+    """Convert a record to a dict of its fields, which begins with its `$type` if it needs one."""
     cls = cast("type[Any]", type(value))
     tag = tag_of(cls) if may_have_tag else None
-    with_unions = vars(cls).get("__union_fields__", ())
+    union_fields = vars(cls).get("__union_fields__", ())
     # Match the order of msgspec's output. A record with a tag or with unions reaches msgspec as a
     # dict in declaration order (`tagged` in unions.py).
-    is_as_declared = format.is_for_state or tag or (with_unions and (may_have_tag or depth == 1))
+    is_outermost = depth == 1  # `_plain` has already counted this record.
+    has_tagged_fields = union_fields and (may_have_tag or is_outermost)
+    has_declared_order = format.is_for_state or tag or has_tagged_fields
+    names = _declared_order(cls) if has_declared_order else _encoded_order(cls)
     fields: dict[str, Any] = {TAG: tag} if tag else {}
-    for name in _declared_order(cls) if is_as_declared else _encoded_order(cls):
+    for name in names:
         if (field := getattr(value, name, None)) is not msgspec.UNSET:
-            fields[name] = _plain(field, format, format.is_for_state or name in with_unions, depth)
+            fields[name] = _plain(field, format, format.is_for_state or name in union_fields, depth)
     return fields
 
 
@@ -220,7 +230,7 @@ def _encoded_order(cls: type) -> list[str]:
 def _plain_dict(mapping: Any, format: JsonFormat, may_have_tag: bool, depth: int) -> Any:
     """Convert a dict to a JSON object if its keys allow that, and otherwise to a list of pairs. A
     `Given` is a model's hidden note of which fields were set, and is left out."""
-    if format.is_for_state and id(mapping) not in format.as_pairs and _has_names(mapping):
+    if format.is_for_state and id(mapping) not in format.as_pairs and _has_only_ascii_keys(mapping):
         return {
             key: _plain(item, format, may_have_tag, depth)
             for key, item in mapping.items()
@@ -237,10 +247,11 @@ def _plain_dict(mapping: Any, format: JsonFormat, may_have_tag: bool, depth: int
         return pairs
     if format.is_for_state:
         return by_text
+    # Numbers stay numbers here (see `is_for_state`). A bool becomes "True" or "False".
     return {str(key) if type(key) is bool else key: item for key, item in pairs}
 
 
-def _has_names(mapping: Iterable[object]) -> bool:
+def _has_only_ascii_keys(mapping: Iterable[object]) -> bool:
     """Return whether a dict's keys are all ASCII text, which needs no conversion. That holds for
     nearly all dicts in an unfolded graph."""
     return all(type(key) is str and key.isascii() for key in mapping)

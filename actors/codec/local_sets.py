@@ -57,12 +57,15 @@ class LocalOrder:
     _numbers: count[int] = Factory(count)
 
     def arranged(self, members: list[Any]) -> list[Any]:
-        """Sort the set's members. Raises TypeError if two cannot be told apart."""
-        others = dict(zip(members, members, strict=True)) if self.inherited else {}
-        if len(others) != len(members):  # Either nothing is inherited, or two have become equal.
+        """Put the set's members in order: the inherited ones first, and then the others, sorted.
+        Raises TypeError if two cannot be told apart."""
+        # Each member maps to itself, so that an inherited member finds the equal object that is in
+        # the set now, as 1 finds True.
+        remaining = dict(zip(members, members, strict=True)) if self.inherited else {}
+        if len(remaining) != len(members):  # Either nothing is inherited, or two have become equal.
             return member_order.in_total_order(members)
-        first = [others.pop(member) for member in self.inherited if member in others]
-        return first + member_order.in_total_order([*others])
+        first = [remaining.pop(member) for member in self.inherited if member in remaining]
+        return first + member_order.in_total_order([*remaining])
 
     def forget_queue(self) -> None:
         """Have the next `pop` sort the set again."""
@@ -78,7 +81,8 @@ class LocalOrder:
             if found := self._take_from_heap(members):
                 return found[0]
         while self.queue:
-            if (member := self.queue.pop()) in members:
+            member = self.queue.pop()
+            if member in members:
                 return member
         self.forget_queue()
         self.queue = self.arranged(_native.unsorted_members(members))[::-1]
@@ -103,29 +107,38 @@ class LocalOrder:
         rank = self._ranks.get(member)
         if rank is not None:
             return (0, rank), next(self._numbers), member
-        serial = _native.sorting_serial(member)  # The attributes matter only in a tie.
-        key = 1, ("", serial) if serial else member_order.key_of(member)
+        # A *serial* is the number that stands in for an object's address (member_order.py). It
+        # nearly always decides alone, so the costly rest of that object's key is left out here.
+        # `_take_from_heap` breaks any tie with the full keys.
+        serial = _native.sorting_serial(member)
+        member_key = ("", serial) if serial else member_order.key_of(member)
+        key = (1, member_key)
         return key, next(self._numbers), member
 
     def _take_from_heap(self, members: set[Any]) -> list[Any]:
-        """Remove the entries with the least key, and return the first member among them, if any."""
-        key, found = self.heap[0][0], dict[Any, None]()
-        while self.heap and self.heap[0][0] == key:
-            if (member := heappop(self.heap)[2]) in members:
+        """Remove the entries with the least key. Return a list with the first of their members that
+        is still in the set, or an empty list. It is a list because None can be a member."""
+        least_key = self.heap[0][0]
+        found = dict[Any, None]()  # A dict serves as a set that keeps its order.
+        while self.heap and self.heap[0][0] == least_key:
+            _, _, member = heappop(self.heap)
+            if member in members:
                 found[self._present.get(member, member)] = None
         if len(found) < 2:
             return [*found]
         # Several members share the least key. Sort them fully, and put back all but the first.
-        first, *others = member_order.in_total_order([*found])
-        for other in others:
-            heappush(self.heap, (key, next(self._numbers), other))
+        first, *later_members = member_order.in_total_order([*found])
+        for later in later_members:
+            heappush(self.heap, (least_key, next(self._numbers), later))
         return [first]
 
 
 def _order_of(members: set[Any]) -> LocalOrder:
     order = _native.LOCAL_ORDERS.get(id(members))
     if order is None:
-        order = LocalOrder(ref(members, partial(_native.LOCAL_ORDERS.pop, id(members))))
+        # The weak reference calls this with itself as the argument, which `pop` takes as a default.
+        forget_order = partial(_native.LOCAL_ORDERS.pop, id(members))
+        order = LocalOrder(ref(members, forget_order))
         _native.LOCAL_ORDERS[id(members)] = order
     return order
 

@@ -35,8 +35,11 @@ from .datetimes import rank_in_set
 from .records import CLASSES_MAX, field_names, is_frozen, is_record
 
 SELF_ORDERED = frozenset((int, str, bytes, date, timedelta, UUID))
+"""The classes whose values Python's own `sorted` puts in the same order as their sort keys."""
 COMPARABLE = (str, bytes, float, Decimal, date, timedelta, UUID)
+"""The classes whose sort key is just the name of the class and the value."""
 PLAIN = (NoneType, int, Enum, time, tuple, *COMPARABLE)
+"""The classes whose values may be plain, besides frozen records."""
 CODE = (type, FunctionType, BuiltinFunctionType)
 WRITTEN_AS_TEXT = ("builtins", "datetime", "fractions", "ipaddress", "pathlib", "zoneinfo")
 """The modules whose other values are told apart by their `str`."""
@@ -45,20 +48,25 @@ Key = tuple[Any, ...]
 
 def ordered(members: set[Any] | frozenset[Any]) -> list[Any]:
     """Return the members of any set in order, without calling a method of its class."""
-    order, listed = _native.LOCAL_ORDERS.get(id(members)), _native.unsorted_members(members)
+    # A set that a handler has copied or popped may have an order of its own (local_sets.py).
+    order = _native.LOCAL_ORDERS.get(id(members))
+    listed = _native.unsorted_members(members)
     return in_total_order(listed) if order is None else order.arranged(listed)
 
 
 def in_total_order(members: list[Any]) -> list[Any]:
     """Sort the members. Raises TypeError if two cannot be told apart."""
-    numbered, others = _native.split_by_serials(members)
-    if numbered is None:  # Objects of two actors have one serial.
+    with_serials, without_serials = _native.split_by_serials(members)
+    if with_serials is None:  # Objects of two actors have one serial.
         return _sorted_by_keys(members)
-    if len(others) > 1:
-        others = _sorted_by_columns(others) or _sorted_by_keys(others)
+    if len(without_serials) > 1:
+        without_serials = _sorted_by_columns(without_serials) or _sorted_by_keys(without_serials)
+    if not without_serials:
+        return with_serials
     # None comes first, then the objects with serials, and then all others.
-    nones = 1 if others and others[0] is None else 0
-    return [*others[:nones], *numbered, *others[nones:]] if others else numbered
+    if without_serials[0] is None:
+        return [None, *with_serials, *without_serials[1:]]
+    return [*with_serials, *without_serials]
 
 
 def _sorted_by_keys(members: list[Any]) -> list[Any]:
@@ -91,7 +99,9 @@ def _sorted_by_columns(members: list[Any]) -> list[Any] | None:
             columns.append(column)
             keys = column if len(columns) == 1 else [*zip(*columns, strict=True)]
             if len(set(keys)) == len(members):
-                return [*map(members.__getitem__, sorted(range(len(keys)), key=keys.__getitem__))]
+                # The columns so far tell all members apart, so later ones cannot change the order.
+                sorted_positions = sorted(range(len(keys)), key=keys.__getitem__)
+                return [*map(members.__getitem__, sorted_positions)]
         # This column cannot be compared directly. Give up if it may be a part of the sort key.
         # Otherwise it is an attribute that is not plain, which the sort key skips too.
         elif cls is tuple or _is_frozen_record(cls) or any(map(_may_be_plain, kinds)):
@@ -106,19 +116,28 @@ def _columns(members: list[Any], cls: type) -> Iterator[list[Any]]:
         yield from map(list, zip(*members, strict=False))
         return
     has_own_key = issubclass(cls, (*PLAIN, frozenset, *CODE, _native.ActorBase))
+    # These values are not sorted by their attributes, or claim another class than their own.
     if has_own_key or members[0].__class__ is not cls or _is_written_as_text(cls):
         return
-    if _has_fields(cls) or not cls.__dictoffset__:
+    # Each column is read with `map`, which runs no Python code for each member.
+    if _has_fields(cls) or not cls.__dictoffset__:  # A record, or an object without a `__dict__`.
         names = field_names(cls) if _has_fields(cls) else sorted(_slot_names(cls))
-        yield from ([*map(getattr, members, repeat(name), repeat(None))] for name in names)
+        for name in names:
+            yield [*map(getattr, members, repeat(name), repeat(None))]
         return
-    rows = [] if _slot_names(cls) else [*map(attrgetter("__dict__"), members)]
-    if len(layouts := set(map(tuple, rows))) == 1:
-        yield from ([*map(itemgetter(name), rows)] for name in sorted(*layouts))
+    if _slot_names(cls):  # Objects with both slots and a `__dict__` are left to `_sorted_by_keys`.
+        return
+    instance_dicts = [*map(attrgetter("__dict__"), members)]
+    distinct_name_lists = set(map(tuple, instance_dicts))
+    if len(distinct_name_lists) == 1:
+        (shared_names,) = distinct_name_lists
+        for name in sorted(shared_names):
+            yield [*map(itemgetter(name), instance_dicts)]
 
 
 def key_of(value: Any) -> Key:
-    """Compute what a member is sorted by."""
+    """Compute a member's sort key. Where other keys begin with the name of a type, that of an
+    object which is sorted by its serial begins with "", so that the object comes before them."""
     serial = _native.sorting_serial(value)
     return ("", serial, _key(value)) if serial else _key(value)
 
@@ -145,6 +164,7 @@ def _key(value: Any) -> Key:
         and RUNNING_ENTRY.rules.more_kinds_stored
         and hasattr(value, "item")
     ):
+        # A NumPy scalar is sorted as the Python value that it equals, if there is one.
         return _key(value.item()) if type(value.item()) is not cls else (cls.__name__,)
     if isinstance(value, CODE):
         return "~code", str(value.__module__), value.__qualname__
@@ -176,18 +196,18 @@ def _key_of_parts(value: Any) -> Key:
     if _is_frozen_record(cls):
         return cls.__name__, *(key_of(part) for _, part in _attributes(value))
     if _is_written_as_text(cls):
-        has_text = cls.__hash__ not in (None, object.__hash__) and not callable(value)
-        return (
-            (cls.__name__, str(value))
-            if has_text or cls.__name__ == "ZoneInfo"
-            else (cls.__name__,)
-        )
-    plain = [(name, part) for name, part in _attributes(value) if _is_plain(part)]
+        # The text of a callable, or of an object that is hashed by its address, may show that
+        # address, and so must not be used. A ZoneInfo is hashed so, but its text is its name.
+        has_stable_text = cls.__hash__ not in (None, object.__hash__) and not callable(value)
+        if has_stable_text or cls.__name__ == "ZoneInfo":
+            return cls.__name__, str(value)
+        return (cls.__name__,)
+    plain_attributes = [(name, part) for name, part in _attributes(value) if _is_plain(part)]
     serial = _native.serial_of(value)
     # The serial is added as a last attribute with an empty name. That sorts before any real
     # attribute, just as the end of a shorter key does.
-    last = [("", ("", serial))] if serial else []
-    return cls.__name__, *((name, _key(part)) for name, part in plain), *last
+    serial_attribute = [("", ("", serial))] if serial else []
+    return cls.__name__, *((name, _key(part)) for name, part in plain_attributes), *serial_attribute
 
 
 def _is_written_as_text(cls: type) -> bool:
@@ -230,6 +250,7 @@ def _is_plain(value: object) -> bool:
 
 
 def _has_fields(cls: type) -> bool:
+    """Return whether a class is a record other than a pydantic model."""
     return is_record(cls) and not hasattr(cls, "model_fields")
 
 

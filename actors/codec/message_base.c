@@ -10,6 +10,10 @@
  * Most messages live for one command. So each class keeps two emptied instances, its *spares*, for reuse: a send
  * needs one for the sender and one for the receiver. Invariant: an instance becomes a spare only if nothing else
  * refers to it.
+ *
+ * The file has two types. `Message` is the base of all message classes, and `set_by_position` registers one of those
+ * for construction in C. `Arguments` is the base of the messages that also remember which arguments their caller has
+ * omitted, so that a client can mark those (default_marks.c).
  */
 #include "message_base.h"
 
@@ -19,8 +23,8 @@ enum { RECENT_CLASSES = 509 };
  * are forgotten, so that no other class can get the address of one in `recent_classes`, which is a cache. */
 static PyObject *classes;
 static struct message_class *recent_classes[RECENT_CLASSES];
-static newfunc object_new;
-static PyObject *argument_names;
+static newfunc object_new;       /* `object.__new__` */
+static PyObject *argument_names; /* the name of the class attribute that lists a message's arguments */
 
 /* Return the struct of a class, or NULL without an exception if C does not construct it. */
 static inline struct message_class *find_class(PyTypeObject *type)
@@ -29,7 +33,10 @@ static inline struct message_class *find_class(PyTypeObject *type)
     if (*recent && (*recent)->type == type)
         return *recent;
     PyObject *address = classes ? PyDict_GetItem(classes, (PyObject *)type) : NULL;
-    return address ? *recent = PyLong_AsVoidPtr(address) : NULL;
+    if (!address)
+        return NULL;
+    *recent = PyLong_AsVoidPtr(address);
+    return *recent;
 }
 
 struct message_class *message_class_of(PyTypeObject *type) { return find_class(type); }
@@ -43,43 +50,44 @@ void release_message(PyObject *message)
         Py_DECREF(message);
 }
 
-/* Record which arguments the constructor of a command or a query was not given. `names` is the dict of its keyword
+/* Record which arguments the constructor of a command or a query was not given. `keywords` is the dict of its keyword
  * arguments, or NULL. Returns 0, or -1 with an exception. */
-static int note_omissions(PyObject *self, PyObject *arguments, PyObject *names)
+static int note_omissions(PyObject *self, PyObject *arguments, PyObject *keywords)
 {
     PyObject *new_names = PyObject_GetAttr(self, argument_names);
     Py_ssize_t count = new_names ? PyTuple_Size(new_names) : -1;
     uint64_t omitted = 0;
     for (Py_ssize_t at = PyTuple_Size(arguments); at < count && at < OMITTED_MAX; at++)
-        if (!names || !PyDict_GetItem(names, PyTuple_GetItem(new_names, at)))
+        if (!keywords || !PyDict_GetItem(keywords, PyTuple_GetItem(new_names, at)))
             omitted |= (uint64_t)1 << at;
     ((struct arguments *)self)->omitted = omitted;
     Py_XDECREF(new_names);
     return count < 0 ? -1 : 0;
 }
 
-static int init_by_attrs(PyObject *self, PyObject *arguments, PyObject *names)
+static int init_by_attrs(PyObject *self, PyObject *arguments, PyObject *keywords)
 {
     PyObject *new_init = PyObject_GetAttrString(self, "__attrs_init__");
     if (!new_init && PyErr_ExceptionMatches(PyExc_AttributeError))
         PyErr_Format(PyExc_TypeError, "%R is no message yet: put @message(id=...) above its class", Py_TYPE(self));
-    PyObject *new_none = new_init ? PyObject_Call(new_init, arguments, names) : NULL;
+    PyObject *new_none = new_init ? PyObject_Call(new_init, arguments, keywords) : NULL;
     Py_XDECREF(new_none);
     Py_XDECREF(new_init);
     if (!new_none)
         return -1;
-    return PyObject_TypeCheck(self, arguments_type) ? note_omissions(self, arguments, names) : 0;
+    return PyObject_TypeCheck(self, arguments_type) ? note_omissions(self, arguments, keywords) : 0;
 }
 
-static int message_init(PyObject *self, PyObject *arguments, PyObject *names)
+/* The `__init__` of every message class. */
+static int message_init(PyObject *self, PyObject *arguments, PyObject *keywords)
 {
     const struct message_class *class = find_class(Py_TYPE(self));
-    if (names || !class || (size_t)PyTuple_Size(arguments) != class->count)
-        return init_by_attrs(self, arguments, names);
+    if (keywords || !class || (size_t)PyTuple_Size(arguments) != class->count)
+        return init_by_attrs(self, arguments, keywords);
     for (size_t at = 0; at < class->count; at++) {
         PyObject **slot = message_field(self, class, at), *before = *slot;
         *slot = Py_NewRef(PyTuple_GetItem(arguments, (Py_ssize_t)at));
-        Py_XDECREF(before); /* it may be called again */
+        Py_XDECREF(before); /* the slot has a value if `__init__` is called a second time */
     }
     if (class->notes_omissions)
         ((struct arguments *)self)->omitted = 0;
@@ -99,13 +107,13 @@ static PyObject *call_as_type(PyObject *type, PyObject *const *arguments, Py_ssi
 
 /* The vectorcall slot of a message class. It makes the instance without a tuple of arguments, unless the call is
  * unusual, or `__new__` or `__init__` has been replaced. */
-static PyObject *call_class(PyObject *type, PyObject *const *arguments, size_t count, PyObject *names)
+static PyObject *call_class(PyObject *type, PyObject *const *arguments, size_t count, PyObject *keyword_names)
 {
-    const struct type_object *parts = (struct type_object *)type;
+    const struct type_object *layout = (struct type_object *)type;
     struct message_class *class = find_class((PyTypeObject *)type);
-    count &= SIZE_MAX >> 1; /* the highest bit is a flag */
-    if (names || !class || count != class->count || parts->init != message_init || parts->new != object_new)
-        return call_as_type(type, arguments, (Py_ssize_t)count, names);
+    count &= SIZE_MAX >> 1; /* the highest bit is a flag of the vectorcall protocol */
+    if (keyword_names || !class || count != class->count || layout->init != message_init || layout->new != object_new)
+        return call_as_type(type, arguments, (Py_ssize_t)count, keyword_names);
     PyObject *new_message = empty_message(class, class->type);
     for (size_t at = 0; new_message && at < count; at++)
         *message_field(new_message, class, at) = Py_NewRef(arguments[at]);
@@ -117,6 +125,7 @@ static PyObject *call_class(PyObject *type, PyObject *const *arguments, size_t c
 static int has_plain_constructor(PyTypeObject *type)
 {
     object_new = (newfunc)PyType_GetSlot(&PyBaseObject_Type, Py_tp_new);
+    /* The first test is that the class's metaclass looks for a vectorcall slot where `call_class` is to be put. */
     return layout_of(Py_TYPE((PyObject *)type))->call_offset == offsetof(struct type_object, call) &&
            layout_of(type)->init == message_init && layout_of(type)->new == object_new;
 }
@@ -142,8 +151,9 @@ PyObject *set_by_position(PyObject *module, PyObject *arguments)
     }
     struct message_class *class = malloc(sizeof *class);
     PyObject *new_address = class ? PyLong_FromVoidPtr(class) : PyErr_NoMemory();
-    int failed = !new_address || (!classes && !(classes = PyDict_New())) ||
-                 PyDict_SetItem(classes, (PyObject *)parsed.type, new_address) < 0;
+    if (new_address && !classes)
+        classes = PyDict_New();
+    int failed = !new_address || !classes || PyDict_SetItem(classes, (PyObject *)parsed.type, new_address) < 0;
     Py_XDECREF(new_address);
     if (failed) {
         free(class);
@@ -152,11 +162,11 @@ PyObject *set_by_position(PyObject *module, PyObject *arguments)
     *class = parsed;
     class->notes_omissions = PyType_IsSubtype(parsed.type, arguments_type);
     if (has_plain_constructor(parsed.type)) {
-        struct type_object *parts = (struct type_object *)parsed.type;
-        parts->call = call_class;
+        struct type_object *layout = (struct type_object *)parsed.type;
+        layout->call = call_class;
         size_t base_bytes = class->notes_omissions ? sizeof(struct arguments) : sizeof(PyObject);
         /* An instance can be reused only if it has no storage besides its fields, such as a __dict__. */
-        class->keeps_spares = (size_t)parts->instance_bytes == base_bytes + parsed.count * sizeof(PyObject *);
+        class->keeps_spares = (size_t)layout->instance_bytes == base_bytes + parsed.count * sizeof(PyObject *);
     }
     Py_RETURN_NONE;
 }
@@ -180,18 +190,19 @@ static PyObject *forget_message_class(PyObject *Py_UNUSED(module), PyObject *typ
     return PyDict_DelItem(classes, type) < 0 ? NULL : Py_NewRef(Py_None);
 }
 
-static PyType_Slot parts[] = {
+static PyType_Slot message_slots[] = {
     {Py_tp_doc, "What every message class inherits."},
     {Py_tp_init, message_init},
     {0, NULL},
 };
 
-/* A handler's failure may show this name, so it is part of a reply and must not change. */
 PyTypeObject *message_type;
+
+/* A handler's failure may show this name, so it is part of a reply and must not change. */
 PyType_Spec message_spec = {
     .name = "leftfold.actors._fold.Message",
     .flags = Py_TPFLAGS_DEFAULT | Py_TPFLAGS_BASETYPE,
-    .slots = parts,
+    .slots = message_slots,
 };
 
 static PyObject *get_omitted_arguments(PyObject *Py_UNUSED(module), PyObject *message)

@@ -64,6 +64,7 @@ def _is_value(cls: type) -> bool:
 
 
 def _is_method_of_state(cached: object, app: DefinedApp) -> bool:
+    """Return whether a cache is a member of a stored class that is not a frozen value."""
     return any(_is_member(cached, cls) for cls in filterfalse(_is_value, app.shapes.classes))
 
 

@@ -1,6 +1,14 @@
 """Refuses hooks, constructors and defaults that are declared, and would not take effect.
 
-A *hook* is a method such as `__post_init__`, and a *page* is a web client.
+A *hook* is a method such as `__post_init__`, and a *page* is a web client. A *route* links a
+message class to the method that handles it, and to the classes of its replies. The mistakes are:
+
+- a hook under the name that the other library, attrs or dataclasses, would call (`_check_hook`);
+- an `index()` that nothing would build (`_check_indexes_take_effect`);
+- an argument whose constructor a decoder could not call (`_check_constructor`);
+- a default that does not fit its type, or would lose its class (`_check_defaults_...`);
+- a feature of pydantic that leftfold ignores, or a secret that pages get (pydantic_features.py);
+- a FIX message that does not say which tags it ignores (`_check_ignored_tags`).
 """
 
 import dis
@@ -26,6 +34,7 @@ from ..reading.defined_app import DefinedApp
 from .pydantic_features import Role, exposed_secrets, ignored_features, stray_decorators
 
 ATTRS_FIELDS: tuple[type, ...] = cast(Any, (attrs.Attribute, type(attrs.field())))
+"""The classes of a field of attrs: in a finished class, and as `attrs.field()` returns it."""
 
 
 def refuse_idle_declarations(app: DefinedApp) -> None:
@@ -33,8 +42,9 @@ def refuse_idle_declarations(app: DefinedApp) -> None:
     routes = (app.commands | app.queries | app.timers).values()
     requests = {route.message for route in (app.commands | app.queries).values()}
     # The message classes that leftfold generates for a method have no source of their own, so their
-    # errors point to the method.
-    methods: dict[type, object] = {
+    # errors point to the method. Only a method with ordinary arguments (`as_handler`) has such
+    # classes: its message has `__returns__`, and the wrapper around its result has `__boxed__`.
+    method_of_generated: dict[type, object] = {
         cls: route.method.function
         for route in routes
         if route.method.as_handler
@@ -46,11 +56,11 @@ def refuse_idle_declarations(app: DefinedApp) -> None:
         _check_class(actor.cls, Role.STATE, actor.cls, checked)
     for cls in app.messages.values():
         role = Role.REQUEST if cls in requests else Role.OUTPUT
-        _check_class(cls, role, methods.get(cls, cls), checked)
-        _check_defaults_fit(cls, methods.get(cls))
+        _check_class(cls, role, method_of_generated.get(cls, cls), checked)
+        _check_defaults_fit(cls, method_of_generated.get(cls))
     for cls in filter(holds_models, _sent_to_pages(app)):
         for problem, remedy in exposed_secrets(inspect.type_info(cls)):
-            refuse_new_code(problem, remedy, at=methods.get(cls, cls))
+            refuse_new_code(problem, remedy, at=method_of_generated.get(cls, cls))
     for cls in app.shapes.classes:
         _check_defaults_keep_their_class(cls, app)
     for route in app.commands.values():
@@ -91,42 +101,44 @@ def _check_class(cls: type, role: Role, at: object, checked: set[type]) -> None:
     author has written the class."""
     classes = [cls]
     has_field_as_default = any(is_pydantic_field(field.default) for field in _attrs_fields(cls))
-    is_plain = has_only_scalars(cls) and not has_field_as_default
-    if is_plain and not isinstance(at, type):  # leftfold has generated the class, without hooks.
+    # A class with only scalar fields holds no other class, and uses no feature of pydantic.
+    is_flat = has_only_scalars(cls) and not has_field_as_default
+    is_generated = not isinstance(at, type)  # `at` is then the method that it was generated for.
+    if is_flat and is_generated:  # A generated class has no hooks either.
         return
-    if not is_plain:  # msgspec takes long to describe a class.
+    if not is_flat:  # msgspec takes long to describe a class.
         info = inspect.type_info(cls)
         classes = [*filter(None, (class_of(member.info) for member in all_members(info)))]
         for problem, remedy in ignored_features(info, role):
             refuse_new_code(problem, remedy, at=at)
-    unchecked = [each for each in dict.fromkeys(classes) if each not in checked]
+    unchecked = [held for held in dict.fromkeys(classes) if held not in checked]
     checked.update(unchecked)
-    for each in unchecked:
-        _check_indexes_take_effect(each)
-    for each in filter(is_record, unchecked):
-        _check_hook(each)
-        for problem, remedy in stray_decorators(each):
-            refuse_new_code(problem, remedy, at=each)
-    # The first class is the request itself. The others are its arguments.
-    for each in classes[1:] if role is Role.REQUEST else ():
-        _check_constructor(each)
+    for held in unchecked:
+        _check_indexes_take_effect(held)
+    for record in filter(is_record, unchecked):
+        _check_hook(record)
+        for problem, remedy in stray_decorators(record):
+            refuse_new_code(problem, remedy, at=record)
+    if role is Role.REQUEST:
+        for argument_class in classes[1:]:  # The first class is the request itself.
+            _check_constructor(argument_class)
 
 
 def _check_hook(cls: type) -> None:
     """Refuse a hook with the wrong name: attrs calls only `__attrs_post_init__`, and dataclasses
     only `__post_init__`."""
-    called, other = HOOKS if attrs.has(cls) else reversed(HOOKS)
-    hook = getattr(cls, other, None)
-    if hook is None or hasattr(cls, called):
+    called_name, ignored_name = HOOKS if attrs.has(cls) else reversed(HOOKS)
+    hook = getattr(cls, ignored_name, None)
+    if hook is None or hasattr(cls, called_name):
         return
-    hook = getattr(hook, "written", hook)
+    hook = getattr(hook, "written", hook)  # Unwrap a hook that leftfold has wrapped.
     # An actor's hook runs after each command under either name. That is enough for a hook that only
     # checks, and assigns nothing.
     if issubclass(cls, _native.ActorBase) and not _assigns_attribute(hook):
         return
     refuse_new_code(
-        f"{cls.__qualname__}.{other} would not run when an instance is created",
-        f"Rename it to {called}",
+        f"{cls.__qualname__}.{ignored_name} would not run when an instance is created",
+        f"Rename it to {called_name}",
         at=hook,
     )
 
@@ -149,6 +161,8 @@ def _check_indexes_take_effect(cls: type) -> None:
 
 
 def _declared_default(cls: Any, name: str) -> object:
+    """Return what an `index()` as this field's default would have become: the field itself in an
+    attrs class, and the field's default in a dataclass or a NamedTuple."""
     if attrs.has(cls):
         return attrs.fields_dict(cls).get(name)
     if field := getattr(cls, "__dataclass_fields__", {}).get(name):
@@ -157,6 +171,7 @@ def _declared_default(cls: Any, name: str) -> object:
 
 
 def _is_index(declared: Any) -> bool:
+    """Return whether this comes from `index()`, which makes an attrs field with `Options`."""
     return type(declared) in ATTRS_FIELDS and Options in declared.metadata
 
 
@@ -195,7 +210,8 @@ def _check_defaults_fit(message: type, method: object) -> None:
 
 
 def _suspect_defaults(cls: type) -> Iterator[tuple[str, Any]]:
-    """Yield the defaults that are not exactly of their field's type."""
+    """Yield the names and defaults that are worth checking: those of attrs that are not exactly of
+    their field's type, and all that `defaults_of` knows without running the app's code."""
     for field in _attrs_fields(cls):
         default: Any = field.default
         is_value = default is not attrs.NOTHING and not hasattr(default, "factory")

@@ -31,6 +31,7 @@ STORE_ATTR = dis.opmap["STORE_ATTR"]
 ARGUMENT_MAX = 255
 """The largest argument of a bytecode instruction without an EXTENDED_ARG prefix."""
 MESSAGE_TAKERS = ("set_timer", "schedule")
+"""The methods of the context whose first argument is a timer's message."""
 
 
 def refuse_doomed_lines(app: DefinedApp, code: AppCode) -> None:
@@ -38,12 +39,17 @@ def refuse_doomed_lines(app: DefinedApp, code: AppCode) -> None:
     of the app's actors."""
     heirs_by_base: dict[object, list[type]] = {}
     for cls in (actor.cls for actor in app.actor_types.values()):
-        for base in cls.__mro__ if _native.ActorBase in cls.__mro__ else ():
-            heirs_by_base.setdefault(base, []).append(cls)
+        if _native.ActorBase in cls.__mro__:  # It derives from `Actor`, and is no `@actor` class.
+            for base in cls.__mro__:
+                heirs_by_base.setdefault(base, []).append(cls)
     for function in code.functions:
         _check_fields_of_classes(function, code)
         heirs = heirs_by_base.get(code.owners.get(function))
-        if heirs and function.__code__.co_argcount and not _serves_others(code.owners[function]):
+        if (
+            heirs
+            and function.__code__.co_argcount
+            and not _has_ordinary_subclass(code.owners[function])
+        ):
             _check_attributes(function, heirs, code)
             _check_messages(function, heirs[0])
 
@@ -54,17 +60,20 @@ def _check_fields_of_classes(function: FunctionType, code: AppCode) -> None:
     variables = globals_of(function)
     if names.isdisjoint(code.field_names) or function not in code.called:
         return
-    texts = DOTTED.findall(source_of(function))  # Parsing every function would slow the import.
-    is_suspect = not names.isdisjoint({"type", "__class__"}) or any(
-        owner == "cls" or _is_field_of(variables.get(owner), name) for owner, name in texts
+    # Parsing every function would slow the import, so first search its text for `owner.name`. The
+    # class may also be reached as `type(self)`, `self.__class__` or `cls`.
+    dotted_names = DOTTED.findall(source_of(function))
+    may_get_own_class = "type" in names or "__class__" in names
+    is_suspect = may_get_own_class or any(
+        owner == "cls" or _is_field_of(variables.get(owner), name) for owner, name in dotted_names
     )
     if not is_suspect or (definition := syntax_of(function)) is None:
         return
     references = References(function, definition, code)
     for node in nodes_in(definition):
-        if isinstance(node, ast.Attribute) and _is_field_of(
-            references.namespace(node.value), node.attr
-        ):
+        if not isinstance(node, ast.Attribute):
+            continue
+        if _is_field_of(references.namespace(node.value), node.attr):
             refuse_new_code(
                 f"{function.__qualname__} uses {ast.unparse(node)}, but a field has no value on its class",
                 f'Use an instance, or the name "{node.attr}" in a lookup. For a constant, write '
@@ -77,7 +86,7 @@ def _is_field_of(owner: object, name: str) -> bool:
     return isinstance(owner, type) and attrs.has(owner) and name in field_names(owner)
 
 
-def _serves_others(base: type) -> bool:
+def _has_ordinary_subclass(base: type) -> bool:
     """Return whether a base is a mixin that an ordinary class uses too."""
     return any(_native.ActorBase not in heir.__mro__ for heir in type.__subclasses__(base))
 
@@ -85,7 +94,7 @@ def _serves_others(base: type) -> bool:
 def _check_attributes(function: FunctionType, heirs: list[type], code: AppCode) -> None:
     """Refuse `self.name = ...` if none of the actor classes that have this method has such a
     field."""
-    lacking = {name for name in _stored_by(function) if not _is_in_any(name, heirs)}
+    lacking = {name for name in _attributes_assigned_by(function) if not _is_in_any(name, heirs)}
     if not lacking or any(map(_has_own_setter, heirs)) or function not in code.called:
         return  # Parsing every method would slow the import.
     if (definition := syntax_of(function)) is None:
@@ -104,18 +113,22 @@ def _check_attributes(function: FunctionType, heirs: list[type], code: AppCode) 
                 pass
 
 
-def _stored_by(function: FunctionType) -> Iterable[str]:
+def _attributes_assigned_by(function: FunctionType) -> Iterable[str]:
     """Return the attributes that a function may assign. This reads the raw bytecode, since
     disassembling is much slower."""
-    names, steps = function.__code__.co_names, function.__code__.co_code
-    if len(names) > ARGUMENT_MAX:
+    names, bytecode = function.__code__.co_names, function.__code__.co_code
+    if len(names) > ARGUMENT_MAX:  # An index may not fit in one byte, so assume any name.
         return names
     return (
-        names[number] for opcode, number in batched(steps, 2, strict=True) if opcode == STORE_ATTR
+        names[name_index]
+        for opcode, name_index in batched(bytecode, 2, strict=True)
+        if opcode == STORE_ATTR
     )
 
 
 def _has_own_setter(cls: type) -> bool:
+    """Return whether a class has a `__setattr__` of its author's, which may accept any name. The
+    setters that leftfold adds to refuse unknown names are marked with `__refuses__`."""
     setter = getattr_static(cls, "__setattr__")
     return isinstance(setter, FunctionType) and not hasattr(setter, "__refuses__")
 
@@ -127,7 +140,7 @@ def _is_in_any(name: str, classes: list[type]) -> bool:
 def _remedy_for(name: str, actor: type, function: FunctionType) -> str:
     """Suggest a field that `name` may be a misspelling of. The fields that the function also
     assigns are no candidates."""
-    candidates = {*field_names(actor)}.difference(_stored_by(function))
+    candidates = {*field_names(actor)}.difference(_attributes_assigned_by(function))
     if similar := get_close_matches(name, sorted(candidates), 1):
         return f"Write `{similar[0]}`, or declare `{name}` in the class's body"
     return f"Declare it in the class's body, as in `{name}: int = 0`"
@@ -135,14 +148,12 @@ def _remedy_for(name: str, actor: type, function: FunctionType) -> str:
 
 def _check_messages(function: FunctionType, actor: type) -> None:
     """Refuse a method where its message is meant, as in `set_timer(self.expire, ...)`."""
-    receiver = function.__code__.co_varnames[0]
+    self_name = function.__code__.co_varnames[0]
+    own_names = (self_name, actor.__name__)
     for taker in MESSAGE_TAKERS:
         for call, place in context_calls(function, taker):
             match call.args:
-                case [ast.Attribute(ast.Name(owner), name), *_] if owner in (
-                    receiver,
-                    actor.__name__,
-                ):
+                case [ast.Attribute(ast.Name(owner), name), *_] if owner in own_names:
                     if isinstance(getattr_static(actor, name, None), _native.Method):
                         refuse_new_code(
                             f"{function.__qualname__} gives `{taker}` a method, and not its message",

@@ -7,6 +7,9 @@ the event.
 An actor *names* an event if its own code mentions the class. It *borrows* the app's other events
 that it may emit, and those that it may not emit are *withheld*. An actor that names a withheld
 event is refused too, unless it seems to build that event for another actor to emit.
+
+`actor.shared` has both groups. Its `withheld` maps each event to an *objection*: the problem and
+the remedy to report.
 """
 
 import ast
@@ -75,7 +78,9 @@ def _emits_in(
             case ast.Call(ast.Attribute(context, "emit"), [argument, *others], keywords):
                 event = _class_of(argument, function, resolver)
                 place = Place(function.__code__.co_filename, node.lineno)
-                for actor in _emitters(context, function, resolver, app) if is_event(event) else ():
+                if not is_event(event):
+                    continue
+                for actor in _emitters(context, function, resolver, app):
                     yield Emit(actor, event, bool(others or keywords), place)
             case _:
                 pass

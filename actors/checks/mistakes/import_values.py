@@ -2,6 +2,9 @@
 
 A default such as `created: datetime = datetime.now(UTC)` is computed once in each process, so replicas
 and restarts disagree on it. No trace of the call is left in the class, so its source is read.
+
+A *draw* is a call of the clock or of randomness. A global is *tainted* if its value comes from a
+draw, directly or through other tainted globals, as with `STARTED = time.time()`.
 """
 
 import ast
@@ -28,25 +31,27 @@ SUSPECTS = (
     ),
 )
 """Patterns for a quick search, which saves parsing most modules. A search is fast only if its
-pattern begins with plain letters."""
+pattern begins with plain letters. So a module's name comes first, and a lookbehind then checks that
+it is not the end of a longer word, such as "datetime"."""
 OWN_METHOD = r"\b(def |self\.)\w*$"
 """The text before a match that is only a part of a method's name, as in `def pay_now(` or
 `self.pay_now(`. Such a match is no call at import."""
 
-Source = tuple[str, str]
-"""The name of a call, and its remedy."""
+Draw = tuple[str, str]
+"""The name of the function that draws, and the remedy to report."""
 
 
 def refuse_import_values(app: DefinedApp, code: AppCode) -> None:
     """Check the defaults of all that is stored or sent, and the globals that their methods read."""
-    kept = [*code.decoded, *code.stored_models]
-    kept += (base for actor in app.actor_types.values() for base in actor.cls.__mro__[1:])
-    modules = {cls.__module__ for cls in kept if code.is_own(cls)}
-    names = {part for cls in kept for part in cls.__qualname__.split(".")[-2:]}
+    classes = [*code.decoded, *code.stored_models]
+    classes += (base for actor in app.actor_types.values() for base in actor.cls.__mro__[1:])
+    modules = {cls.__module__ for cls in classes if code.is_own(cls)}
+    # The message class of a method is named like `Account.deposit`, so take the last two parts.
+    owner_names = {part for cls in classes for part in cls.__qualname__.split(".")[-2:]}
     for module in sorted(modules):
-        for place, user, call, remedy in _values_made_at_import(module, names, code):
+        for place, owner, call, remedy in _values_made_at_import(module, owner_names, code):
             refuse_new_code(
-                f"{user} gets a value from {call} once, at import, so all objects would share it, "
+                f"{owner} gets a value from {call} once, at import, so all objects would share it, "
                 "and each restart would change it",
                 f"Compute it in a handler: {remedy}",
                 at=place,
@@ -54,36 +59,36 @@ def refuse_import_values(app: DefinedApp, code: AppCode) -> None:
 
 
 def _values_made_at_import(
-    module: str, classes: Container[str], code: AppCode
+    module: str, owner_names: Container[str], code: AppCode
 ) -> Iterator[tuple[Place, str, str, str]]:
     """Find the values that a module's classes and functions with these names draw at import. Yields
     the line, the name of its class or function, the call and a remedy."""
-    names: dict[str, Any] = getattr(sys.modules.get(module), "__dict__", {})
-    file = names.get("__file__") or ""
+    module_globals: dict[str, Any] = getattr(sys.modules.get(module), "__dict__", {})
+    file = module_globals.get("__file__") or ""
     text = "".join(linecache.getlines(file))
     if not _has_suspect(text):
         return
     tree = parsed(text)
     # The module's variables whose values come from such a call, each with that call.
-    tainted: dict[str, Source] = {}
+    tainted: dict[str, Draw] = {}
     for node in tree.body:
         if isinstance(node, ast.Assign | ast.AnnAssign) and node.value:
-            for _, source in _sources(node.value, names, tainted):
+            for _, draw in _draws_in(node.value, module_globals, tainted):
                 targets = node.targets if isinstance(node, ast.Assign) else [node.target]
-                tainted |= {each.id: source for each in targets if isinstance(each, ast.Name)}
+                tainted |= {target.id: draw for target in targets if isinstance(target, ast.Name)}
     functions = (node for node in tree.body if isinstance(node, ast.FunctionDef))
     for owner in (*functions, *_classes_in(tree)):
-        if owner.name in classes:
+        if owner.name in owner_names:
             for member in owner.body if isinstance(owner, ast.ClassDef) else [owner]:
-                for line, source in _member_sources(member, names, tainted, code):
-                    yield Place(file, line), owner.name, *source
+                for line, draw in _draws_in_member(member, module_globals, tainted, code):
+                    yield Place(file, line), owner.name, *draw
 
 
 def _has_suspect(text: str) -> bool:
     """Return whether a module's text may call the clock or randomness, and so is worth parsing."""
     starts = (match.start() for suspect in SUSPECTS for match in re.finditer(suspect, text))
     preceding = (text[text.rfind("\n", 0, start) + 1 : start] for start in starts)
-    return not all(re.search(OWN_METHOD, each) for each in preceding)
+    return any(re.search(OWN_METHOD, line_start) is None for line_start in preceding)
 
 
 def _classes_in(module: ast.Module) -> list[ast.ClassDef]:
@@ -95,40 +100,43 @@ def _classes_in(module: ast.Module) -> list[ast.ClassDef]:
     return [node for node in nodes if isinstance(node, ast.ClassDef)]
 
 
-def _member_sources(
-    member: ast.stmt, names: dict[str, Any], tainted: dict[str, Source], code: AppCode
-) -> Iterator[tuple[int, Source]]:
+def _draws_in_member(
+    member: ast.stmt, module_globals: dict[str, Any], tainted: dict[str, Draw], code: AppCode
+) -> Iterator[tuple[int, Draw]]:
     """Yield the nondeterministic values that one statement of a class uses, each with its line: in
     an assignment, in a parameter's default, or as a tainted global in a method's body."""
     if isinstance(member, ast.Assign | ast.AnnAssign) and member.value:
-        yield from _sources(member.value, names, tainted)
+        yield from _draws_in(member.value, module_globals, tainted)
     elif isinstance(member, ast.FunctionDef):
         for default in filter(None, (*member.args.defaults, *member.args.kw_defaults)):
-            yield from _sources(default, names, tainted)
+            yield from _draws_in(default, module_globals, tainted)
         # The body matters only if there is a tainted global, and a handler may call this function.
         if not tainted or all(each.__name__ != member.name for each in code.called):
             return
         if any("query" in ast.unparse(decorator) for decorator in member.decorator_list):
             return  # A query may differ between replicas.
         nodes = [node for statement in member.body for node in ast.walk(statement)]
-        local = {each.arg for each in ast.walk(member) if isinstance(each, ast.arg)}
-        local |= {n.id for n in nodes if isinstance(n, ast.Name) and isinstance(n.ctx, ast.Store)}
+        local_names = {each.arg for each in ast.walk(member) if isinstance(each, ast.arg)}
+        local_names |= {
+            n.id for n in nodes if isinstance(n, ast.Name) and isinstance(n.ctx, ast.Store)
+        }
         for node in nodes:
-            if isinstance(node, ast.Name) and node.id in tainted and node.id not in local:
+            if isinstance(node, ast.Name) and node.id in tainted and node.id not in local_names:
                 yield node.lineno, tainted[node.id]
 
 
-def _sources(
-    node: ast.AST, names: dict[str, Any], tainted: dict[str, Source]
-) -> Iterator[tuple[int, Source]]:
+def _draws_in(
+    node: ast.AST, module_globals: dict[str, Any], tainted: dict[str, Draw]
+) -> Iterator[tuple[int, Draw]]:
     """Yield the nondeterministic parts of an expression that is evaluated at import."""
     if isinstance(node, ast.Name) and node.id in tainted:
         yield node.lineno, tainted[node.id]
-    elif isinstance(node, ast.Call) and (source := refused(value_in(node.func, names))):
+    elif isinstance(node, ast.Call) and (draw := refused(value_in(node.func, module_globals))):
         # Of the calls that a handler must not make, only those of the clock and of randomness count
         # here. They are recognized by their remedies.
-        if source[1].startswith((CALENDAR_REMEDY, CLOCK.remedy, RANDOMNESS.remedy, SECRETS_REMEDY)):
-            yield node.lineno, source
+        _, remedy = draw
+        if remedy.startswith((CALENDAR_REMEDY, CLOCK.remedy, RANDOMNESS.remedy, SECRETS_REMEDY)):
+            yield node.lineno, draw
     elif not isinstance(node, ast.Lambda):
         for child in ast.iter_child_nodes(node):
-            yield from _sources(child, names, tainted)
+            yield from _draws_in(child, module_globals, tainted)

@@ -27,6 +27,7 @@ INHERITED_OPTIONS = ("creates", "internal", "frees", "leaves")
 """The options that an override must not drop silently: without one, the method would still run, but
 under other conditions."""
 ADDRESSING = LOOKUPS | {"for_each", "ask", "query", "send"}
+"""The names of the methods with which code finds the actors of a class, or sends them messages."""
 
 
 def refuse_misleading_inheritance(app: DefinedApp, code: AppCode) -> None:
@@ -43,6 +44,7 @@ def refuse_misleading_inheritance(app: DefinedApp, code: AppCode) -> None:
 
 
 def _check_override(route: Route) -> None:
+    """Check the method that handles one message, if several of its actor's bases have it."""
     cls = route.actor.cls
     name = route.method.name.rpartition(".")[2]
     functions = {base: function_of(vars(base)[name]) for base in cls.__mro__ if name in vars(base)}
@@ -54,7 +56,12 @@ def _check_override(route: Route) -> None:
 def _check_options_are_kept(functions: dict[type, Any]) -> None:
     """Refuse an override whose decorator leaves out an inherited option. `functions` has the method
     of each class, the nearest first."""
-    marked = [each for each in dict.fromkeys(functions.values()) if hasattr(each, "__leftfold__")]
+    # A decorator such as `@command` records its options on the function, as a `Mark`.
+    marked = [
+        function
+        for function in dict.fromkeys(functions.values())
+        if hasattr(function, "__leftfold__")
+    ]
     for override, overridden in combinations(marked, 2):
         mark: Mark = override.__leftfold__
         for option in INHERITED_OPTIONS:
@@ -84,9 +91,10 @@ def _check_none_is_hidden(cls: type, name: str, functions: dict[type, Any]) -> N
     # each step, `function` is what really runs. `definer` is the next class that has written the
     # method itself, whose function would run if no class had copies.
     bases = [*functions]
-    for at, base in enumerate(bases):
+    for position, base in enumerate(bases):
         function = functions[base]
-        definer = next((each for each in bases[at:] if not _only_inherits(each, functions)), base)
+        definers = (later for later in bases[position:] if not _only_inherits(later, functions))
+        definer = next(definers, base)
         if functions[definer] is not function:
             refuse_new_code(
                 f"{cls.__qualname__}.{name} would not run {definer.__name__}.{name}, since an "
@@ -96,7 +104,8 @@ def _check_none_is_hidden(cls: type, name: str, functions: dict[type, Any]) -> N
                 at=cls,
             )
             return
-        if "super" not in getattr(getattr(function, "__code__", None), "co_names", ()):
+        code = getattr(function, "__code__", None)
+        if "super" not in getattr(code, "co_names", ()):
             return
 
 
@@ -116,10 +125,11 @@ def _check_no_subclass_is_missed(classes: list[type], code: AppCode) -> None:
     for cls in classes:
         for base in filter(listed.__contains__, cls.__mro__[1:]):
             name = base.__name__
-            if user := next((each for each in code.functions if _addresses(each, base)), None):
+            askers = (function for function in code.functions if _addresses(function, base))
+            if asker := next(askers, None):
                 refuse_new_code(
                     f"The App lists both {name} and its subclass {cls.__name__}, whose actors "
-                    f"{user.__qualname__} would miss when it asks for those of {name}",
+                    f"{asker.__qualname__} would miss when it asks for those of {name}",
                     f"Move what they share into a base that the App does not list, and derive both "
                     f"{name} and {cls.__name__} from it",
                     at=cls,
@@ -137,6 +147,7 @@ def _check_unique_fields(classes: list[type]) -> None:
     """Refuse a unique index that two listed classes inherit from an actor class, since each class
     has its own index. A mixin's index is accepted: no lookup covers its classes together, so it
     promises nothing across them."""
+    # The first listed class that has each unique index, by the index's declaring class and fields.
     first_heirs: dict[tuple[type, tuple[str, ...]], type] = {}
     for cls in classes:
         for base, fields in _unique_fields(cls):

@@ -36,7 +36,7 @@ ADDERS = ("append", "add", "extend", "update")
 def refuse_keyword_guards(app: DefinedApp) -> None:
     """Check every function that names callers."""
     for function, cls in dict.fromkeys(_functions_of(app)):
-        for keyword in sorted(_Returned(cls).by_function(function)):
+        for keyword in sorted(_KeywordSearch(cls).returned_by(function)):
             problem = (
                 f'A function that names callers returns "{keyword}", which is no keyword there: it '
                 "admits whoever signs up under that name"
@@ -51,12 +51,12 @@ def _functions_of(app: DefinedApp) -> Iterator[tuple[FunctionType, type]]:
     actors = app.actor_types.values()
     guards += ((class_guard(actor.cls), actor.cls) for actor in actors)
     guards += ((event_guard(event), actor.cls) for actor in actors for event in actor.emits)
-    options: list[tuple[object, type]] = [(guard.allow, cls) for guard, cls in guards if guard]
-    options += ((audience_method(actor.cls), actor.cls) for actor in actors)
-    return ((option, cls) for option, cls in options if isinstance(option, FunctionType))
+    rules: list[tuple[object, type]] = [(guard.allow, cls) for guard, cls in guards if guard]
+    rules += ((audience_method(actor.cls), actor.cls) for actor in actors)
+    return ((rule, cls) for rule, cls in rules if isinstance(rule, FunctionType))
 
 
-class _Returned:
+class _KeywordSearch:
     """Finds the keywords that a function may return, alone or in a collection."""
 
     def __init__(self, actor: type) -> None:
@@ -65,7 +65,7 @@ class _Returned:
         """The functions, and the (function, variable name) pairs, that have been searched. Each is
         searched only once, so that a cycle ends."""
 
-    def by_function(self, function: Any) -> set[str]:
+    def returned_by(self, function: Any) -> set[str]:
         function = unwrap(function_of(function))
         if not isinstance(function, FunctionType) or function in self._followed:
             return set()
@@ -73,7 +73,7 @@ class _Returned:
         if not self._may_name_keyword(function):
             return set()
         results = (node.value for node in _nodes_of(function) if isinstance(node, ast.Return))
-        return {word for result in results for word in self._in(result, function)}
+        return {word for result in results for word in self._in_expression(result, function)}
 
     def _may_name_keyword(self, function: FunctionType) -> bool:
         """Tell cheaply whether a function may lead to a keyword. Most guards name only fields and
@@ -82,9 +82,11 @@ class _Returned:
         names = (*code.co_names, *code.co_varnames, *code.co_cellvars, *code.co_freevars)
         members = (member_of(self._actor, name) for name in code.co_names)
         values = (*code.co_consts, *map(variables.get, names), *members)
+        # A value of one of the DEAD_ENDS, such as a str or an int, leads to nothing else. Any other
+        # value, such as a function or a list, may lead to a keyword.
         return any(type(value) not in DEAD_ENDS or _keywords_in(value) for value in values)
 
-    def _in(self, node: ast.expr | None, function: FunctionType) -> set[str]:
+    def _in_expression(self, node: ast.expr | None, function: FunctionType) -> set[str]:
         """Return the keywords that an expression of a function may evaluate to, or contain."""
         match node:
             case ast.Constant(value=value):
@@ -94,21 +96,25 @@ class _Returned:
             case ast.Attribute():
                 value = self._value_of(node, function)
                 is_property = isinstance(value, property)
-                return self.by_function(value.fget) if is_property else _keywords_in(value)
+                return self.returned_by(value.fget) if is_property else _keywords_in(value)
             case ast.Call(func=ast.Name(id=name), args=[items]) if name in COLLECTIONS:
-                return self._in(items, function)
+                return self._in_expression(items, function)
             case ast.Call(func=callee):
-                return self.by_function(self._value_of(callee, function))
+                return self.returned_by(self._value_of(callee, function))
             case _:
-                return {word for part in _parts_of(node) for word in self._in(part, function)}
+                return {
+                    word for part in _parts_of(node) for word in self._in_expression(part, function)
+                }
 
     def _in_variable(self, name: str, function: FunctionType) -> set[str]:
+        """Return the keywords that a variable holds already, as a global or a default does, and
+        those that the function assigns or adds to it."""
         if (function, name) in self._followed:
             return set()
         self._followed.add((function, name))
         words = _keywords_in(variables_of(function).get(name))
-        values = (_given_to(name, node) for node in _nodes_of(function))
-        return words.union(*(self._in(value, function) for value in values))
+        values = (_value_given_to(name, node) for node in _nodes_of(function))
+        return words.union(*(self._in_expression(value, function) for value in values))
 
     def _value_of(self, node: ast.expr, function: FunctionType) -> object:
         """Resolve an expression in a guard. A guard gets only the actor, so its other parameters
@@ -129,7 +135,7 @@ def _nodes_of(function: FunctionType) -> Iterator[ast.AST]:
             waiting += ast.iter_child_nodes(node)
 
 
-def _given_to(variable: str, node: ast.AST) -> ast.expr | None:
+def _value_given_to(variable: str, node: ast.AST) -> ast.expr | None:
     """Return the value that a node assigns or adds to the variable, if it does."""
     match node:
         case (

@@ -1,6 +1,12 @@
 """Refuses methods that would not get the calls that their author expects, or whose writes would be lost.
 
-A method's *mark* is what a decorator such as `@command` records on the function.
+A method's *mark* is what a decorator such as `@command` records on the function. There
+are four mistakes, each with its own `_check_...` function:
+
+- another decorator wraps a marked method, and hides its mark;
+- a handler compares the result of `Account.at(key)` with None;
+- a query assigns to an attribute of its actor;
+- a decorator looks among the keywords for an argument that arrives by position.
 
 These checks may read the source, so they apply only to new code, and nothing replicated depends on
 them. Each looks at the compiled code first, since parsing a module takes much longer.
@@ -25,9 +31,11 @@ from ..reading.app_code import syntax_of
 
 ASSIGNMENTS = frozenset((opmap["STORE_ATTR"], opmap["DELETE_ATTR"]))
 NONE_TESTS = frozenset(code for name, code in opmap.items() if name.endswith(("_NONE", "IS_OP")))
+"""The opcodes to which `is None` and `is not None` may compile."""
 READERS = frozenset(("get", "pop", "setdefault", "items", "values"))
 """The methods of a dict that raise no error if a keyword argument is missing from it."""
 WRAPPERS_MAX = 8
+"""How many levels of wrappers are searched for a hidden mark."""
 
 
 def check_marked_methods(cls: type, declared: Declaration) -> None:
@@ -40,7 +48,7 @@ def check_marked_methods(cls: type, declared: Declaration) -> None:
         _check_tests_for_actors(method)
         if method.kind == "query":
             _check_assigns_nothing(method)
-        if method.as_handler:
+        if method.as_handler:  # The method takes ordinary arguments, and not a message.
             _check_wrappers(method)
 
 
@@ -63,6 +71,7 @@ def _is_marked(value: object) -> bool:
 
 
 def _may_wrap(value: object) -> bool:
+    """Return whether a value could be what a decorator has returned in place of a function."""
     if isinstance(value, FunctionType):
         return value.__closure__ is not None
     return isinstance(value, property | classmethod) or (
@@ -80,6 +89,8 @@ def _wrapped_by(wrapper: object) -> Iterator[FunctionType]:
 
 
 def _held_by(wrapper: object) -> list[object]:
+    """Return the objects that a wrapper refers to: a function's closure variables, or any other
+    object's attributes."""
     if isinstance(wrapper, FunctionType):
         return gc.get_referents(*wrapper.__closure__ or ())
     if isinstance(wrapper, _native.Method):
@@ -92,17 +103,24 @@ def _check_tests_for_actors(method: Method) -> None:
     conclude that an actor exists for every key."""
     function: Any = unwrap(method.function)
     code = getattr(function, "__code__", None)
-    may_test = code and "at" in code.co_names and not NONE_TESTS.isdisjoint(code.co_code[::2])
-    if not may_test or not (definition := syntax_of(function)):
+    if not code or "at" not in code.co_names:
+        return
+    opcodes = code.co_code[::2]  # Each opcode is followed by one byte of argument.
+    if NONE_TESTS.isdisjoint(opcodes):
+        return
+    definition = syntax_of(function)
+    if not definition:
         return
     nodes = [*_own_nodes(definition)]
-    names = (
+    assigned_names = (
         node.id for node in nodes if isinstance(node, ast.Name) and type(node.ctx) is ast.Store
     )
     # A tested variable stands for its assigned value if it is bound only once, as in `account =
     # Account.at(key)` followed by `if account is None`.
-    stores = Counter([*names, *(node.arg for node in nodes if isinstance(node, ast.arg))])
-    assigned = {
+    binding_counts = Counter(
+        [*assigned_names, *(node.arg for node in nodes if isinstance(node, ast.arg))]
+    )
+    assigned_values = {
         node.targets[0].id: node.value
         for node in nodes
         if isinstance(node, ast.Assign) and isinstance(node.targets[0], ast.Name)
@@ -110,8 +128,8 @@ def _check_tests_for_actors(method: Method) -> None:
     for node in nodes:
         match node:
             case ast.Compare(tested, [ast.Is() | ast.IsNot()], [ast.Constant(None)]):
-                if isinstance(tested, ast.Name) and stores[tested.id] == 1:
-                    tested = assigned.get(tested.id, tested)
+                if isinstance(tested, ast.Name) and binding_counts[tested.id] == 1:
+                    tested = assigned_values.get(tested.id, tested)
                 if name := _class_of_lookup(tested, function):
                     refuse_new_code(
                         f"{method.name} compares the result of {name}.at with None, which it never is",
@@ -136,11 +154,17 @@ def _class_of_lookup(node: ast.AST, function: FunctionType) -> str:
 def _check_assigns_nothing(query: Method) -> None:
     """Refuse a query that assigns or deletes an attribute of `self`."""
     function: Any = unwrap(query.function)
+    # A *keyless* query is a function of the App, which has no `self`.
     if vars(query.message).get("__is_keyless__") or not isinstance(function, FunctionType):
         return
     code = function.__code__
-    definition = not ASSIGNMENTS.isdisjoint(code.co_code[::2]) and definition_of(function)
-    for node in _own_nodes(definition) if definition else ():
+    opcodes = code.co_code[::2]
+    if ASSIGNMENTS.isdisjoint(opcodes):
+        return
+    definition = definition_of(function)
+    if not definition:
+        return
+    for node in _own_nodes(definition):
         is_assigned = isinstance(node, ast.Attribute) and not isinstance(node.ctx, ast.Load)
         if is_assigned and _is_name(node.value, code.co_varnames[0]):
             refuse_new_code(
@@ -185,18 +209,25 @@ def _check_wrappers(method: Method) -> None:
 def _line_that_reads_keywords(wrapper: FunctionType, positional: list[str]) -> int | None:
     """Return the line at which a wrapper looks for a positional argument among its keywords, or
     None. A wrapper that also inspects its positional arguments gives None."""
-    definition = wrapper.__code__.co_flags & CO_VARKEYWORDS and definition_of(wrapper)
-    if not definition or not (keywords := definition.args.kwarg) or not definition.args.vararg:
+    if not wrapper.__code__.co_flags & CO_VARKEYWORDS:
+        return None
+    definition = definition_of(wrapper)
+    if not definition:
+        return None
+    # These are the wrapper's `*args` and `**kwargs`.
+    star_args, keywords = definition.args.vararg, definition.args.kwarg
+    if not keywords or not star_args:
         return None
     nodes = [*_own_nodes(definition)]
     # Any use of `args` other than passing on `*args` counts as inspecting them.
-    uses = [node for node in nodes if _is_name(node, definition.args.vararg.arg)]
+    uses = [node for node in nodes if _is_name(node, star_args.arg)]
     forwarded = [node.value for node in nodes if isinstance(node, ast.Starred)]
     if any(use not in forwarded for use in uses):
         return None
     for node in nodes:
-        name = _name_looked_up(node, keywords.arg)
-        if name and (not isinstance(name, ast.Constant) or name.value in positional):
+        key = _name_looked_up(node, keywords.arg)
+        # A key that is not a constant may be the name of any argument.
+        if key and (not isinstance(key, ast.Constant) or key.value in positional):
             return node.lineno
     return None
 

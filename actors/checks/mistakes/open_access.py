@@ -6,6 +6,14 @@ fields of an actor.
 
 The events that a method emits are read from its source, so an `emit` that the source does not show
 is not refused.
+
+A *page* is a client in a browser, and `app.web` lists the messages that pages may send or receive.
+A *route* links a message to the method that handles it. A *keyless* actor stands for the App's
+functions, which belong to no class, and so have no class's guard. An `emit` is *unaddressed* if it
+has no `to=`, so that the event goes to its usual audience.
+
+The first half of the file has the checks. The second half, from `_unaddressed` on, finds the
+functions that a method may run, and the events that they emit.
 """
 
 import ast
@@ -53,9 +61,10 @@ def refuse_open_access(app: DefinedApp, code: AppCode) -> None:
         for event in actor.shared.withheld_from_pages:
             _check_holds_no_actor(event, f"The event {event.__qualname__}", at=event)
     for route in (app.commands | app.timers).values():
-        if events := [
-            each for each in web & {*route.actor.named_events} if _needs_receivers(route, each)
-        ]:
+        # These are the events for pages that the actor's code mentions.
+        web_events = web & {*route.actor.named_events}
+        events = [event for event in web_events if _needs_receivers(route, event)]
+        if events:
             _check_emits(route, events, code)
 
 
@@ -79,7 +88,7 @@ def _check_event(actor: ActorType, event: type) -> None:
 
 def _check_rejection(rejection: type[Rejected]) -> None:
     for name, codec in fields_so_far(rejection).items():
-        if isinstance(codec, FieldCodec):
+        if isinstance(codec, FieldCodec):  # Its `box` is a message class around the field's value.
             _check_holds_no_actor(codec.box, f"{rejection.__qualname__}.{name}", at=rejection)
 
 
@@ -101,13 +110,14 @@ def _needs_receivers(route: Route, event: type) -> bool:
         return False
     if route.actor.is_keyless:
         return True
-    of_method, of_class = route.method.guard, route.actor.audience.guard
-    if of_method is None or of_class is None:
+    method_guard, audience_guard = route.method.guard, route.actor.audience.guard
+    if method_guard is None or audience_guard is None:
         return False
-    return not admits_all_of(of_method.allow, of_class.allow)
+    return not admits_all_of(method_guard.allow, audience_guard.allow)
 
 
 def _check_emits(route: Route, events: list[type], code: AppCode) -> None:
+    """Refuse each call in which a method emits one of these events without `to=`."""
     name = route.method.name
     for event, place in _unaddressed(route, code):
         if event not in events:
@@ -132,22 +142,26 @@ def _unaddressed(route: Route, code: AppCode) -> Iterator[tuple[type, Place]]:
     functions = functions_run_by(route, code)
     calls = [(function, call) for function in functions for call in calls_in(function)]
     emits = [(function, call) for function, call in calls if _is_emit(call, route.actor)]
-    arguments = {call.args[0] for _, call in emits}
-    built = (each for function in functions for each in _classes_called_by(function))
-    # `events` has each call that constructs an event. The `loose` ones are not directly the
-    # argument of an `emit`, so they may reach one through a variable.
-    events = {call: cls for call, cls in built if cls in route.actor.emits}
-    loose = [cls for call, cls in events.items() if call not in arguments]
+    emit_arguments = {call.args[0] for _, call in emits}
+    constructions = (pair for function in functions for pair in _classes_called_by(function))
+    event_by_call = {call: cls for call, cls in constructions if cls in route.actor.emits}
+    # These events are not directly the argument of an `emit`, so they may reach one in a variable.
+    built_elsewhere = [cls for call, cls in event_by_call.items() if call not in emit_arguments]
     for function, call in emits:
-        if not call.keywords:
-            place = Place(function.__code__.co_filename, call.lineno)
-            argument: Any = call.args[0]
-            yield from (
-                (cls, place) for cls in ([events[argument]] if argument in events else loose)
-            )
+        if call.keywords:
+            continue
+        place = Place(function.__code__.co_filename, call.lineno)
+        argument: Any = call.args[0]
+        if argument in event_by_call:
+            yield event_by_call[argument], place
+        else:
+            for event in built_elsewhere:
+                yield event, place
 
 
 def _is_emit(call: ast.Call, actor: ActorType) -> bool:
+    """Return whether a call emits an event of this actor, as `context.emit(event)` and
+    `self.context.emit(event)` do."""
     match call:
         case ast.Call(ast.Attribute(ast.Name(), "emit"), [_]):
             return True
@@ -191,7 +205,8 @@ def functions_run_by(route: Route, code: AppCode) -> list[FunctionType]:
         function = unwrap(function)
         if function in functions or not code.is_own(function):
             continue
-        parameters = _actor_parameters(function, calls if functions else None)
+        is_handler = not functions  # The first function is the route's own method.
+        parameters = _actor_parameters(function, None if is_handler else calls)
         functions.append(function)
         calls += calls_in(function)
         waiting += (each for each in values_named_by(function) if isinstance(each, FunctionType))
@@ -207,10 +222,12 @@ def _actor_parameters(function: FunctionType, calls: list[ast.Call] | None) -> s
     positional = code.co_varnames[: code.co_argcount]
     if calls is None:
         return {*positional[:1]} - {"context"}
+    # Any parameter of a helper may be the actor, unless some call passes the context in it.
     parameters = {*positional} - {"context"}
     for call in (each for each in calls if name_of(each.func) == function.__name__):
         is_bound = positional[:1] in (("self",), ("cls",)) and isinstance(call.func, ast.Attribute)
-        passed = dict(zip(positional[is_bound:], call.args, strict=False))
+        explicit_parameters = positional[1:] if is_bound else positional
+        passed = dict(zip(explicit_parameters, call.args, strict=False))
         passed |= {each.arg or "": each.value for each in call.keywords}
         parameters -= {name for name, value in passed.items() if name_of(value) == "context"}
     return parameters

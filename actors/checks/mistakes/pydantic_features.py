@@ -2,6 +2,11 @@
 
 leftfold encodes all fields itself, so a serializer that masks a value, or an option that excludes one,
 hides nothing. Validators run only in the constructor of a pydantic dataclass or a model.
+
+declarations.py calls `ignored_features`, `exposed_secrets` and `stray_decorators`, and refuses what
+they yield. An `info` is msgspec's description of a type. `all_members` walks every type within one,
+at any depth. Each *member* that it yields has its own `info`, and the `constraints` from its
+`Annotated`, which list in `ignored` the names of those that leftfold cannot apply.
 """
 
 from collections.abc import Iterator
@@ -57,12 +62,16 @@ def ignored_features(info: inspect.Type, role: Role) -> Iterator[Finding]:
         yield from _ignored_checks(where, field.type)
         if role is Role.OUTPUT:
             yield from _ignored_serializers(where, field.type)
-    for member in all_members(info) if role is not Role.STATE else ():
-        yield from _undeclared_nones(member.info)
-    for member in all_members(info) if role is Role.OUTPUT else ():
+    if role is not Role.STATE:
+        for member in all_members(info):
+            yield from _undeclared_nones(member.info)
+    if role is not Role.OUTPUT:
+        return
+    for member in all_members(info):
         cls = class_of(member.info)
-        for feature, remedy in _output_features(cls) if cls else ():
-            yield f"{cls.__qualname__}: leftfold does not apply {feature}", remedy
+        if cls:
+            for feature, remedy in _output_features(cls):
+                yield f"{cls.__qualname__}: leftfold does not apply {feature}", remedy
         if is_model(cls):
             yield from _hidden_by_subclasses(cls, cls)
 
@@ -70,7 +79,9 @@ def ignored_features(info: inspect.Type, role: Role) -> Iterator[Finding]:
 def _undeclared_nones(info: Any) -> Iterator[Finding]:
     """Find `note: str = None` in a model. pydantic lets the default pass, and a decoder would not."""
     cls = class_of(info)
-    for field in info.fields if is_model(cls) else ():
+    if not is_model(cls):
+        return
+    for field in info.fields:
         described = cls.model_fields.get(field.name)
         if described is None or described.default is not None:
             continue
@@ -88,7 +99,7 @@ def _takes_none(info: inspect.Type) -> bool:
 
 def _hidden_by_subclasses(declared: Any, base: type) -> Iterator[Finding]:
     """Find the fields that a subclass of a model hides in vain. Its instances are sent with all
-    fields of the declared model."""
+    fields of the `declared` model. This searches the subclasses of `base`, and then theirs."""
     for cls in cast(list[Any], base.__subclasses__()):
         serializers = cls.__pydantic_decorators__.field_serializers.values()
         hidden = {name for each in serializers for name in each.info.fields}
@@ -106,7 +117,10 @@ def _hidden_by_subclasses(declared: Any, base: type) -> Iterator[Finding]:
 def exposed_secrets(info: inspect.Type) -> Iterator[Finding]:
     """Find the secrets in a message that web pages get."""
     for member in all_members(info):
-        for field in member.info.fields if isinstance(member.info, inspect.DataclassType) else ():
+        if not isinstance(member.info, inspect.DataclassType):
+            continue
+        for field in member.info.fields:
+            # Do not enter nested records here. The outer loop reaches them, and names their fields.
             inside = all_members(field.type, lambda each: isinstance(each, inspect.DataclassType))
             if any(isinstance(each.info, SecretType) for each in inside):
                 where = f"{class_of(member.info).__qualname__}.{field.name}"
@@ -115,7 +129,9 @@ def exposed_secrets(info: inspect.Type) -> Iterator[Finding]:
 
 def stray_decorators(cls: type) -> Iterator[Finding]:
     """Yield the methods that have pydantic's decorators, in a class that is not pydantic's."""
-    for base in () if is_pydantic(cls) else cls.__mro__[:-1]:
+    if is_pydantic(cls):
+        return
+    for base in cls.__mro__[:-1]:  # The last is `object`.
         for name, value in vars(base).items():
             if type(value).__name__ == "PydanticDescriptorProxy":
                 feature = f"the pydantic validator or serializer {name}"
@@ -127,6 +143,8 @@ def _validates_itself(info: inspect.Type) -> bool:
 
 
 def _ignored_checks(where: str, info: inspect.Type) -> Iterator[Finding]:
+    """Find the constraints and validators in a field's type that nothing would apply. pydantic's
+    own classes apply theirs, so they are not entered."""
     for member in all_members(info, is_opaque=_validates_itself):
         if not _validates_itself(member.info):
             yield from _fields_as_defaults(member.info)
@@ -143,13 +161,17 @@ def _ignored_serializers(where: str, info: inspect.Type) -> Iterator[Finding]:
 
 
 def _fields_as_defaults(info: inspect.Type) -> Iterator[Finding]:
-    for field in info.fields if isinstance(info, inspect.DataclassType) else ():
+    if not isinstance(info, inspect.DataclassType):
+        return
+    for field in info.fields:
         if is_pydantic_field(field.default):
             where = f"{class_of(info).__qualname__}.{field.name}"
             yield f"{where}: leftfold does not apply a Field() that is a default", DEFAULT_REMEDY
 
 
 def _output_features(cls: Any) -> Iterator[Finding]:
+    """Yield each feature with which a class would change or hide a field on output. Here the first
+    text only names the feature, and the caller makes a sentence of it."""
     if is_pydantic(cls):
         for group in SERIALIZERS:
             for name in getattr(cls.__pydantic_decorators__, group):
@@ -158,6 +180,7 @@ def _output_features(cls: Any) -> Iterator[Finding]:
             yield "json_encoders", SERIALIZER_REMEDY
     for name, field in _pydantic_fields(cls):
         for option in MODEL_OPTIONS if is_model(cls) else OUTPUT_OPTIONS:
+            # The option changes nothing if it is unset, or is an alias that equals the name.
             if getattr(field, option, None) not in (None, False, name):
                 yield f"`{option}` of {name}", OUTPUT_REMEDY
 

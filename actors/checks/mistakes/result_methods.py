@@ -29,6 +29,7 @@ RESULT_PARAMETER = 2
 
 def check_result_methods(actors: Sequence[tuple[type, Declaration]]) -> None:
     """Check the @on_result methods of one App's actors, given their complete declarations."""
+    # The classes that have an @on_result method for each effect, with that method.
     receivers: dict[type, list[tuple[type, Method]]] = {}
     # The classes that may start each effect, but have no method of their own for its result.
     ignorers: dict[type, list[tuple[type, Declaration]]] = {}
@@ -39,9 +40,12 @@ def check_result_methods(actors: Sequence[tuple[type, Declaration]]) -> None:
             else:
                 receivers.setdefault(method.message, []).append((cls, method))
                 _check_annotation(method)
-    for effect in filter(receivers.__contains__, ignorers):
+    for effect, starters in ignorers.items():
+        if effect not in receivers:
+            continue
+        # A receiver whose own code mentions the effect presumably starts it, and gets its results.
         if effect not in messages_named_by(cls for cls, _ in receivers[effect]):
-            _check_is_started_for(effect, receivers[effect][0], ignorers[effect])
+            _check_is_started_for(effect, receivers[effect][0], starters)
 
 
 def _check_annotation(method: Method) -> None:
@@ -73,6 +77,7 @@ def _check_annotation(method: Method) -> None:
 def _results_of(effect: type) -> list[type]:
     """Return the classes that a worker may return for this effect, as far as they are plain to
     see."""
+    # The result's type is the `T` of the base `Effect[T]`.
     bases = (base for base in vars(effect).get("__orig_bases__", ()) if get_origin(base) is Effect)
     hint = next((get_args(base)[0] for base in bases), None)
     try:
@@ -101,6 +106,8 @@ def _is_admitted(outcome: type, declared: list[Any]) -> bool:
     for member in declared:
         if member in (object, Any) or isinstance(member, TypeVar) or member in outcome.__mro__:
             return True
+        # A class with a metaclass, such as Sequence, may take classes that do not derive from it.
+        # So may `float`, which takes an int.
         is_vague = not isinstance(member, type) or type(member) is not type or member is float
         if is_vague and outcome not in (GaveUp, NoneType):  # Such as a Literal or a Sequence.
             return True
@@ -116,11 +123,16 @@ def _check_is_started_for(
     their own."""
     roots = [root for cls, declared in starters for root in (cls, *_functions_of(declared))]
     functions = (each for each in reached_from(roots) if isinstance(each, FunctionType))
-    naming = [each for each in functions if any(value is effect for value in values_named_by(each))]
-    starts = [(function, call) for function in naming for call in _starts_in(function, effect)]
+    naming_effect = [
+        each for each in functions if any(value is effect for value in values_named_by(each))
+    ]
+    starts = [
+        (function, call) for function in naming_effect for call in _starts_in(function, effect)
+    ]
     if not starts or not all(_uses_own_context(call) for _, call in starts):
         return
-    (function, call), (cls, method) = starts[0], receiver
+    function, call = starts[0]
+    cls, method = receiver
     refuse_new_code(
         f"The result of this {effect.__qualname__} would be dropped: it goes to the actor that starts "
         f"the effect, and never to {method.name}",

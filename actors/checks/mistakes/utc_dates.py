@@ -116,8 +116,9 @@ class _DateSearch:
             if isinstance(node, ast.expr) and times.is_date_taken_by(node):
                 yield Place(function.__code__.co_filename, node.lineno)
         calls = [*_calls_in(definition)]
-        later = [call.args[0] for call in calls if _sets_timer(call)]
-        immediate = [call for call in calls if call not in later]
+        # Building a timer's message looks like a call, but that method runs with its own `due`.
+        timer_messages = [call.args[0] for call in calls if _sets_timer(call)]
+        immediate = [call for call in calls if call not in timer_messages]
         for call, callee in _callees(self._code, function, immediate):
             yield from self._search(callee, times.parameters_in(call, callee))
 
@@ -135,6 +136,8 @@ class _UtcTimes:
     def __init__(
         self, definition: Definition, attributes: tuple[str, ...], parameters: frozenset[str]
     ) -> None:
+        """Find the variables that hold that time. It comes from these `attributes` of the context,
+        and from these `parameters`. A variable that is assigned twice is not followed."""
         self._attributes = attributes
         nodes = nodes_in(definition)
         stored = [n.id for n in nodes if isinstance(n, ast.Name) and isinstance(n.ctx, ast.Store)]
@@ -162,7 +165,7 @@ class _UtcTimes:
         match node:
             case ast.Attribute(value, attribute):
                 return attribute in PARTS_OF_A_DATE and self._is_time(value)
-            case ast.FormattedValue(value, format_spec=ast.JoinedStr()):
+            case ast.FormattedValue(value, format_spec=ast.JoinedStr()):  # As in f"{due:%Y-%m}".
                 return self._is_time(value)
             case _:
                 return False

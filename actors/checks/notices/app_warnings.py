@@ -19,6 +19,8 @@ from ...protocol.plain_text import one_line
 WARNINGS_MAX = 256
 """A listener ignores whatever follows this many different warnings."""
 MACHINE = __name__.replace("checks.notices.app_warnings", "machine.machine")
+"""The name of the module that applies the log. A search up the stack ends at its frame, since the
+frames beyond belong to whoever runs the machine, such as a test."""
 NOT_THE_APP = frozenset({"leftfold", "attr", "attrs", "msgspec", *sys.stdlib_module_names})
 
 

@@ -52,8 +52,13 @@ def near_limit(what: str, used: int, limit: int, remedy: str, *, at: object = No
     with suppress(RecursionError):  # A warning changes no result.
         at = at or _running_method()
         name = getattr(at, "co_qualname", None) or getattr(at, "__qualname__", "The app")
-        share = "over half of" if used < limit else "which is" if used == limit else "more than"
-        problem = f"{name} has reached {used:,} {what}, {share} the limit of {limit:,}"
+        if used < limit:
+            comparison = "over half of"
+        elif used == limit:
+            comparison = "which is"
+        else:
+            comparison = "more than"
+        problem = f"{name} has reached {used:,} {what}, {comparison} the limit of {limit:,}"
         warn(NEAR_LIMIT, problem, remedy[:1].upper() + remedy[1:], at=at, about=(what, limit))
 
 

@@ -76,7 +76,7 @@ def refuse_new_code(problem: str, remedy: str, *, at: object = None) -> None:
         if mistake not in Refusals.tolerated:
             Refusals.tolerated.append(mistake)
     elif Refusals.found is not None:
-        Refusals.found[str(mistake)] = UNKNOWN
+        Refusals.found[str(mistake)] = UNKNOWN  # The text already ends with its line.
     else:
         raise Refused(str(mistake))
 
@@ -134,7 +134,7 @@ def on_trial() -> Generator[None]:
 def all_at_once(*, with_lines: bool = False) -> Generator[None]:
     """Collect the refusals of a block or a decorated function, and raise them together at its end.
     `with_lines` gives the location even of a single refusal, for callers that show no traceback."""
-    if Refusals.found is not None:
+    if Refusals.found is not None:  # An outer block collects the refusals, and will raise them.
         yield
         return
     found = Refusals.found = {}
@@ -151,13 +151,14 @@ def all_at_once(*, with_lines: bool = False) -> Generator[None]:
         Refusals.found, Refusals.has_invalid_class = None, False
     if found:
         # An empty text comes from `stop_if_refused`, and is not shown.
-        shows_places = with_lines or (len(found.keys() - {""}) > 1 and is_for_an_author())
+        problems = {problem: place for problem, place in found.items() if problem}
+        shows_places = with_lines or (len(problems) > 1 and is_for_an_author())
         lines = (
             f"{problem} ({place})" if shows_places and place != UNKNOWN else problem
-            for problem, place in found.items()
-            if problem
+            for problem, place in problems.items()
         )
-        raise (Refused if with_lines else DefinitionError)("\n".join(lines))
+        error_class = Refused if with_lines else DefinitionError
+        raise error_class("\n".join(lines))
 
 
 def stop_if_refused() -> None:

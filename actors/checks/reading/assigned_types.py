@@ -18,6 +18,7 @@ from .writes import writes_in
 
 ADDERS = ("append", "appendleft", "insert", "add", "heappush", "insort")
 Attribute = tuple[type, str]
+"""A class, and the name of one of its attributes."""
 
 
 class AssignedTypes(DeclaredTypes):
@@ -52,6 +53,7 @@ class AssignedTypes(DeclaredTypes):
                 return super().of(node)
 
     def _type_of(self, cls: Any, name: str) -> Any:
+        """Return the type on which all assignments to an attribute agree, or None."""
         if (cls, name) not in self._known:
             self._known[cls, name] = None  # The attribute may be assigned from itself.
             first, *others = [*self._assigned(cls, name)] or [None]
@@ -59,6 +61,7 @@ class AssignedTypes(DeclaredTypes):
         return self._known[cls, name]
 
     def _assigned(self, cls: type, name: str) -> Iterator[Any]:
+        """Yield the types that the methods of a class and of its bases give to an attribute."""
         for method, definition in self._code.functions_naming(name):
             if (owner := self._code.owners.get(method)) in cls.__mro__:
                 resolver = Resolver(method, definition, owner)
@@ -77,14 +80,19 @@ class AssignedTypes(DeclaredTypes):
                     pass
         for write in writes_in(definition):
             is_item = isinstance(write.target, ast.Subscript)
-            is_whole = isinstance(write.node, ast.Assign) and not is_item
-            place = write.target if is_whole else write.changed
-            if not (write.values and self._is_attribute(place, name)):
+            # Either the attribute gets a new value, or the container that it holds is changed.
+            is_replaced = isinstance(write.node, ast.Assign) and not is_item
+            attribute = write.target if is_replaced else write.changed
+            if not write.values or not self._is_attribute(attribute, name):
                 continue
+            # In `self.a, self.b = pair`, the value's type is not the type of either target.
             is_unpacked = write.target not in getattr(write.node, "targets", [write.target])
-            if is_unpacked or (value := self.of(write.values[0])) is None:
+            if is_unpacked:
                 continue
-            if is_whole:
+            value = self.of(write.values[0])
+            if value is None:
+                continue
+            if is_replaced:
                 yield value.hint
             elif write.method in ADDERS:
                 yield list[value.hint]

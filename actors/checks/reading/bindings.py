@@ -1,5 +1,10 @@
 """Finds the expressions that are assigned to a function's local variables, as far as its source
-shows them."""
+shows them.
+
+A loop's variable has no expression of its own, so this file makes one up: a subscript of the
+collection. The variables of comprehensions and lambdas are called *inner*. They are kept apart,
+since they may have the same names as the function's own variables.
+"""
 
 import ast
 from collections import Counter
@@ -16,6 +21,7 @@ a mapping."""
 COMPREHENSIONS = (ast.GeneratorExp, ast.ListComp, ast.SetComp, ast.DictComp)
 
 type Assignment = tuple[str, ast.expr]
+"""The name of a variable, and an expression that it gets."""
 
 
 class Bindings:
@@ -28,31 +34,40 @@ class Bindings:
         for node in nodes:  # Outer nodes come first, so inner ones hide them.
             if node is not definition:
                 self.inner |= _inner_variables(node)
-        outer = [node for node in nodes if node not in self.inner]
-        augmented = {node.target for node in outer if isinstance(node, ast.AugAssign)}
-        self.augmented = {node.id for node in augmented if isinstance(node, ast.Name)}
+        own_nodes = [node for node in nodes if node not in self.inner]
+        augmented_targets = {node.target for node in own_nodes if isinstance(node, ast.AugAssign)}
+        self.augmented = {node.id for node in augmented_targets if isinstance(node, ast.Name)}
         """The variables that are changed with an operator such as `+=`."""
-        parameters = [node.arg for node in outer if isinstance(node, ast.arg)]
+        parameters = [node.arg for node in own_nodes if isinstance(node, ast.arg)]
         # Count how often each name is bound, other than by an operator such as `+=`. If fewer
         # assigned values are found below, the variable also gets a value that the source does not
         # show.
         counts = Counter(parameters)
-        names = (node for node in outer if isinstance(node, ast.Name) and node not in augmented)
+        names = (
+            node
+            for node in own_nodes
+            if isinstance(node, ast.Name) and node not in augmented_targets
+        )
         counts.update(name.id for name in names if isinstance(name.ctx, ast.Store))
         self.names = counts.keys() | self.augmented | {_variable_of(node) for node in self.inner}
         """The names of all local variables, including the parameters."""
         self.parameters = {name for name in parameters if counts[name] == 1}
         """The parameters that are never reassigned."""
         assigned: dict[str, list[ast.expr]] = {}
-        for name, value in (pair for node in outer for pair in _assigned_by(node)):
+        for name, value in (pair for node in own_nodes for pair in _assigned_by(node)):
             assigned.setdefault(name, []).append(value)
         self.values = {
-            name: [value for value in values if not is_none(value)] or values
+            name: _without_none(values)
             for name, values in assigned.items()
             if len(values) == counts[name]
         }
         """The assigned expressions of each variable whose assignments are all known. An assignment
         of None is left out, unless there is no other."""
+
+
+def _without_none(values: list[ast.expr]) -> list[ast.expr]:
+    """Leave out each `None`, unless nothing else would remain."""
+    return [value for value in values if not is_none(value)] or values
 
 
 def is_none(node: ast.expr) -> bool:
@@ -66,6 +81,7 @@ def is_of_values(item: ast.Subscript) -> bool:
 
 
 def _variable_of(node: ast.AST) -> str:
+    """Return the name of a parameter or a variable, or "" for any other node."""
     return getattr(node, "arg", None) or getattr(node, "id", "")
 
 
@@ -77,15 +93,17 @@ def _inner_variables(node: ast.AST) -> dict[ast.AST, ast.expr | None]:
     if isinstance(node, ast.Lambda):
         values = {each.arg: None for each in ast.walk(node.args) if isinstance(each, ast.arg)}
     elif isinstance(node, COMPREHENSIONS):
+        # The first collection is evaluated outside of the comprehension, without its variables.
         outside = {*ast.walk(node.generators[0].iter)}
         for loop in node.generators:
+            # Enter each name of the target as unknown, and then add the values that are known.
             values |= dict.fromkeys(filter(None, map(_variable_of, ast.walk(loop.target))))
             values |= dict(_loop_variables(loop.target, loop.iter))
-    uses = (
-        (each for each in ast.walk(node) if isinstance(each, ast.Name | ast.arg)) if values else ()
-    )
-    inside = (each for each in uses if each not in outside and _variable_of(each) in values)
-    return {each: values[_variable_of(each)] for each in inside}
+    if not values:
+        return {}
+    uses = (use for use in ast.walk(node) if isinstance(use, ast.Name | ast.arg))
+    inside = (use for use in uses if use not in outside and _variable_of(use) in values)
+    return {use: values[_variable_of(use)] for use in inside}
 
 
 def _assigned_by(node: ast.AST) -> list[Assignment]:
@@ -102,6 +120,8 @@ def _assigned_by(node: ast.AST) -> list[Assignment]:
 
 
 def _unpacked(target: ast.expr, value: ast.expr) -> Iterator[Assignment]:
+    """Yield the names that `target = value` binds, each with its expression. In `a, b = pair`, both
+    names count as some item of `pair`, as if a loop had bound them."""
     match target, value:
         case ast.Name(name), _:
             yield name, value

@@ -2,6 +2,10 @@
 
 It follows annotations through attributes, items, loops and local variables. If the annotations do
 not tell, the result is None. A union counts only if it has a single member besides None.
+
+The result is a `Typed`. For example, in a method of a class with `players: list[Player]`, the
+expression `self.players[0].name` has the hint `str`, the source SELF, and the path
+`("players", ITEM, "name")`.
 """
 
 import ast
@@ -64,6 +68,7 @@ class DeclaredTypes:
     def __init__(self, function: FunctionType, resolver: Resolver) -> None:
         self._function, self._resolver = function, resolver
         self._followed: set[str] = set()
+        """The local variables whose types are being worked out right now."""
 
     def class_of(self, node: ast.expr) -> type | None:
         """Return the class that a value is declared to have."""
@@ -79,11 +84,14 @@ class DeclaredTypes:
             case ast.Attribute(inner, name) if whole := self.of(inner):
                 return whole.part(hints_of(whole.cls).get(name), name)
             case ast.Attribute():
-                return self._of_member(node)
+                return self._of_enum_member(node)
             case ast.Subscript(inner, ast.Slice()):
                 return self.of(inner)
             case ast.Subscript(inner, key):
-                return self._item_of(inner, is_iterated=key is ANY_ITEM and not is_of_values(node))
+                # bindings.py writes a loop's variable as a subscript with the key ANY_ITEM. A loop
+                # over a mapping gets its keys, unless it is over `values()` or `items()`.
+                is_iterated = key is ANY_ITEM and not is_of_values(node)
+                return self._item_of(inner, is_iterated=is_iterated)
             case ast.Call():
                 return self._of_result(node)
             case ast.NamedExpr(value=value):
@@ -103,7 +111,7 @@ class DeclaredTypes:
             hint = _sole_type(hints_of(self._function).get(name))
             return hint and Typed(hint, Source.PARAMETER, (name,))
         if name not in bindings.names:
-            return self._of_member(node)
+            return self._of_enum_member(node)
         if name in self._followed or name in bindings.augmented:
             return None
         self._followed.add(name)  # In a loop, a variable may be defined by itself.
@@ -111,7 +119,7 @@ class DeclaredTypes:
         self._followed.remove(name)
         return first if all(each == first for each in others) else None
 
-    def _of_member(self, node: ast.expr) -> Typed | None:
+    def _of_enum_member(self, node: ast.expr) -> Typed | None:
         """Return the type of an expression that names a member of an enum, or None."""
         cls = type(cast(object, self._resolver.value_of(node)))
         return Typed(cls, Source.OTHER) if issubclass(cls, Enum) else None
@@ -132,9 +140,10 @@ class DeclaredTypes:
                 item = self._item_of(inner, is_iterated=True)
                 return item and item._replace(hint=list[item.hint], path=item.path[:-1])
             case _:
-                made: object = self._resolver.value_of(call.func)
-                if issubclass(type(made), type) and not _is_actor(made):
-                    return Typed(made, Source.OTHER)
+                # Calling a class makes an instance. Otherwise use the callee's return annotation.
+                callee: object = self._resolver.value_of(call.func)
+                if issubclass(type(callee), type) and not _is_actor(callee):
+                    return Typed(callee, Source.OTHER)
                 function = self._resolver.function_called_by(call)
                 hint = _sole_type(hints_of(function).get("return"))
                 return hint and Typed(hint, Source.OTHER, (ast.unparse(call.func),))
@@ -147,7 +156,8 @@ class DeclaredTypes:
             return None
         arguments = [each for each in get_args(whole.hint) if each is not ...]
         if _is_mapping(whole.cls) and len(arguments) == 2:
-            return whole.part(arguments[0 if is_iterated else 1], ITEM)
+            key_hint, value_hint = arguments
+            return whole.part(key_hint if is_iterated else value_hint, ITEM)
         is_uniform = arguments and all(each == arguments[0] for each in arguments)
         return whole.part(arguments[0], ITEM) if is_uniform and _is_collection(whole.cls) else None
 
@@ -173,6 +183,7 @@ def hints_of(owner: object) -> dict[str, Any]:
 
 
 def _sole_type(hint: Any) -> Any:
+    """Return the only type besides None that a hint allows, or None if there are more or fewer."""
     members = [each for each in alternatives_of(hint) if each is not NoneType]
     return members[0] if len(members) == 1 else None
 
@@ -180,6 +191,7 @@ def _sole_type(hint: Any) -> Any:
 def alternatives_of(hint: Any) -> list[Any]:
     """Return the members of a union, or else the type itself, without aliases and notes."""
     hint = without_alias(hint)
+    # Where leftfold has rewritten an annotation for undeclared values, a note has its classes.
     if note := note_on(hint):
         return [*note.classes]
     if get_origin(hint) is Annotated:

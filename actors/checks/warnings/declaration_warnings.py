@@ -49,18 +49,22 @@ def warn_about_declarations(app: App, state: State, rules: Rules) -> None:
     if Listener.current is None or not rules.transactions:
         return
     _warn_about_classes(app)
-    for actor in app.actor_types.values() if rules.constraints_checked else ():
+    if not rules.constraints_checked:
+        return
+    for actor in app.actor_types.values():
         if violation := next(_violations(actor, state), None):
             warn("W303", violation, VIOLATION_REMEDY, at=actor.cls)
 
 
 def _warn_about_classes(app: App) -> None:
-    written: dict[type, object] = {actor.cls: actor.cls for actor in app.actor_types.values()}
-    written |= {cls: cls for cls in app.messages.values()}
+    # Map each class to what its warnings point at. That is the class itself, or the method for
+    # which leftfold has generated it.
+    locations: dict[type, object] = {actor.cls: actor.cls for actor in app.actor_types.values()}
+    locations |= {cls: cls for cls in app.messages.values()}
     for route in (app.commands | app.queries | app.timers).values():
         if route.method.as_handler:
-            written |= dict.fromkeys((route.message, *route.replies), route.method.function)
-    for cls, at in written.items():
+            locations |= dict.fromkeys((route.message, *route.replies), route.method.function)
+    for cls, at in locations.items():
         for code, problem, remedy in _findings(cls):
             warn(code, problem, remedy, at=at, about=problem)
 
@@ -92,14 +96,15 @@ def _violations(actor: ActorType, state: State) -> Iterator[str]:
 def _findings(cls: type) -> list[tuple[str, str, str]]:
     """Return the code, problem and remedy of each warning."""
     fields: Any = getattr(inspect.type_info(cls), "fields", ())
-    method = cls.__qualname__.removesuffix(":reply")
-    return [
-        finding
-        for field in fields
-        for finding in _in_field(
-            f"{method}.{field.name}" if method == cls.__qualname__ else method, field.type
-        )
-    ]
+    # A class that is generated for a method's reply has that method's name, followed by ":reply".
+    # Its author never sees its field, so a warning names only the method.
+    name = cls.__qualname__.removesuffix(":reply")
+    is_generated_reply = name != cls.__qualname__
+    findings: list[tuple[str, str, str]] = []
+    for field in fields:
+        where = name if is_generated_reply else f"{name}.{field.name}"
+        findings += _in_field(where, field.type)
+    return findings
 
 
 def _in_field(where: str, info: inspect.Type) -> Iterator[tuple[str, str, str]]:

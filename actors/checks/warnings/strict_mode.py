@@ -65,6 +65,8 @@ def check_all(app: App, state: State) -> None:
 
 def check_instance(actor: ActorType, key: bytes, instance: Any) -> None:
     """Check that an actor survives serialization unchanged."""
+    # An actor with undeclared or shared objects is stored as a serialized graph of objects, and not
+    # as a tree of declared fields.
     if actor.graph_codec.is_needed(instance):
         _check_graph(actor, key, instance)
         return
@@ -84,6 +86,7 @@ def check_instance(actor: ActorType, key: bytes, instance: Any) -> None:
     if has_exact_types and encoded(actor, key, decoded) == body:
         return
     _compare(instance, decoded, where)
+    # `shared` describes a mutable object with two references, which a restore would split in two.
     if aliasing := shared(instance, where, {}):
         raise StrictViolation(aliasing)
 
@@ -121,7 +124,8 @@ def _compare(live: Any, decoded: Any, where: str) -> None:
         )
     if is_record(cls) or issubclass(cls, dict | Table | list | tuple | set | frozenset | deque):
         parts, decoded_parts = _all_parts(live), _all_parts(decoded)
-        paths, decoded_paths = ([path for path, _ in side] for side in (parts, decoded_parts))
+        paths = [path for path, _ in parts]
+        decoded_paths = [path for path, _ in decoded_parts]
         if paths != decoded_paths:
             raise StrictViolation(f"{where} has {paths} and comes back with {decoded_paths}")
         for (path, part), (_, decoded_part) in zip(parts, decoded_parts, strict=True):

@@ -95,7 +95,7 @@ def _may_be_large(actor: ActorType, instance: object) -> bool:
 
 def _count_objects(actor: ActorType, instance: object, body: bytes) -> int:
     if is_graph(body):
-        return HEAD.unpack_from(body)[-1]
+        return HEAD.unpack_from(body)[-1]  # A serialized graph's header ends with that count.
     if len(body) < LARGE_OBJECTS * VALUES_PER_OBJECT:  # Each value takes a byte at least.
         return 0
     shape = actor.graph_codec.shapes.classes[actor.cls]
