@@ -44,11 +44,12 @@ def watch(execution: Execution, arguments: list[bytes]) -> bytes:
     if number is None:
         return resp.NOT_INTEGER
     cache, space, now_ms = execution.cache, execution.space, execution.now_ms
-    entry = cache.watches.pop(number, None) or Watch()
+    entry = cache.watches.get(number) or Watch()
     if len(entry.keys) + len(arguments) > KEYS_MAX:
         return resp.error(b"a client can watch %d keys" % KEYS_MAX)
     entry.broken = entry.broken or not _is_intact(cache, number, entry, now_ms)
     entry.used_ms = now_ms
+    cache.watches.pop(number, None)  # The watches are in the order of their last use.
     cache.watches[number] = entry
     for key in arguments[2:]:
         space.take(key, now_ms)

@@ -68,7 +68,7 @@ SHIPPED = {
         ("ledger", 1),
         ("tickets", 1),
         ("exchange", 1),
-        ("cache", 6),
+        ("cache", 7),
         ("webhook", 1),
         ("fix", 3),
         ("fx", 3),

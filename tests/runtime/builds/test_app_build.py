@@ -120,7 +120,7 @@ SHIPPED_CODE = {
     "ledger": "5f493d7a164d64a5",
     "tickets": "98b88bde0b85fff7",
     "exchange": "4ded9715a4207999",
-    "cache": "30812138f37d5e21",
+    "cache": "2f1526cd31164fa7",
     "fix": "b8e355cf56a22835",
     "fx": "9557d3663bc6025a",
 }

@@ -84,6 +84,18 @@ def test_exec_does_nothing_once_a_watched_key_has_changed() -> None:
     ]  # fmt: skip
 
 
+def test_a_watch_of_too_many_keys_leaves_the_earlier_keys_watched() -> None:
+    clients = SocketlessRespClients(cache)
+    client, second = clients.connect(), clients.connect()
+    too_many = " ".join(map(str, range(10_000)))
+
+    replies = clients.ask(client, requests("WATCH k", f"WATCH {too_many}", "WATCH h"))
+    clients.ask(second, requests("SET k 1"))
+
+    assert replies == [b"+OK\r\n", b"-ERR a client can watch 10000 keys\r\n", b"+OK\r\n"]
+    assert clients.ask(client, requests("MULTI", "SET done 1", "EXEC"))[-1] == b"*-1\r\n"
+
+
 def test_an_http_request_closes_the_connection() -> None:
     clients = SocketlessRespClients(cache)
     for head in (b"POST / HTTP/1.1\r\nHost: x\r\n\r\n", b"GET / HTTP/1.1\r\nHost: x\r\n\r\n"):
