@@ -1,8 +1,14 @@
 /* Makes the Request for a key and a message, by the `Route` of its class (codec.py).
  *
+ * A *route* is a tuple that Python caches for each message class, with all that is needed to encode it: the message's
+ * id and version, the class of its key, and its encoders. There are two entry points: `encode_request` for one call, and
+ * `submit_pairs` for the commands of `ask_many`. Both go through `new_encoded`, which finds the route, `new_routed`, which
+ * encodes the key and the message (the *body*), and `new_with_bytes`, which creates the Request.
+ *
  * This repeats `Codec._encode` in codec.py, and `_encode` in callers.py for a call that names a caller. Every unusual
  * message is left to those functions, so this file never has to describe an error.
  *
+ * A *span* is a pointer and a length.
  * A function that returns a span returns an absent one, whose `bytes` is NULL, if it cannot encode its input.
  */
 #include "client_request.h"
@@ -31,14 +37,17 @@ struct call {
 static struct span key_span(PyObject *key, int64_t *number)
 {
     struct span span = {0};
-    int overflow = 1;
-    if (PyUnicode_CheckExact(key))
+    if (PyUnicode_CheckExact(key)) {
         span.bytes = PyUnicode_AsUTF8AndSize(key, &span.length);
-    else if (PyBytes_CheckExact(key))
+    } else if (PyBytes_CheckExact(key)) {
         span = span_of(key);
-    else if (PyLong_CheckExact(key))
+    } else if (PyLong_CheckExact(key)) {
+        int overflow = 1;
         *number = PyLong_AsLongLongAndOverflow(key, &overflow);
-    return overflow ? span : (struct span){number, sizeof *number};
+        if (!overflow)
+            span = (struct span){number, sizeof *number};
+    }
+    return span;
 }
 
 /* Encode a message into `buffer`, if the codec in C can. */
@@ -67,11 +76,12 @@ static struct request *new_for_caller(PyObject *route, const struct call *call, 
     parts->caller = utf8_of(call->caller);
     if (!parts->key_type.bytes || !parts->name.bytes || !parts->caller.bytes)
         return NULL;
-    uint8_t buffer[8 * CODEC_TEXT_BYTES], *at = buffer; /* next to a larger message, Python costs little */
+    /* A message that does not fit is left to Python, whose overhead matters little for a large message. */
+    uint8_t buffer[8 * CODEC_TEXT_BYTES], *at = buffer;
     if (!write_for_caller(&at, buffer + sizeof buffer, parts))
         return NULL;
     struct request *request = new_request((struct span){"", 0}, (struct span){buffer, at - buffer}, NULL);
-    if (request)
+    if (request) /* A system request has no version: that field says which system request it is. */
         request->version = call->is_query ? QUERY_AS : ASK_AS;
     return request;
 }
@@ -150,7 +160,9 @@ static PyObject *new_routed(PyObject *route, const struct call *call, uint8_t bu
     Py_XDECREF(new_key);
     Py_XDECREF(new_body);
     Py_XDECREF(new_marked);
-    return request || PyErr_Occurred() ? (PyObject *)request : Py_NewRef(Py_None);
+    if (request)
+        return (PyObject *)request;
+    return PyErr_Occurred() ? NULL : Py_NewRef(Py_None);
 }
 
 /* Look up the route of a call's message, and encode the call. Returns as `new_routed` does. */
@@ -170,7 +182,7 @@ static PyObject *new_encoded(PyObject *routes, const struct call *call)
     Py_INCREF(route); /* Another thread may replace it while the body is encoded. */
     PyObject *request = new_routed(route, call, buffer);
     Py_DECREF(route);
-    if (spare_buffer)
+    if (spare_buffer) /* Another call has run meanwhile, and has left a buffer of its own. */
         PyMem_Free(spare_buffer);
     spare_buffer = buffer;
     return request;
@@ -228,11 +240,15 @@ PyObject *submit_pairs(PyObject *Py_UNUSED(module), PyObject *const *arguments, 
 {
     if (!has_arguments(count, 6))
         return NULL;
-    if (!PyIter_Check(arguments[1]))
+    PyObject *routes = arguments[0], *pairs = arguments[1], *append = arguments[2], *submit = arguments[3];
+    PyObject *fail = arguments[4], *caller = arguments[5];
+    if (!PyIter_Check(pairs))
         return PyErr_Format(PyExc_TypeError, "expected an iterator");
-    for (PyObject *item; (item = PyIter_Next(arguments[1]));) {
-        PyObject *request = new_encoded_pair(arguments[0], item, arguments[5]);
-        int submitted = request && request != Py_None && call_with(arguments[2], request) && call_with(arguments[3], request);
+    for (PyObject *item; (item = PyIter_Next(pairs));) {
+        PyObject *request = new_encoded_pair(routes, item, caller);
+        int is_encoded = request && request != Py_None;
+        int submitted = is_encoded && call_with(append, request) && call_with(submit, request);
+        /* The result if the loop ends here: the item if it is left to Python, or NULL after an exception. */
         PyObject *unhandled = request == Py_None ? PyTuple_Pack(1, item) : NULL;
         PyObject *message = submitted ? Py_NewRef(PyTuple_GetItem(item, 1)) : NULL;
         Py_XDECREF(request);
@@ -242,6 +258,6 @@ PyObject *submit_pairs(PyObject *Py_UNUSED(module), PyObject *const *arguments, 
         release_message(message);
     }
     if (PyErr_Occurred() && PyErr_ExceptionMatches(PyExc_Exception))
-        hand_over_error(arguments[4]);
+        hand_over_error(fail);
     return PyErr_Occurred() ? NULL : PyTuple_New(0);
 }

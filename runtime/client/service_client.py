@@ -130,7 +130,8 @@ class ServiceClient:
     _last: Client | None = field(default=None, init=False)
     """The last client that was open, which knows the current members."""
     _main: ServiceClient | None = field(default=None, init=False)
-    """The client from which this one first learns the cluster and its members."""
+    """The client whose `with_own_session` has created this one, if any. This client first learns
+    the cluster and its members from it."""
     cluster_id: bytes = field(default=ANY_CLUSTER, init=False)
     _connecting: asyncio.Lock = field(factory=asyncio.Lock, init=False)
     _outage: Outage = field(init=False)
@@ -146,6 +147,7 @@ class ServiceClient:
     def message_bytes_max(self) -> int:
         """How large a result or an imported command may be, under the cluster's version."""
         client = self._client or self._last
+        # A cluster of an older version announces a lower limit for frames.
         is_enlarged = client is not None and client.session.frame_bytes_max >= FRAME_BYTES_MAX
         return MESSAGE_BYTES_MAX if is_enlarged else OUTSIDE_BYTES_MAX
 
@@ -216,6 +218,8 @@ class ServiceClient:
         ]
 
     async def _send(self, request: Command[Reply], *, is_query: bool) -> Reply:
+        """Send a request until the cluster answers it, reconnecting as needed. Raises OperatorError
+        for the errors that a retry cannot cure."""
         while True:
             client = self._client or await self._connect()
             deadline_s = time.monotonic() + DEADLINE_S
@@ -223,7 +227,8 @@ class ServiceClient:
                 if wait_ms := getattr(request, "wait_ms", 0):
                     reply = await long_poll(client, request, wait_ms / 1e3)
                 else:
-                    reply = await (client.query if is_query else client.ask)(NO_KEY, request)
+                    send = client.query if is_query else client.ask
+                    reply = await send(NO_KEY, request)
             except (UnknownMessage, NoSuchActor, BadRequest) as error:
                 raise OperatorError(
                     f"The cluster does not understand this leftfold ({error}): restart all its "
@@ -245,7 +250,8 @@ class ServiceClient:
                     continue  # The client has a new session, and the cluster is there.
                 # Several tasks may see the same client fail. Only the first closes it.
                 if client is self._client:
-                    self._client, was_paused = None, time.monotonic() > deadline_s + PAUSED_S
+                    self._client = None
+                    was_paused = time.monotonic() > deadline_s + PAUSED_S
                     await client.aclose()
                     if not was_paused:
                         await self._outage.wait(error)
@@ -258,7 +264,8 @@ class ServiceClient:
 
     async def _connect(self) -> Client:
         async with self._connecting:
-            # The client whose cluster id and learned addresses the new connection starts from.
+            # The new connection starts from the cluster id and the addresses that `guide` has
+            # learned. That is this client, unless it has never connected and has a main client.
             guide = self._main if self._last is None and self._main is not None else self
             while self._client is None:
                 try:

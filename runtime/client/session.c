@@ -10,6 +10,12 @@
  * 2. Framing. `core_frame` turns the unsent requests into bytes.
  * 3. Receiving. `core_take` stores each reply in its request, and stops at the first frame that needs Python.
  *
+ * A request is *in flight* from its framing until its reply, and *settled* once it has a reply or an error. A command's
+ * answer is a REPLY frame, and a query's an ANSWER frame.
+ *
+ * Before a request is first sent, the replica may have to accept the type of its key for its message: the *key check*
+ * (key_checks.py). The request's `key_type` names that type until then, and is empty afterwards.
+ *
  * Py_SIZE of a request is the length of its key and its body together. The method table at the end lists the arguments
  * of each `core_` function.
  */
@@ -28,16 +34,24 @@ struct lane {
 struct core {
     PyObject_HEAD
     struct lane commands, queries;
-    PyObject *id, *caller, *dead, *state;
+    PyObject *id, *caller; /* bytes: the session's id, and the name of the caller for whom it is opened */
+    PyObject *dead;        /* the error that has ended the session, or None */
+    PyObject *state;       /* a `State` of session_states.py */
     PyObject *early;    /* set of the commands' numbers that were answered before an earlier one */
     PyObject *returned; /* set of the commands' numbers that were refused, and must be sent again */
-    PyObject *woken;
-    long long window, limit, frame_bytes_max, key_bytes_max, answered, replies, in_flight;
+    PyObject *woken;    /* list of the settled Requests whose asyncio tasks the client has yet to wake */
+    long long window;   /* how many requests of one kind the cluster allows to be unanswered */
+    long long limit;    /* narrows the window while the leader is overloaded */
+    long long frame_bytes_max, key_bytes_max;
+    long long answered;        /* all commands up to this number are answered */
+    long long replies;         /* the count of replies and answers so far */
+    long long in_flight;       /* the count of commands in flight */
     long long in_flight_bytes; /* of their keys and bodies; stale while no command is in flight */
     long long reply_bytes;     /* how long the next reply is expected to be */
     unsigned long long answered_index; /* with the ordinal: the latest log position of any reply */
     unsigned int answered_ordinal;
-    char opened, is_unconfirmed; /* what `state` allows */
+    char opened;         /* whether `state` allows the program's requests at all */
+    char is_unconfirmed; /* whether `state` makes commands wait, until the cluster has confirmed the session */
     char connected_now;
 };
 
@@ -66,6 +80,7 @@ static PyObject *core_new(PyTypeObject *type, PyObject *Py_UNUSED(arguments), Py
     return (PyObject *)self;
 }
 
+/* All objects that a session holds a reference to, as the initializer of an array. */
 #define HELD(self)                                                                                                     \
     {(self)->commands.backlog, (self)->commands.pending, (self)->commands.unsent, (self)->queries.backlog,             \
      (self)->queries.pending,  (self)->queries.unsent,   (self)->id,              (self)->caller,                      \
@@ -91,6 +106,7 @@ static void core_dealloc(struct core *self)
     end_instance((PyObject *)self);
 }
 
+/* Check that Python has set a valid `id` and `caller`. Returns 0 with an exception if it has not. */
 static int has_identity(const struct core *self)
 {
     if (self->id && self->caller)
@@ -99,15 +115,18 @@ static int has_identity(const struct core *self)
     return 0;
 }
 
+/* Change the state and its two flags, if the state is still the expected one. No Python runs between the comparison
+ * and the change, so another thread cannot come between them. */
 static PyObject *core_swap_state(struct core *self, PyObject *const *arguments, Py_ssize_t count)
 {
     if (!has_arguments(count, 4))
         return NULL;
-    if (self->state != arguments[0])
+    PyObject *expected = arguments[0], *new_state = arguments[1], *opened = arguments[2], *is_unconfirmed = arguments[3];
+    if (self->state != expected)
         Py_RETURN_FALSE;
-    self->opened = arguments[2] == Py_True;
-    self->is_unconfirmed = arguments[3] == Py_True;
-    replace(&self->state, arguments[1]);
+    self->opened = opened == Py_True;
+    self->is_unconfirmed = is_unconfirmed == Py_True;
+    replace(&self->state, new_state);
     Py_RETURN_TRUE;
 }
 
@@ -125,8 +144,11 @@ static enum admission assign_number(struct core *self, struct request *request)
         return ADMITTED; /* Its caller has withdrawn it, or an error interrupted `admit`. */
     if (self->dead && self->dead != Py_None)
         return UNSENDABLE;
+    /* A command takes up room until all earlier commands are answered too, and a query only until its own answer. */
     long long used = request->is_query ? PyDict_Size(lane->pending) : lane->last - self->answered;
-    if (!self->opened || used >= self->window || used >= self->limit || (self->is_unconfirmed && !request->is_query))
+    int is_window_full = used >= self->window || used >= self->limit;
+    int awaits_session = !self->opened || (self->is_unconfirmed && !request->is_query);
+    if (is_window_full || awaits_session)
         return NO_ROOM;
     if (!has_identity(self))
         return FAILED;
@@ -137,9 +159,11 @@ static enum admission assign_number(struct core *self, struct request *request)
     int ok = number && PyList_Append(lane->unsent, number) == 0 &&
              PyDict_SetItem(lane->pending, number, (PyObject *)request) == 0;
     Py_XDECREF(number);
-    if (ok)
-        request->number = (unsigned long long)++lane->last;
-    return ok ? ADMITTED : FAILED;
+    if (!ok)
+        return FAILED;
+    lane->last++;
+    request->number = (unsigned long long)lane->last;
+    return ADMITTED;
 }
 
 /* Number a request, or put it into the backlog behind those that wait. Python's `admit` fails a request that can never
@@ -151,12 +175,18 @@ static PyObject *core_submit(struct core *self, PyObject *argument)
         return NULL;
     PyObject *backlog = lane_of(self, request->is_query)->backlog;
     int is_dead = self->dead && self->dead != Py_None;
-    enum admission admission = Py_SIZE(backlog) && !is_dead ? NO_ROOM : assign_number(self, request);
-    if (admission == FAILED || (admission != ADMITTED && PyList_Append(backlog, argument) < 0))
+    int is_behind_others = Py_SIZE(backlog) && !is_dead;
+    enum admission admission = is_behind_others ? NO_ROOM : assign_number(self, request);
+    if (admission == FAILED)
         return NULL;
-    return admission == UNSENDABLE ? PyObject_CallMethodObjArgs((PyObject *)self, admit_name, NULL) : Py_NewRef(Py_None);
+    if (admission != ADMITTED && PyList_Append(backlog, argument) < 0)
+        return NULL;
+    if (admission == UNSENDABLE)
+        return PyObject_CallMethodObjArgs((PyObject *)self, admit_name, NULL);
+    return Py_NewRef(Py_None);
 }
 
+/* Submit a request of the asyncio client, after giving it its event loop and its deadline. */
 static PyObject *core_submit_timed(struct core *self, PyObject *const *arguments, Py_ssize_t count)
 {
     struct request *request = has_arguments(count, 3) ? as_request(arguments[0]) : NULL;
@@ -168,22 +198,25 @@ static PyObject *core_submit_timed(struct core *self, PyObject *const *arguments
     return core_submit(self, arguments[0]);
 }
 
+/* Number the requests of both backlogs as far as there is room, and remove them from the backlogs. Returns the first
+ * request that can never be sent, for Python to fail, or else None. */
 static PyObject *core_admit(struct core *self, PyObject *Py_UNUSED(unused))
 {
     for (int is_query = 0; is_query < 2; is_query++) {
         PyObject *backlog = lane_of(self, is_query)->backlog;
         enum admission admission = ADMITTED;
         struct request *request = NULL;
-        Py_ssize_t at = 0;
-        while (at < PyList_Size(backlog) && admission == ADMITTED) {
-            request = as_request(PyList_GetItem(backlog, at));
+        Py_ssize_t admitted_count = 0;
+        while (admitted_count < PyList_Size(backlog) && admission == ADMITTED) {
+            request = as_request(PyList_GetItem(backlog, admitted_count));
             admission = request ? assign_number(self, request) : FAILED;
-            at += admission == ADMITTED;
+            if (admission == ADMITTED)
+                admitted_count++;
         }
         if (admission == FAILED)
             return NULL;
         PyObject *unsendable = admission == UNSENDABLE ? Py_NewRef((PyObject *)request) : NULL;
-        if (at && PyList_SetSlice(backlog, 0, at, NULL) < 0)
+        if (admitted_count && PyList_SetSlice(backlog, 0, admitted_count, NULL) < 0)
             Py_CLEAR(unsendable);
         if (unsendable || PyErr_Occurred())
             return unsendable;
@@ -193,9 +226,10 @@ static PyObject *core_admit(struct core *self, PyObject *Py_UNUSED(unused))
 
 /* Framing */
 
-/* The cluster keeps only KEPT_REPLIES_BYTES of a session's unconfirmed replies (`Limits`). It refuses further commands
- * after they have entered the log, so each attempt takes space there. A session therefore sends only as many as it expects
- * to fit. IN_FLIGHT_BYTES_MAX bounds what a wrong guess costs, and still fills a leader's largest window. */
+/* The cluster keeps each reply until a later command of the client confirms it, but only KEPT_REPLIES_BYTES of replies
+ * for one session (`Limits`). Beyond that it refuses the session's commands, and only after they have entered the log, so
+ * each attempt takes space there. A session therefore sends further commands only while it expects their replies to fit.
+ * IN_FLIGHT_BYTES_MAX bounds the space that a wrong guess wastes, and still fills a leader's largest window. */
 enum { KEPT_REPLIES_BYTES = 1 << 20, IN_FLIGHT_BYTES_MAX = 4 << 20, ESTIMATE_DECAY = 32 };
 
 /* Return whether another command may be sent, after those in flight and `count` further ones with `bytes` in all. */
@@ -272,16 +306,19 @@ static uint8_t *put_frame(struct core *self, struct request *request, uint8_t *a
         /* A query has no use for this field, so it gives the length of the caller's name, which follows the body. */
         head.unanswered = caller_bytes ? CALLER_FOLLOWS + caller_bytes : 0;
     } else {
-        /* This distance confirms the replies that the client has, so that the cluster can forget them. */
+        /* This says that the client has all replies up to `number - unanswered`, so that the cluster can forget them. */
         long long unanswered = (long long)request->number - self->answered;
         head.unanswered = unanswered > 1 ? (uint32_t)unanswered : 1;
         request->in_flight = 1;
         self->in_flight++;
         self->in_flight_bytes += Py_SIZE((PyObject *)request);
-        replace(&request->full, empty_string);
+        replace(&request->full, empty_string); /* Forget any earlier refusal for a full disk or full memory. */
     }
-    at = put(put(at, &head, sizeof head), request->content, Py_SIZE((PyObject *)request));
-    return request->is_query ? put(at, PyBytes_AsString(self->caller), Py_SIZE(self->caller)) : at;
+    at = put(at, &head, sizeof head);
+    at = put(at, request->content, Py_SIZE((PyObject *)request));
+    if (request->is_query)
+        at = put(at, PyBytes_AsString(self->caller), Py_SIZE(self->caller));
+    return at;
 }
 
 /* Look up a request by its number. Returns NULL without an exception if it was answered meanwhile, on an earlier
@@ -311,45 +348,61 @@ static void clear_accepted_keys(const struct lane *lane, Py_ssize_t at, PyObject
  * in flight. */
 static struct request **new_sendable(const struct core *self, const struct lane *lane, Py_ssize_t *count_max, Py_ssize_t *count)
 {
-    int is_limited = lane == &self->commands && self->opened; /* a resumption sends all of its requests at once */
-    long long taken = 0, bytes = 0;
+    /* The limits on what is in flight apply only to commands. A session that is not opened yet is being resumed, and
+     * must send all of its requests at once (session_resume.py). */
+    int is_limited = lane == &self->commands && self->opened;
+    long long taken_count = 0, taken_bytes = 0;
+    *count = 0;
     struct request **requests = PyMem_New(struct request *, (size_t)Py_SIZE(lane->unsent));
-    if (!requests)
+    if (!requests) {
         PyErr_NoMemory();
-    for (*count = 0; requests && *count < *count_max && *count < Py_SIZE(lane->unsent); ++*count) {
-        struct request *request = requests[*count] = pending_request(lane, PyList_GetItem(lane->unsent, *count));
-        if (request ? has_unchecked_key(request) : PyErr_Occurred() != NULL)
+        return NULL;
+    }
+    for (; *count < *count_max && *count < Py_SIZE(lane->unsent); ++*count) {
+        struct request *request = pending_request(lane, PyList_GetItem(lane->unsent, *count));
+        requests[*count] = request;
+        if (!request && PyErr_Occurred())
+            break;
+        if (request && has_unchecked_key(request))
             break;
         if (!request || !is_limited)
             continue;
-        if (!has_flight_room(self, taken, bytes)) {
+        if (!has_flight_room(self, taken_count, taken_bytes)) {
             *count_max = *count;
             break;
         }
-        taken++;
-        bytes += Py_SIZE((PyObject *)request);
+        taken_count++;
+        taken_bytes += Py_SIZE((PyObject *)request);
     }
     return requests;
 }
 
+/* Return a bytes object with the frames of these requests. Items that are NULL are skipped. */
 static PyObject *new_frames(struct core *self, struct request *const *requests, Py_ssize_t count)
 {
     size_t length = 0;
     for (Py_ssize_t at = 0; at < count; at++)
-        length += requests[at] ? frame_length(self, requests[at]) : 0;
+        if (requests[at])
+            length += frame_length(self, requests[at]);
     PyObject *frames = PyBytes_FromStringAndSize(NULL, (Py_ssize_t)length);
-    uint8_t *end = frames ? (uint8_t *)PyBytes_AsString(frames) : NULL;
-    for (Py_ssize_t at = 0; frames && at < count; at++)
-        end = requests[at] ? put_frame(self, requests[at], end) : end;
+    if (!frames)
+        return NULL;
+    uint8_t *end = (uint8_t *)PyBytes_AsString(frames);
+    for (Py_ssize_t at = 0; at < count; at++)
+        if (requests[at])
+            end = put_frame(self, requests[at], end);
     return frames;
 }
 
+/* Return the frames of up to `count_max` unsent requests of one kind, and remove those requests from `unsent`. */
 static PyObject *core_frame(struct core *self, PyObject *const *arguments, Py_ssize_t argument_count)
 {
     Py_ssize_t count_max = has_arguments(argument_count, 3) ? PyLong_AsSsize_t(arguments[2]) : -1;
     if (count_max == -1 && PyErr_Occurred())
         return NULL;
-    struct lane *lane = lane_of(self, arguments[0] == Py_True);
+    int is_query = arguments[0] == Py_True;
+    PyObject *accepted = arguments[1]; /* set of the (message id, key type) that have passed the key check */
+    struct lane *lane = lane_of(self, is_query);
     if (!self->in_flight)
         self->in_flight_bytes = 0;
     Py_ssize_t count;
@@ -357,7 +410,7 @@ static PyObject *core_frame(struct core *self, PyObject *const *arguments, Py_ss
     /* An unchecked key may have ended the array. If the replica has accepted its type by now, more can be sent. */
     if (!PyErr_Occurred() && count < count_max) {
         PyMem_Free(requests);
-        clear_accepted_keys(lane, count, arguments[1]);
+        clear_accepted_keys(lane, count, accepted);
         requests = PyErr_Occurred() ? NULL : new_sendable(self, lane, &count_max, &count);
     }
     PyObject *frames = !PyErr_Occurred() && has_identity(self) ? new_frames(self, requests, count) : NULL;
@@ -373,17 +426,21 @@ static PyObject *core_frame(struct core *self, PyObject *const *arguments, Py_ss
  * or waits to be resent. */
 static int is_next_reply(const struct core *self, const struct reply *head)
 {
-    return head->request == (uint64_t)self->answered + 1 && head->status != STATUS_SESSION_EXPIRED &&
-           head->status != STATUS_WINDOW_EXCEEDED && head->status != STATUS_OUT_OF_ORDER && self->opened &&
-           !PySet_Size(self->early) && !PySet_Size(self->returned) &&
+    int is_for_oldest = head->request == (uint64_t)self->answered + 1;
+    int is_final = head->status != STATUS_SESSION_EXPIRED && head->status != STATUS_WINDOW_EXCEEDED &&
+                   head->status != STATUS_OUT_OF_ORDER;
+    return is_for_oldest && is_final && self->opened && !PySet_Size(self->early) && !PySet_Size(self->returned) &&
            memcmp(head->session, PyBytes_AsString(self->id), SESSION_ID_BYTES) == 0;
 }
 
+/* Update the session's counters for the reply to its oldest command. */
 static void count_answered(struct core *self, struct request *request, const struct reply *head)
 {
     self->answered++;
-    self->in_flight -= request->in_flight;
-    self->in_flight_bytes -= request->in_flight ? Py_SIZE((PyObject *)request) : 0;
+    if (request->in_flight) {
+        self->in_flight--;
+        self->in_flight_bytes -= Py_SIZE((PyObject *)request);
+    }
     note_reply(self, head->length);
     request->in_flight = 0;
     if (head->index > self->answered_index ||
@@ -405,8 +462,10 @@ static int take_reply(struct core *self, const uint8_t *frame)
     struct lane *lane = lane_of(self, is_query);
     PyObject *number = PyLong_FromUnsignedLongLong(head.request);
     struct request *request = pending_request(lane, number);
-    /* A request with a `settle` function of its own needs a call of Python. `callback` is set if a task awaits it. */
-    PyObject *reply = request && !request->settle && !request->settled ? bytes_from(frame, head.length) : NULL;
+    /* A request with a `settle` function of its own needs a call of Python. */
+    int can_settle_here = request && !request->settle && !request->settled;
+    PyObject *reply = can_settle_here ? bytes_from(frame, head.length) : NULL;
+    /* `callback` is set if an asyncio task awaits the request. That task must be woken. */
     int taken = reply && (!request->callback || PyList_Append(self->woken, (PyObject *)request) == 0);
     if (taken) {
         request->reply = Py_NewRef(reply);
@@ -421,6 +480,8 @@ static int take_reply(struct core *self, const uint8_t *frame)
     return taken;
 }
 
+/* Append an EventFrame for this frame to `events`. `type` is the class EventFrame, whose layout is looked up once and
+ * kept in `class`. Returns 0 as `take_reply` does. */
 static int take_event(PyObject *events, struct event_frame_class *class, PyObject *type, const uint8_t *frame)
 {
     struct event head;
@@ -435,6 +496,8 @@ static int take_event(PyObject *events, struct event_frame_class *class, PyObjec
     return taken;
 }
 
+/* Take the replies, answers and events in the received bytes, from an offset on. Returns the offset of the first frame
+ * that is incomplete or needs Python. */
 static PyObject *core_take(struct core *self, PyObject *const *arguments, Py_ssize_t count)
 {
     Py_buffer data;
@@ -443,6 +506,7 @@ static PyObject *core_take(struct core *self, PyObject *const *arguments, Py_ssi
     size_t at = PyLong_AsSize_t(arguments[1]);
     if (PyErr_Occurred() || PyObject_GetBuffer(arguments[0], &data, PyBUF_SIMPLE) < 0)
         return NULL;
+    PyObject *events = arguments[2], *event_frame_type = arguments[3];
     struct event_frame_class class = {.position_class = arguments[4]};
     size_t end = (size_t)data.len;
     while (self->connected_now && at <= end && end - at >= EVENT_BYTES) {
@@ -452,7 +516,8 @@ static PyObject *core_take(struct core *self, PyObject *const *arguments, Py_ssi
         int is_reply = (head.type == TYPE_REPLY || head.type == TYPE_ANSWER) && head.length >= REPLY_BYTES;
         if (head.length > end - at || !(is_reply || head.type == TYPE_EVENT))
             break;
-        if (!(is_reply ? take_reply(self, frame) : take_event(arguments[2], &class, arguments[3], frame)))
+        int taken = is_reply ? take_reply(self, frame) : take_event(events, &class, event_frame_type, frame);
+        if (!taken)
             break;
         at += head.length;
     }

@@ -27,6 +27,11 @@ A session takes one of three routes, which are the last sections of this file:
 `opened` means that the session has begun to serve, and stays true during a renewal.
 `is_unconfirmed` means that commands wait for a probe or for OPEN. An *interrupt* is an exception
 from a signal handler, which can come between any two lines.
+
+These fields come from pipeline.py. `_backlog` has the commands that have no number yet, and
+`_commands` the numbered ones that have no outcome. `_unsent` has the numbers to send next, and
+`_out` the frames. `refusal` is set while the cluster refuses for now, and then nothing is sent. To
+*settle* a request is to give its caller the reply or an error.
 """
 
 import secrets
@@ -106,12 +111,18 @@ class Session(ThrottledPipeline):
         """Make the transition, if there is one. It is atomic, since any thread may call `doubt`."""
         while True:
             state = self.state
-            following = TRANSITIONS[state].get(trigger)
-            if following is None or self._enter(state, following):
+            next_state = TRANSITIONS[state].get(trigger)
+            if next_state is None:
                 return
+            if self._enter(state, next_state):
+                return
+            # Another thread has changed the state meanwhile, so look the transition up again.
 
     def _enter(self, expected: State | None, state: State) -> bool:
-        return self._swap_state(expected, state, state not in STARTING, state in UNCONFIRMED)
+        """Change to `state`, if the current state is still `expected`. Return whether it was."""
+        opened = state not in STARTING
+        is_unconfirmed = state in UNCONFIRMED
+        return self._swap_state(expected, state, opened, is_unconfirmed)
 
     @property
     def is_renewing(self) -> bool:
@@ -130,14 +141,14 @@ class Session(ThrottledPipeline):
         """Open or continue the session, now that the replica has answered HELLO. Raises
         WrongCluster."""
         super().connected(welcome)
-        self._ask()
+        self._send_probe_or_open()
         self._continue_resuming()  # An interrupt may have come between two steps of the resumption.
 
     def disconnected(self) -> None:
         """Prepare for a new connection, after the old one was lost or an interrupt has left another
         method half done."""
         self._advance(Trigger.UNANSWERED)
-        if self._carried is not None:
+        if self._carried is not None:  # An interrupt has cut `_begin_with` short.
             self._begin_with(self._carried)
         super().disconnected()
 
@@ -147,9 +158,10 @@ class Session(ThrottledPipeline):
             self.admit()
         if self.refusal is not None or not self.connected_now:
             return b""
+        # An unconfirmed session sends its probe or OPEN only once a command is waiting.
         if self.is_unconfirmed and (self._backlog or self._unsent) and self._expects(Trigger.ASKED):
             self._advance(Trigger.ASKED)
-            self._ask()
+            self._send_probe_or_open()
         # Requests wait for a subscription that starts from now, or it could miss their events.
         # While resuming, the session sends only its own requests.
         if (self.opened and not self.subscriptions.starting) or self.state is State.RESUMING:
@@ -184,7 +196,7 @@ class Session(ThrottledPipeline):
 
     # Opening
 
-    def _ask(self) -> None:
+    def _send_probe_or_open(self) -> None:
         """Send the frame whose answer the state awaits, if any."""
         if self.state in AWAITS_PROBE:
             self._out.append(frames.command(NO_MESSAGE, self.id, PROBE, 1, b"", b""))
@@ -192,6 +204,8 @@ class Session(ThrottledPipeline):
             self._out.append(frames.open_session(self.id, self.caller, self.kind))
 
     def _take_opened(self, reply: frames.Reply) -> None:
+        """Take the reply to OPEN, which may belong to any of the three routes. Raises
+        LogReplaced."""
         if not self._expects(Trigger.OPENED):
             return
         if reply.status != Status.OK:
@@ -201,14 +215,14 @@ class Session(ThrottledPipeline):
         if reply.index < self._answered_index:
             raise LogReplaced
         self._answered_index, self._answered_ordinal = reply.index, reply.ordinal
-        if self.opened:
+        if self.opened:  # Renewing
             self.open_failure = None
             self.confirmations += 1
             self._advance(Trigger.OPENED)
-        elif self.resumption is None:
+        elif self.resumption is None:  # Opening
             self.last_request = self.answered = reply.last_request
             self._start_serving(Trigger.OPENED)
-        else:
+        else:  # Resuming
             self._fetch_replies(self.resumption, reply.last_request)
 
     def _start_serving(self, trigger: Trigger) -> None:
@@ -230,7 +244,8 @@ class Session(ThrottledPipeline):
 
     def _take_refused_open(self, frame: frames.Refused) -> None:
         """Handle the refusal of OPEN or of a probe. Usually it is sent again after a pause."""
-        if self.state not in (AWAITS_PROBE if frame.request == PROBE else AWAITS_OPEN):
+        awaiting_states = AWAITS_PROBE if frame.request == PROBE else AWAITS_OPEN
+        if self.state not in awaiting_states:
             return
         if frame.reason == DISK_FULL and self._expects(Trigger.NO_ROOM):
             # Do not repeat it. That would hold up the queries, which a replica with a full disk
@@ -241,7 +256,7 @@ class Session(ThrottledPipeline):
                 self.refusal = frame
         else:
             self._advance(Trigger.UNANSWERED)
-            self._ask()
+            self._send_probe_or_open()
             self.refusal = frame
 
     def _fail_unconfirmed(self, error: Exception) -> None:
@@ -250,6 +265,7 @@ class Session(ThrottledPipeline):
 
         The next command tries again. Queries and subscriptions need no session, and go on.
         """
+        # During a probe the old session may still exist, so its numbered commands may have run.
         numbered = [] if self.state is State.PROBING else [*self._commands.values()]
         for request in [*numbered, *self._backlog]:
             request.settle(None, copy(error))
@@ -287,7 +303,7 @@ class Session(ThrottledPipeline):
             self._advance(Trigger.FOUND)
         elif self.state is State.FINDING and reply.status == Status.OUT_OF_ORDER:
             self._advance(Trigger.FOUND)
-            self._ask()
+            self._send_probe_or_open()
         elif self.state is State.FINDING:
             self.expire(SessionExpired(FORGOTTEN))
 
@@ -302,7 +318,10 @@ class Session(ThrottledPipeline):
         carried, failed = split_at_doubt(commands, reply.request)
         # Count a gap unless all callers have already been told that their outcomes are unknown. A
         # caller that sends further commands after that accepts the gap.
-        if any(not self._replaced.get(each.number, each).pinned for each in failed):
+        # A command is `pinned` once its caller was told so. If an empty command has taken over its
+        # number, `_replaced` has the caller's original.
+        originals = (self._replaced.get(command.number, command) for command in failed)
+        if any(not original.pinned for original in originals):
             self.gaps += 1
             failed += self._backlog
         # Go backwards, so that after an interrupt no later request is left to overtake an earlier
@@ -316,6 +335,7 @@ class Session(ThrottledPipeline):
         """Leave the session for a new one, in which the `carried` commands are numbered again."""
         # The gateway keeps a route for each id until that is closed. An old id is closed only at
         # the following renewal, since queries may still be waiting for their answers under it.
+        # The first id stays open, because subscriptions go on using it.
         if self._retired_id != self.first_id:
             self._out.append(frames.close_session(self._retired_id))
         self._retired_id = self.id
@@ -347,13 +367,17 @@ class Session(ThrottledPipeline):
         answered."""
         if self.resumption is None or self.state is not State.RESUMING or self._commands:
             return
+        # No request is unanswered. If a number beyond the earlier process's last one was among
+        # them, they were the fence, and otherwise they were the fetch.
         if self.resumption.fenced > self.resumption.last:
             self._start_serving(Trigger.FENCED)
             return
-        self._send_own_requests(range(self.last_request + 1, self.last_request + 1 + self.window))
+        first_fenced = self.last_request + 1
+        self._send_own_requests(range(first_fenced, first_fenced + self.window))
         self.last_request += self.window
 
     def _send_own_requests(self, numbers: range) -> None:
+        """Queue the requests of the fetch or of the fence. Their replies go to the resumption."""
         assert self.resumption is not None
         requests: dict[int, Request] = {}
         for number in numbers:

@@ -10,7 +10,7 @@ queries and subscriptions are not affected by anything here.
    client takes a new id. It must be certain of that. If the old session still existed, a process
    that resumed it would not find the new session's commands there, and would repeat them.
 3. Carry over: a command that cannot have run gets a number in the new session. One that may have run
-   fails with SessionExpired, and so do the later commands, which must not overtake it (I9).
+   fails with SessionExpired, and so do the later commands, which must not overtake it.
 4. Open: OPEN is sent as soon as a command waits.
 
 A process may also be one of many that were started from one memory image. If they shared a session,
@@ -85,8 +85,16 @@ def split_at_doubt(
     whose caller was told its number in an Unknown, fails all the same, because that number belongs
     to the old session.
     """
-    own = [request for request in commands if not request.filler]
-    if own and (own[0].exposed or (own[0].in_flight and own[0].number < expired)):
-        return [], own
-    count = next((at for at, each in enumerate(own) if each.pinned or each.raw), len(own))
-    return own[:count], own[count:]
+    # A filler is an empty command that only uses up a number, so the new session does not need it.
+    real = [request for request in commands if not request.filler]
+    if real:
+        first = real[0]
+        # `exposed` means that an earlier copy may be in a log. A command in flight ahead of
+        # `expired` may have run just before the session expired.
+        may_have_run = first.exposed or (first.in_flight and first.number < expired)
+        if may_have_run:
+            return [], real
+    for at, request in enumerate(real):
+        if request.pinned or request.raw:  # A raw request is one that the old session itself made.
+            return real[:at], real[at:]
+    return real, []

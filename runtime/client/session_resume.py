@@ -56,7 +56,8 @@ class Resumption:
     """The outcomes of an earlier process's requests."""
 
     fenced: int = field(default=0, init=False)
-    """The highest number that the earlier process may have used."""
+    """The highest number that the fetch or the fence has had a reply for. Once the fence is
+    complete, this is the highest number that the earlier process may have used."""
     last: int = field(default=0, init=False)
     """The highest number that was taken when the session was opened again."""
     _replies: dict[int, frames.Reply] = field(factory=dict[int, frames.Reply], init=False)
@@ -101,9 +102,11 @@ class Resumption:
         replies: list[frames.Reply] = []
         room = MEMO_BYTES_MAX
         for _, reply in sorted(self._replies.items(), reverse=True):
-            if (size := len(encode_body(reply))) <= room:
+            size = len(encode_body(reply))
+            if size <= room:
                 replies.append(reply)
                 room -= size
+        # Compress the barred numbers into runs of consecutive ones, each as (first, last).
         firsts = sorted(n for n in self._barred if n - 1 not in self._barred)
         lasts = sorted(n for n in self._barred if n + 1 not in self._barred)
         runs = [*zip(firsts, lasts, strict=True)][-MEMO_RUNS_MAX:]

@@ -1,5 +1,9 @@
 /* Makes a client's event objects in batches: an EventFrame from the bytes of a frame, and an Event from an EventFrame.
  *
+ * An EventFrame still has its key and its body as bytes, and waits in a subscription's queue. An Event is what the program
+ * gets, with both decoded. session.c calls `new_event_frame` as frames arrive, and Python calls `read_events` when the
+ * program reads them. Both classes are Python classes with `__slots__`, whose fields this file fills directly, by offset.
+ *
  * The results equal those of client_frames.py and of `EventFilter.event` in codec.py, to which every unusual event is
  * left. A function signals that by returning NULL without an exception.
  */
@@ -26,9 +30,12 @@ static int find_offsets(PyObject *type, size_t *offsets, const char *last)
         PyErr_SetString(PyExc_TypeError, "expected a class");
         return 0;
     }
-    for (int field = 0; field < EVENT_FIELDS; field++)
-        if (!(offsets[field] = slot_offset((PyTypeObject *)type, field < SHARED_FIELDS ? names[field] : last)))
+    for (int field = 0; field < EVENT_FIELDS; field++) {
+        const char *name = field < SHARED_FIELDS ? names[field] : last;
+        offsets[field] = slot_offset((PyTypeObject *)type, name);
+        if (!offsets[field])
             return 0;
+    }
     return 1;
 }
 
@@ -117,6 +124,8 @@ static PyObject *new_key(PyObject *key_class, PyObject *key)
     return PyLong_FromLongLong(number);
 }
 
+/* The arguments of `read_events`. `type` and `offsets` describe the class Event, and `readers` has the decoders of the
+ * bodies, by message id (`Readers` in codec.py). */
 struct event_reader {
     struct event_frame_class frame;
     PyTypeObject *type;
@@ -139,9 +148,12 @@ static PyObject *as_position_of(PyObject *class, PyObject *position)
 static PyObject *new_event(const struct event_reader *reader, PyObject *frame)
 {
     PyObject *values[EVENT_FIELDS] = {0};
+    /* Copy the shared fields, and then decode the body and the key. Each step runs only if all before it succeeded. */
     int is_whole = Py_IS_TYPE(frame, reader->frame.type);
-    for (int field = 0; is_whole && field < SHARED_FIELDS; field++)
-        is_whole = (values[field] = Py_XNewRef(*field_of(frame, reader->frame.offsets, field))) != NULL;
+    for (int field = 0; is_whole && field < SHARED_FIELDS; field++) {
+        values[field] = Py_XNewRef(*field_of(frame, reader->frame.offsets, field));
+        is_whole = values[field] != NULL;
+    }
     Py_ssize_t length;
     const uint8_t *body = is_whole ? bytes_of(values[BODY], &length) : NULL;
     unsigned long version = body ? PyLong_AsUnsignedLong(values[VERSION]) : 0;
@@ -170,10 +182,14 @@ static PyObject *read_events(PyObject *Py_UNUSED(module), PyObject *const *argum
     PyObject *items = PySequence_List(arguments[0]), *has_frames = Py_False;
     for (Py_ssize_t at = 0; items && at < PyList_Size(items); at++) {
         PyObject *event = new_event(&reader, PyList_GetItem(items, at));
-        if (event ? PyList_SetItem(items, at, event) < 0 : PyErr_Occurred() != NULL)
-            Py_CLEAR(items);
-        if (!event)
-            has_frames = Py_True;
+        if (event) {
+            if (PyList_SetItem(items, at, event) < 0)
+                Py_CLEAR(items);
+        } else {
+            if (PyErr_Occurred())
+                Py_CLEAR(items);
+            has_frames = Py_True; /* The frame stays in the list, for Python to convert. */
+        }
     }
     return items ? Py_BuildValue("NO", items, has_frames) : NULL;
 }

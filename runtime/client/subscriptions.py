@@ -19,15 +19,18 @@ missed.
 
 The life of a subscription:
 
-1. `_ask` gives it a new number, and `_send` checks its position. If only the cluster knows the ids
-   of its classes, a *lookup* queries them first.
+1. `_request_events` gives it a new number, and `_check_and_subscribe` checks its position. If only
+   the cluster knows the ids of its classes, a *lookup* queries them first.
 2. SUBSCRIBE goes out, and `take_subscribed` takes the answer. The *retained* events follow, which
    are the past ones that the cluster still keeps.
 3. If those were all, the subscription is `live`, and gets new events as they happen.
 4. If they were only one page, or if its queue overflows, it is `behind`. It returns to 1 when its
    reader has emptied the queue.
 
-A position is a tuple whose first item is the index of a log entry.
+A *position* is the tuple (index of a log entry, command within that entry, event of that command).
+Three special values stand in for real ones: BEFORE_ALL precedes every event, OLDEST_RETAINED asks
+for whatever the cluster still keeps, and `(index, END_OF_INDEX, END_OF_INDEX)` follows all events
+of an entry. The *gateway* is the replica's process that sends the events.
 """
 
 from collections import deque
@@ -68,11 +71,16 @@ class Subscription:
     """One stream of events, with the position up to which it was queued."""
 
     actor_type: int
+    """The id of the actors' class, or 0 for all classes."""
     key: bytes
+    """The actor's key, or empty for all actors."""
     position: Position | None
+    """The position up to which all events were queued. None means "from now on", until the cluster
+    has said where that is."""
     wake: Callable[[], Any]
     """Tells the reader that there are new events, or that the subscription has stopped."""
     number: int = 0
+    """The request number of its latest SUBSCRIBE, by which the answers name it."""
     live: bool = False
     """Whether the replica sends new events as they happen, because the subscription has caught
     up."""
@@ -81,7 +89,9 @@ class Subscription:
     events: deque[frames.EventFrame] = field(factory=deque["frames.EventFrame"])
     error: Exception | None = None
     caller: bytes = b""
+    """The user whose private events are wanted. An event is private if it has an `audience`."""
     all_private: bool = False
+    """Whether the private events of all users are wanted."""
     named: Named | None = None
     """The filter whose ids must be looked up, until the cluster has reported all of them."""
     floor: Position = BEFORE_ALL
@@ -101,7 +111,8 @@ class Subscription:
             events = [event for event in events if event.actor_type == actor_type]
         if key := self.key:
             events = [event for event in events if event.key == key]
-        last, caller, all_private = self.position or BEFORE_ALL, self.caller, self.all_private
+        last = self.position or BEFORE_ALL
+        caller, all_private = self.caller, self.all_private
         selected: list[frames.EventFrame] = []
         for event in events:
             if event.audience and not (all_private or may_receive(event.audience, caller)):
@@ -150,7 +161,7 @@ class Subscriptions:
     """The subscription whose past events are arriving. They follow the answer to its SUBSCRIBE."""
     _retained_left: int = field(default=0, init=False)
     """How many of those past events are still to come."""
-    _retaining_part: bool = field(default=False, init=False)
+    _has_more_retained: bool = field(default=False, init=False)
     """Whether they are only one page, so that the subscription must ask for more."""
 
     def __len__(self) -> int:
@@ -179,7 +190,7 @@ class Subscriptions:
             named=named if named and named.names else None,
             unconfirmed=after,
         )
-        self._ask(subscription)
+        self._request_events(subscription)
         if after is None:
             self.starting.add(subscription.number)
         return subscription
@@ -197,13 +208,16 @@ class Subscriptions:
         if subscription.error is not None:
             raise subscription.error
         if (shared := self._restored) is not None:
-            floor = position_in(shared.cluster_id, min(subscription.position or shared, shared))
+            # The reader can go on from its own position, or from the end of the backup if that is
+            # earlier.
+            last_valid = min(subscription.position or shared, shared)
+            floor = position_in(shared.cluster_id, last_valid)
             reason = f"the cluster was restored from a backup that ends with entry {shared[0]}"
             raise EventsLost(floor, f"{reason}: later events may never have happened there")
         if self.ended is not None:
             raise self.ended
         if subscription.behind:
-            self._ask(subscription)
+            self._request_events(subscription)
         return None
 
     def next_events(self, subscription: Subscription) -> deque[frames.EventFrame]:
@@ -212,10 +226,10 @@ class Subscriptions:
         If the cluster has more, they are requested now, and arrive while the reader handles these.
         """
         if not subscription.events:
-            self.next_event(subscription)
+            self.next_event(subscription)  # It raises, or asks for more if the reader is behind.
         events, subscription.events = subscription.events, deque()
         if subscription.behind and self.flowing:
-            self._ask(subscription)
+            self._request_events(subscription)
         return events
 
     # The connection
@@ -226,7 +240,7 @@ class Subscriptions:
         self.flowing = True
         for subscription in list(self._by_number.values()):
             if not subscription.behind:
-                self._send(subscription)
+                self._check_and_subscribe(subscription)
 
     def stop(self) -> None:
         """Stop all subscriptions, because the connection is gone."""
@@ -259,27 +273,27 @@ class Subscriptions:
         wanted."""
         subscription = self._by_number.get(number)
         if subscription is not None:
-            self._send(subscription)
+            self._check_and_subscribe(subscription)
         return subscription is not None
 
     def look_up_again(self, request: int) -> bool:
         """Repeat a query for ids that was refused for now. Return whether any subscription still
         needs it."""
-        waiting = self._waiting_for(request)
+        waiting = self._end_lookup(request)
         for subscription in waiting:
-            self._send(subscription)
+            self._check_and_subscribe(subscription)
         return bool(waiting)
 
     # Receiving
 
     def take_ids(self, answer: frames.Answer) -> None:
         """Take the answer to a query for ids."""
-        if waiting := self._waiting_for(answer.request):
+        if waiting := self._end_lookup(answer.request):
             ids = ids_in(answer)
             for subscription in waiting:
                 self._give_ids(subscription, ids, answer.index)
 
-    def _waiting_for(self, request: int) -> list[Subscription]:
+    def _end_lookup(self, request: int) -> list[Subscription]:
         """End a lookup, and return the subscriptions that waited for it and are still wanted."""
         lookup = self._lookups.pop(request, None)
         numbers = lookup.numbers if lookup else []
@@ -295,18 +309,22 @@ class Subscriptions:
         if (position := subscription.unconfirmed) and position[0] > index:
             # The leader has answered, so its log ends before that position.
             point = restore_point(self.cluster_id)
-            self._fail_beyond(subscription, min(index, point.last_index if point else index))
+            last_shared = min(index, point.last_index) if point else index
+            self._fail_beyond(subscription, last_shared)
             return
         subscription.unconfirmed = None
-        if (named := subscription.named) is None:
-            return
+        named = subscription.named
+        if named is None:
+            return  # The lookup only served to check the position. SUBSCRIBE was sent already.
         if named.actor_name and named.actor_name not in ids.assigned:
             self._fail(subscription, unknown_name(named.actor_name))
             return
         subscription.actor_type = named.take_ids(ids.expected | ids.assigned)
+        # An id that is only expected for the next build may still change, so the lookup is repeated
+        # for each SUBSCRIBE until the log has assigned all ids.
         if len(ids.assigned) == len(named.names):
             subscription.named = None
-        self._subscribe(subscription)
+        self._send_subscribe(subscription)
 
     def take_subscribed(self, frame: frames.Subscribed) -> None:
         """Take the answer to SUBSCRIBE. The subscription's retained events follow it."""
@@ -322,30 +340,31 @@ class Subscriptions:
         else:
             subscription.unconfirmed = None
         if subscription.position is None:
-            # "From now" means after all events of the index that logic had reached.
+            # "From now" means after all events of the index that the replica had applied.
             subscription.position = (frame.index, END_OF_INDEX, END_OF_INDEX)
             self.starting.discard(subscription.number)
         elif subscription.position is OLDEST_RETAINED:
             # Fix the position now, so that events which the cluster drops from here on count as
             # lost.
             subscription.position, subscription.began_index = subscription.floor, frame.index
-        self._retaining_part = frame.partial
+        self._has_more_retained = frame.partial
         if frame.partial and not frame.count:
             self._fall_behind(subscription)
 
     def take_events(self, events: list[frames.EventFrame]) -> None:
         """Queue events. The retained events that follow an answer to SUBSCRIBE are for that
         subscription only, and live events are for all that want them."""
-        if count := min(self._retained_left, len(events)):
-            self._retained_left -= count
+        retained_count = min(self._retained_left, len(events))
+        if retained_count:
+            self._retained_left -= retained_count
             if self._retaining is not None:
-                self._queue_retained(self._retaining, events[:count])
-            if self._retaining is not None and self._retaining_part and not self._retained_left:
+                self._queue_retained(self._retaining, events[:retained_count])
+            if self._retaining is not None and self._has_more_retained and not self._retained_left:
                 self._fall_behind(self._retaining)
-            events = events[count:]
-        for key, of_key in self._by_followed_key(events).items():
+            events = events[retained_count:]
+        for key, events_of_key in self._by_followed_key(events).items():
             for subscription in list(self._by_key.get(key, {}).values()):
-                if subscription.live and (selected := subscription.select(of_key)):
+                if subscription.live and (selected := subscription.select(events_of_key)):
                     self._queue(subscription, selected)
 
     def _by_followed_key(
@@ -381,8 +400,11 @@ class Subscriptions:
             return
         if subscription.position is OLDEST_RETAINED:
             subscription.floor = frame.floor  # The retained events follow.
-        # Events that were withheld from before the subscription began are no loss to its reader.
-        elif not (frame.is_withheld and frame.floor[0] <= subscription.began_index):
+            return
+        # An upgrade can add a guard that withholds older events. A reader that asked for whatever
+        # is retained loses nothing by that, if those events are from before it began.
+        is_harmless = frame.is_withheld and frame.floor[0] <= subscription.began_index
+        if not is_harmless:
             self._fail(subscription, EventsLost(position_in(self.cluster_id, frame.floor)))
 
     def _fail_beyond(self, subscription: Subscription, index: int) -> None:
@@ -403,13 +425,13 @@ class Subscriptions:
 
     def _remove(self, subscription: Subscription) -> bool:
         """Remove a subscription, and return whether it was there."""
-        of_key = self._by_key.get(subscription.key, {})
-        of_key.pop(subscription.number, None)
-        if not of_key:
+        with_same_key = self._by_key.get(subscription.key, {})
+        with_same_key.pop(subscription.number, None)
+        if not with_same_key:
             self._by_key.pop(subscription.key, None)
         return self._by_number.pop(subscription.number, None) is not None
 
-    def _ask(self, subscription: Subscription) -> None:
+    def _request_events(self, subscription: Subscription) -> None:
         """Ask for the events after a subscription's position, under a new number."""
         self._remove(subscription)
         self._last_number += 1
@@ -418,12 +440,13 @@ class Subscriptions:
         self._by_key.setdefault(subscription.key, {})[subscription.number] = subscription
         self._by_number[subscription.number] = subscription
         if self.flowing:
-            self._send(subscription)
+            self._check_and_subscribe(subscription)
 
-    def _send(self, subscription: Subscription) -> None:
+    def _check_and_subscribe(self, subscription: Subscription) -> None:
         """Check a subscription's starting position, and send SUBSCRIBE, or first the query for its
         ids."""
-        if isinstance(position := subscription.unconfirmed, ClusterPosition):
+        position = subscription.unconfirmed
+        if isinstance(position, ClusterPosition):
             shared = last_shared_index(self.cluster_id, position.cluster_id)
             if position.cluster_id != self.cluster_id and position[0] > shared:
                 self._fail_beyond(subscription, shared)
@@ -433,7 +456,7 @@ class Subscriptions:
             self._fail(subscription, refusal)
             return
         if subscription.named is None:
-            self._subscribe(subscription)
+            self._send_subscribe(subscription)
         else:
             self._look_up(subscription, subscription.named.names)
 
@@ -463,6 +486,7 @@ class Subscriptions:
         already been sent, since its answer could be older than the subscription.
         """
         lookup = self._lookups.get(self._last_lookup)
+        # The last lookup is still unsent if its frame is at the end of `out`.
         if lookup is None or lookup.names != names or self.out[-1:] != [lookup.frame]:
             self._last_lookup += 1
             lookup = _Lookup(ids_query(self.session, self._last_lookup, names), names)
@@ -470,7 +494,7 @@ class Subscriptions:
             self.out.append(lookup.frame)
         lookup.numbers.append(subscription.number)
 
-    def _subscribe(self, subscription: Subscription) -> None:
+    def _send_subscribe(self, subscription: Subscription) -> None:
         self.out.append(
             frames.subscribe(
                 self.session,
@@ -502,6 +526,7 @@ class Subscriptions:
             self._queue(subscription, events)
 
     def _queue(self, subscription: Subscription, events: list[frames.EventFrame]) -> None:
+        """Queue as many of the events as fit, and stop the subscription if some do not."""
         room = EVENTS_QUEUED_MAX - len(subscription.events)
         if room > 0:
             queued = subscription.events + deque(events[:room])

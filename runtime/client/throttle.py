@@ -5,6 +5,10 @@ client then keeps in flight only as many as were answered in the last fraction o
 enough to use its share of the leader's time. The other requests wait in the client. If one fails
 there, it has certainly not run.
 
+The limit is adjusted once in each *period*, which is the time from sending a request to its reply
+if the request waits for QUEUE_S at the leader. A *round* is a period plus the time that other
+sessions' expensive requests take. throttled_pipeline.py applies the limit and the times.
+
 Without such a notice, nothing is limited. Nor is the limit lowered if the leader has only paused.
 """
 
@@ -40,10 +44,14 @@ class Throttle:
     limit: int = field(default=UNLIMITED, init=False)
     """How many requests may be in flight."""
     _service_s: float = field(default=0.0, init=False)
+    """How long a request takes once the leader has admitted it. This and the next three times come
+    from the leader's last notice."""
     _others_s: float = field(default=0.0, init=False)
+    """The part of `_service_s` that is due to other sessions' expensive requests."""
     _waited_s: float = field(default=0.0, init=False)
-    """How long requests wait at the leader. This and the times above come from its last notice."""
+    """How long requests wait at the leader."""
     _overloaded_s: float = field(default=0.0, init=False)
+    """How long the leader has been overloaded; 0 while it is only paused."""
     _noticed_s: float = field(default=-inf, init=False)
     """When the last notice arrived."""
     _period_began_s: float = field(default=0.0, init=False)
@@ -57,18 +65,22 @@ class Throttle:
         self._service_s = notice.service_ms / 1000
         self._others_s = notice.others_ms / 1000
         self._overloaded_s = notice.overloaded_ms / 1000
-        self._waited_s = min(max(notice.waited_ms / 1000, QUEUE_S), self._overloaded_s)
+        # Expect at least the intended wait, but none that is longer than the overload has lasted.
+        expected_wait_s = max(notice.waited_ms / 1000, QUEUE_S)
+        self._waited_s = min(expected_wait_s, self._overloaded_s)
         self._noticed_s = now_s
+        # Begin a new period, so that the lack of replies during a pause does not lower the limit.
         if notice.is_paused or not self.is_active:
             self._period_began_s, self._replies_before = now_s, replies
         self.is_active = True
 
     def update(self, now_s: float, replies: int) -> None:
-        """Adjust the limit, once in each round trip. Call it regularly while `is_active`."""
+        """Adjust the limit, once in each period. Call it regularly while `is_active`."""
         if now_s >= self._noticed_s + QUIET_S:
             self.limit, self.is_active = UNLIMITED, False
             return
-        period_s, elapsed_s = self._service_s + QUEUE_S, now_s - self._period_began_s
+        period_s = self._service_s + QUEUE_S
+        elapsed_s = now_s - self._period_began_s
         if elapsed_s < period_s:
             return
         # Scale to a whole round. After another session's expensive request, this session gets a

@@ -3,10 +3,10 @@
 It sends no more than the throttle allows (throttle.py), in order, and gives up on a request
 when its deadline is near:
 
-- A request that still waits here fails with Overloaded. An empty command uses up any number it
-  has.
-- A request that waits at the leader is recalled first, along with the commands after it. Only the
-  leader's refusal shows that it is in no log.
+- A request that still waits here fails with Overloaded. If it has a number already, a *filler*
+  takes its place: an empty command, which keeps the session's numbers free of gaps.
+- A request that waits at the leader is first *recalled*: the client asks the leader to refuse it,
+  along with the commands after it. Only that refusal shows that the request is in no log.
 - A command that was sent on an earlier connection may have run, so it never fails this way.
 
 Once requests begin to fail this way, an asyncio call that is too far back in line fails at once. If
@@ -27,6 +27,10 @@ The throttle supplies three durations:
     recall_s   a request with less time than this left is withdrawn from the leader's queue
     send_s     `recall_s` plus the expected wait: the least time that an unsent request needs
     round_s    how long it takes until `limit` requests are answered
+
+A request is *late* if its deadline is no later than a *cutoff*, which is the present time plus one
+of the first two durations. A request's `reason` is set once the cluster has refused it, and `room`
+is how many more commands may be sent before one is answered.
 """
 
 from bisect import insort
@@ -108,13 +112,15 @@ class ThrottledPipeline(Pipeline):
         self._next_pace_s = now_s + PACE_S / 2
         throttle = self.throttle
         throttle.update(now_s, self.replies - self._filler_replies)
-        # If both commands and queries are waiting, each kind gets half of the limit.
+        # If both commands and queries are waiting, each kind gets half of the limit. Long polls
+        # come on top, since they stay in flight however fast the leader is.
         kinds = 2 if self._backlog and self._query_backlog else 1
         self.limit = max(1, throttle.limit // kinds) + len(self.long_polls)
         if not throttle.is_active:
             return
         self._fail_late_commands(now_s)
         self._fail_late_queries(now_s)
+        # Shed at intervals, and only while requests have recently failed.
         if self._next_shed_s <= now_s < self._failed_s + SHED_FOR_S:
             self._next_shed_s = now_s + SHED_EVERY_S
             self._shed(self._query_backlog, now_s)
@@ -132,16 +138,23 @@ class ThrottledPipeline(Pipeline):
         """Return the cutoff: unsent requests whose deadline is no later than this are given up."""
         # The margin is `send_s`, but shrinks toward `recall_s` if even the newest request has
         # little time left (FRESH_SHARE).
-        newest = backlog[-1:] or islice(reversed(numbered.values()), 1)
-        fresh_s = max((FRESH_SHARE * (each.deadline_s - now_s) for each in newest), default=0)
-        return now_s + max(self.throttle.recall_s, min(self.throttle.send_s, fresh_s))
+        newest = backlog[-1:] or islice(reversed(numbered.values()), 1)  # One request, or none.
+        fresh_s = 0
+        for request in newest:
+            fresh_s = FRESH_SHARE * (request.deadline_s - now_s)
+        margin_s = max(self.throttle.recall_s, min(self.throttle.send_s, fresh_s))
+        return now_s + margin_s
 
     def _late_in(self, backlog: list[Request], room: int, cutoff_s: float) -> list[Request]:
         """Return the late requests among the next to be sent, or none if the window has room for
         all."""
         late: list[Request] = []
-        for seen, request in enumerate(backlog if len(backlog) > room else ()):
-            if seen - len(late) > min(self.limit, self.window):
+        if len(backlog) <= room:
+            return late
+        for seen_count, request in enumerate(backlog):
+            # Stop once the requests that are in time are enough to fill the window.
+            in_time_count = seen_count - len(late)
+            if in_time_count > min(self.limit, self.window):
                 break
             if request.deadline_s <= cutoff_s and not request.number:
                 late.append(request)
@@ -151,8 +164,10 @@ class ThrottledPipeline(Pipeline):
         """Fail the late commands that are held back, and all unsent ones that are due no later."""
         cutoff_s = self._cutoff_s(now_s, self._commands, self._backlog)
         cutoff_s = max(cutoff_s, self.missed_deadline_s)
-        numbered = self._late_numbered(cutoff_s)
-        late = numbered + self._late_in(self._backlog, 0 if numbered else self.room, cutoff_s)
+        late_numbered = self._late_numbered(cutoff_s)
+        # If a numbered command is held back, so is the backlog behind it, whatever room there is.
+        room = 0 if late_numbered else self.room
+        late = late_numbered + self._late_in(self._backlog, room, cutoff_s)
         if not late:
             return
         missed_s = max(self.missed_deadline_s, *(request.deadline_s for request in late))
@@ -190,13 +205,19 @@ class ThrottledPipeline(Pipeline):
         """Return whether the command is held back, rather than about to be sent for the first
         time."""
         is_missed = command.deadline_s <= self.missed_deadline_s
+        # `_returned` has the numbers of refused commands, which wait to be sent again.
         return is_missed or self.room <= 0 or bool(command.reason or self._returned)
 
     def _fail_late_queries(self, now_s: float) -> None:
+        """Fail the late queries that were refused, and the late ones at the front of the
+        backlog."""
         cutoff_s = self._cutoff_s(now_s, self._queries, self._query_backlog)
-        unsent = filter(None, map(self._queries.get, self._unsent_queries))
-        # A query with a `reason` was refused, and waits to be sent again.
-        late = [query for query in unsent if query.reason and query.deadline_s <= cutoff_s]
+        late: list[Request] = []
+        for number in self._unsent_queries:
+            query = self._queries.get(number)
+            # A query with a `reason` was refused, and waits to be sent again.
+            if query and query.reason and query.deadline_s <= cutoff_s:
+                late.append(query)
         for query in late + self._late_in(self._query_backlog, self.query_room, cutoff_s):
             query.settle(None, overloaded(is_query=True))
             self._queries.pop(query.number, None)
@@ -205,21 +226,23 @@ class ThrottledPipeline(Pipeline):
     def _shed(self, backlog: list[Request], now_s: float) -> None:
         """Fail the requests whose turn would come too late. The first `limit` requests, which are
         sent next, always stay."""
+        # Only the asyncio client gives its requests a `loop`. Skip a blocking client, whose threads
+        # may change the backlog at any time.
         if not any(request.loop for request in backlog[-1:]):
-            return  # Skip a blocking client, whose threads may change the backlog at any time.
+            return
         throttle = self.throttle
         # `answered_s` predicts when the next request in line would be answered, and advances with
         # each request that stays. The prediction is trusted only up to `horizon_s`.
         horizon_s = now_s + throttle.horizon_s(now_s)
         answered_s = now_s + throttle.round_s + throttle.send_s
-        each_s = 1 / throttle.replies_per_s
+        reply_interval_s = 1 / throttle.replies_per_s
         waiting = [request for request in backlog if not (request.settled or request.number)]
         for request in waiting[self.limit :]:
             if request.deadline_s < min(answered_s, horizon_s):
                 request.settle(None, overloaded(is_query=request.is_query))
                 self._failed_s = now_s
             else:
-                answered_s += each_s
+                answered_s += reply_interval_s
         backlog[:] = [request for request in backlog if not request.settled]
 
     # Recalling
@@ -227,26 +250,35 @@ class ThrottledPipeline(Pipeline):
     def _recall_commands(self, cutoff_s: float) -> None:
         """Recall the first command that is late or in excess. The leader also returns all after
         it."""
-        sent = (each for each in self._commands.values() if each.in_flight and not each.filler)
-        for place, command in enumerate(sent):
+        sent = (
+            request
+            for request in self._commands.values()
+            if request.in_flight and not request.filler
+        )
+        for ahead_count, command in enumerate(sent):
             is_late = command.deadline_s <= cutoff_s and _may_fail(command)
-            if is_late or place > EXCESS_FACTOR * self.limit:
+            if is_late or ahead_count > EXCESS_FACTOR * self.limit:
                 self._out.append(frames.recall(SlotType.COMMAND, self.id, command.number))
                 return
 
     def _recall_queries(self, cutoff_s: float) -> None:
+        """Recall the queries that are late, and those in excess. Each group is recalled as one
+        range of numbers."""
         unsent = set(self._unsent_queries)
         sent = [query for query in self._queries.values() if query.number not in unsent]
         late = [query for query in sent if query.deadline_s <= cutoff_s]
-        for queries in filter(None, (late, sent[EXCESS_FACTOR * self.limit :])):
-            first, last = queries[0].number, queries[-1].number
-            self._out.append(frames.recall(SlotType.QUERY, self.id, first, last))
+        excess = sent[EXCESS_FACTOR * self.limit :]
+        for queries in (late, excess):
+            if queries:
+                first, last = queries[0].number, queries[-1].number
+                self._out.append(frames.recall(SlotType.QUERY, self.id, first, last))
 
     def _take_refused(self, frame: frames.Refused) -> None:
         """Take a refusal. Unlike the others, the refusal of a recalled request is no reason to
         pause."""
         is_command = frame.refused_type == SlotType.COMMAND
-        request = (self._commands if is_command else self._queries).get(frame.request)
+        pending = self._commands if is_command else self._queries
+        request = pending.get(frame.request)
         if frame.reason != OVERLOADED or request is None:
             super()._take_refused(frame)
             return
@@ -260,13 +292,15 @@ class ThrottledPipeline(Pipeline):
 
     def _take_reply(self, reply: frames.Reply) -> None:
         if (command := self._commands.get(reply.request)) is not None:
-            self._filler_replies += command.filler
+            if command.filler:
+                self._filler_replies += 1
             if self._returned or command.deadline_s <= self.missed_deadline_s:
                 self._next_pace_s = 0.0  # Late commands must fail before they are sent again.
         super()._take_reply(reply)
 
 
 def _may_fail(command: Request) -> bool:
-    """Return whether a command may fail as never run: no earlier copy of it can be in a log, and
-    its caller still waits."""
+    """Return whether a command may fail as never run: no earlier copy of it can be in a log
+    (not `exposed`), its caller still waits (not `pinned`), and it is not the session's own
+    (not `raw`)."""
     return not (command.exposed or command.pinned or command.raw)

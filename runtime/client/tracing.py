@@ -1,8 +1,8 @@
 """OpenTelemetry spans that lead to a position in the log, for clients, the web server and workers.
 
-A process makes them only if it has set a tracer provider. Otherwise OpenTelemetry is not even imported,
-and clients keep their path in C. No span holds a message's arguments or an error's text, and a rejection
-is not an error.
+A process makes them only if it has set a tracer provider. Otherwise OpenTelemetry is not even
+imported, and clients can use their fast path in C, which makes no spans. No span holds a message's
+arguments or an error's text, and a rejection is not an error.
 """
 
 import sys
@@ -100,9 +100,11 @@ def note_position(span: Any, reply: frames.Reply | frames.Answer | bytes | None)
     query."""
     if span is not None and reply is not None and span.is_recording():
         frame = frame_of(reply)
-        is_command = isinstance(frame, frames.Reply)
-        # The position is "index.ordinal" for a command, and "index" for a query.
-        span.set_attribute(POSITION, f"{frame.index}{f'.{frame.ordinal}' * is_command}")
+        if isinstance(frame, frames.Reply):  # A command's ordinal is its number within its entry.
+            position = f"{frame.index}.{frame.ordinal}"
+        else:
+            position = f"{frame.index}"
+        span.set_attribute(POSITION, position)
 
 
 @define(eq=False)
@@ -137,8 +139,8 @@ class TracedCall:
 def trace_call(request: Request, message: object, server: tuple[str, int] | None) -> None:
     """Give a single command or query its span.
 
-    The polls of workers and exporters get no span, and their commands get one only within another
-    span.
+    Workers and exporters send leftfold's own (system) requests all the time. Their queries are
+    polls for work, and get no span. Their commands get one only within another span.
     """
     is_system = getattr(message, "__message_id__", None) == SYSTEM
     if not is_system or (not request.is_query and get_current_span().is_recording()):

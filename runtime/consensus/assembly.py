@@ -5,7 +5,13 @@ to the actors. The *journal* is the process that writes the log to disk. A *ring
 shared memory between two of the replica's processes. process.py runs the components, and each has a
 file of its own that explains it.
 
-Each step uses only what the earlier ones have made. startup.py decides when this happens.
+The constructor takes five steps, each of which uses only what the earlier ones have made: the log,
+leadership, the admission of requests, the first messages to the other processes, and the proposing
+of entries. `consensus` then builds the few components on which no other depends, and returns the
+process. startup.py decides when this happens.
+
+`recovered` is what the journal has found on disk. `offered` is the *build*, or version of the app,
+with which this replica was started.
 """
 
 from collections.abc import Mapping
@@ -155,6 +161,7 @@ class Assembly:
         snapshot = self.recovered.snapshot_index
         applied = snapshot or self.recovered.first - 1
         self.journal = JournalWrites(self.startup.producers["persist"])
+        # A replica with peers ends each write with its hard state: term, vote and commit index.
         if self.config.peer_address:
             promised = self.recovered.term, self.recovered.voted_for, self.recovered.commit
             self.journal.repeated = slots.pack_hard_state(*promised)
@@ -197,6 +204,7 @@ class Assembly:
             self.counters,
             self.report,
         )
+        # None (keep the log's period) and 0 (no period) pass through unchanged.
         period_ns = self.config.forget_after_s and self.config.forget_after_s * NS_PER_S
         self.forgetting = ForgettingSchedule(
             self.raft,

@@ -1,5 +1,12 @@
 """`ask_many` of the asyncio client: waits for a batch (batch.py), and defines the object that is
-awaited for a list of replies or iterated for a stream of them."""
+awaited for a list of replies or iterated for a stream of them.
+
+`send_all` does the work. It is an async generator that yields no values: it only pauses whenever
+the batch may have new *outcomes*, which are the commands' replies or exceptions. `_collect` runs it
+to its end for `await`, and `_stream` hands out the new outcomes at each pause for `async for`. If
+either is cut short by an exception, it attaches the outcomes that the caller has not seen to that
+exception.
+"""
 
 import asyncio
 from collections.abc import (
@@ -138,11 +145,13 @@ def _oldest(batch: Batch) -> Request:
 async def _from_iterable(
     batch: Batch, pairs: Iterable[Item[Any]], watch: Callable[[list[Request]], None]
 ) -> AsyncGenerator[None]:
+    """Feed the batch from an ordinary iterable, reading only as many commands at a time as the
+    session has room for."""
     unread, count = iter(pairs), batch.room
     while not batch.is_stopped:
         added = batch.add(unread, count)
         watch(added)
-        if len(added) < count:
+        if len(added) < count:  # The input has ended.
             return
         if not batch.room:
             await _oldest(batch)

@@ -1,5 +1,7 @@
 """The socket of the blocking client: opening it by a deadline, and waiting until it is ready.
-Each scout (lookout.py) has a thread, since connecting blocks.
+
+A *scout* is an extra connection, on which a client asks a replica who leads, to find out whether to
+reconnect (../reconnecting/lookout.py). Each scout has a thread, since connecting blocks.
 
 It also works where `select.poll` is missing, as it is under eventlet.
 """

@@ -18,7 +18,7 @@ SCAN_GAP_S = 2e-6
 """The minimum time between two scans, for each waiting request; it bounds their share of the CPU."""
 
 SPARE_S = 0.05
-"""How long after the timer its spare fires: see `Deadlines.set`."""
+"""A second timer is set this much later, in case an exception aborts the first one's scan."""
 EARLY_S = max(0.002, time.get_clock_info("monotonic").resolution)
 """How much too early an event loop may run a timer."""
 
@@ -52,8 +52,10 @@ class Deadlines:
             loop.call_at(self._pace_s, callback)
 
     def _scan(self) -> None:
+        """Time out the requests whose deadlines have passed, and set the timer for the next."""
         # A loop may run a timer early by the resolution of its clock.
-        now_s, next_s = max(asyncio.get_running_loop().time(), self.due_s), inf
+        now_s = max(asyncio.get_running_loop().time(), self.due_s)
+        next_s = inf
         requests = self.waiting()
         for request in requests:
             if request.deadline_s <= now_s:

@@ -3,6 +3,10 @@
 A token goes only to an address that the user gave, or to a peer that has shown that it is a member:
 with its certificate, or without TLS, by answering a challenge (runtime/protocol/member_proof.py).
 A replica that needs no token welcomes the client without either.
+
+A challenge rests on a *secret*, which the client gets from a replica to which it has already sent
+its token. At an untrusted address, the client sends the challenge instead of the token, and the
+token follows once the peer has answered with the right *proof*.
 """
 
 import hmac
@@ -41,6 +45,7 @@ class Greeting:
     _awaited_proof: bytes | None = field(default=None, init=False, repr=False)
     _has_sent_token: bool = field(default=False, init=False)
     _offered: Secret | None = field(default=None, init=False)
+    """The secret that this connection's replica has sent."""
 
     def begin(self) -> bytes:
         """Return the bytes to send as soon as the socket is connected."""
@@ -50,7 +55,7 @@ class Greeting:
             return self._with_token()
         self._is_challenging = True
         secret = self.trust.secret
-        if secret is None:
+        if secret is None:  # No challenge is possible, so only a replica without tokens will do.
             return frames.greeting(reads_queued=True)
         address = address_text(self.untrusted)
         nonce = secrets.token_bytes(NONCE_BYTES)
@@ -70,13 +75,13 @@ class Greeting:
             case frames.Proof() if self._is_proven_by(frame):
                 self._is_challenging = False
                 return self._with_token()
-            case frames.Welcome() if frame.cluster_id == self.cluster_id:
+            case frames.Welcome() if frame.cluster_id == self.cluster_id:  # It needs no token.
                 self._is_challenging = False
                 return b""
             case frames.Welcome():
                 raise frames.ProtocolError("it belongs to another cluster")
             case frames.Error() if frame.code != BAD_TOKEN:
-                return b""
+                return b""  # The error is not about the challenge, so the caller handles it.
             case _:
                 raise frames.ProtocolError(UNPROVEN)
 

@@ -41,7 +41,7 @@ class Lookup:
         """Do the lookup. This is the thread's function."""
         try:
             found = socket.getaddrinfo(*self.address, type=socket.SOCK_STREAM)
-            self._outcome.set_result([str(each[4][0]) for each in found])
+            self._outcome.set_result([str(socket_address[0]) for *_, socket_address in found])
         except Exception as error:  # noqa: BLE001 - `take` raises it.
             self._outcome.set_exception(error)
         self.done.set_result(None)
@@ -49,8 +49,8 @@ class Lookup:
 
 def look_up(address: Address) -> Lookup:
     """Return the lookup that an earlier attempt has left unfinished, or else start a new one."""
-    for key, each in list(_unclaimed.items()):
-        if time.monotonic() - each.began_s > TAKE_OVER_S:
+    for key, earlier in list(_unclaimed.items()):
+        if time.monotonic() - earlier.began_s > TAKE_OVER_S:
             _unclaimed.pop(key, None)
     key = os.getpid(), address
     if (lookup := _unclaimed.get(key)) is None:

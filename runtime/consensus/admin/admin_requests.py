@@ -10,6 +10,9 @@ Requests and replies are JSON. A follower rejects leader-only requests with a me
 leader. A membership change is answered as soon as it starts; `members` with `list` shows when it is
 complete. The exception is adding a member, which is answered only on commit: a deposed leader may
 lose the change, and its successor would then give the same id to another replica.
+
+`execute` dispatches to one method for each request. Every answer carries `feed.fed`, the last entry
+that was given to *logic*, the process that applies the log.
 """
 
 import json
@@ -116,10 +119,13 @@ class AdminRequests:
         return None
 
     def _status(self, digest: int) -> dict[str, Any]:
-        refusal, active = self.compaction.refusal, self.upgrades.active
-        refusing = "" if refusal is None else refusal.text.decode(errors="replace")
-        refusing = refusing or ("" if self.memory is None else self.memory.refusal)
-        refusing = refusing or self.floor.obstacle
+        disk_refusal, active = self.compaction.refusal, self.upgrades.active
+        # The first reason why commands are refused: the disk, memory, or the cluster version.
+        refusing = "" if disk_refusal is None else disk_refusal.text.decode(errors="replace")
+        if not refusing and self.memory is not None:
+            refusing = self.memory.refusal
+        if not refusing:
+            refusing = self.floor.obstacle
         offered = Build.read(self.upgrades.offered.names)
         return status(self.raft, self.snapshots, refusing) | {
             "id": self.identity.replica_id,
@@ -138,7 +144,11 @@ class AdminRequests:
         }
 
     def upgrade(self, control: slots.Control) -> bytes | None:
-        """Activate the previous build (`back`), or the one that all voters offer (`now`)."""
+        """Activate the previous build (`back`), or the one that all voters offer (`now`).
+
+        Returns the body of the UPGRADE entry, or None after a refusal. The body names no build for
+        `back`. It also records what the operator allows the change to drop or undo.
+        """
         if self.raft.role is not Role.LEADER:
             self._refuse(control, self._not_leader())
             return None
@@ -189,6 +199,8 @@ class AdminRequests:
         """Request a snapshot now."""
         snapshots, fed = self.snapshots, self.feed.fed
         if snapshots.running is not None and snapshots.running.reason == slots.INTERIM:
+            # An interim snapshot only shortens a restart, and is no substitute. Keep the next one
+            # from beginning, so that the operator's retry gets through.
             snapshots.hold_interim(self.compaction.clock.monotonic_ns())
             self.admin_replies.refuse(control, fed, slots.AFTER_INTERIM)
         elif snapshots.busy:
@@ -197,7 +209,7 @@ class AdminRequests:
         elif fed == snapshots.taken and not snapshots.is_interim:
             self.admin_replies.answer(control, fed, {"index": snapshots.taken, "new": False})
         else:
-            # The operator is answered when the snapshot has ended.
+            # The operator is answered when logic is told to write the snapshot.
             snapshots.want(slots.BY_COMMAND)
             self.compaction.requester = control
 
@@ -237,6 +249,7 @@ class AdminRequests:
             reason = str(error).removesuffix(".")
             self._refuse(control, f"Invalid membership change: {reason}.")
             return
+        # Answer for an earlier addition first, since a new one would replace `added`.
         self.answer_added()
         index = self.raft.change(change)
         if isinstance(index, Refused):
@@ -279,7 +292,11 @@ class AdminRequests:
         listed: list[dict[str, Any]] = []
         for id in sorted(membership.members):
             progress = raft.progress.get(id)
-            match = raft.log.last if id == raft.id else progress.match if progress else None
+            # The last entry that the member is known to have. Only a leader knows that of others.
+            if id == raft.id:
+                match = raft.log.last
+            else:
+                match = progress.match if progress else None
             is_responsive = id == raft.id or (
                 progress is not None and progress.is_heard(raft.config.election_ticks)
             )
@@ -343,7 +360,7 @@ class AdminRequests:
         """Return a member's link, disk and priority. Each value is None while it is unknown."""
         assert self.network is not None and self.placement is not None
         progress = self.raft.progress.get(id)
-        outgoing = progress and progress.outgoing
+        outgoing = progress and progress.outgoing  # The snapshot that is being sent to it, if any.
         return {
             "round_trip_ms": self.network.round_trip_ns(id) / NS_PER_MS or None,
             "sync_ms": self.network.sync_ns(id) / NS_PER_MS or None,
@@ -378,7 +395,7 @@ class AdminRequests:
         if operation == "add":
             id = int(request.get("id") or membership.last_id + 1)
             address = str(request["address"])
-            host_and_port(address)
+            host_and_port(address)  # This raises if the address is malformed.
             promote = {id} if request.get("promote", True) else set[int]()
             return Change(add={id: address.encode()}, promote=promote, move=unrecorded)
         id = int(request["id"])

@@ -77,6 +77,8 @@ class Skips:
 
     raft: Raft
     feed: LogicFeed
+    """Gives logic its entries. `fed` is the last entry that logic was given, and `feedable` the
+    last that is committed and durable."""
     admin_replies: AdminReplies
     report: Callable[[dict[str, Any]], None]
     running: RunningCommand | None
@@ -108,29 +110,31 @@ class Skips:
 
     def persisting(self, persist: Persist) -> None:
         """Track skips through a change that Raft makes to the log."""
-        cut, snapshot = persist.truncate_from, self.feed.snapshots.taken
+        truncate_from, snapshot_index = persist.truncate_from, self.feed.snapshots.taken
         # The truncation may remove the SKIP entry of a command that the snapshot does not cover.
         # Logic cannot forget a skip, so the replica then has to restart.
-        if cut is not None and any(
-            cut <= at and index > snapshot for (index, _), at in self.known.items()
+        if truncate_from is not None and any(
+            truncate_from <= skip_index and command_index > snapshot_index
+            for (command_index, _), skip_index in self.known.items()
         ):
-            self._restart = cut, "A skip may not have been committed: replaying the log again."
+            reason = "A skip may not have been committed: replaying the log again."
+            self._restart = truncate_from, reason
         for entry in persist.entries:
             if entry.kind == EntryKind.SKIP:
                 index, ordinal, _ = SKIP_BODY.unpack_from(entry.body)
                 self._add((index, ordinal), entry.index)
 
-    def _add(self, position: Position, at: int) -> None:
+    def _add(self, position: Position, skip_index: int) -> None:
         """Tell logic to skip a command, or schedule a restart if that is too late or the ring is
-        full. `at` is the index of the SKIP entry."""
-        if position in self.known or position[0] <= self.feed.snapshots.taken:
+        full. `skip_index` is the index of the SKIP entry."""
+        index, ordinal = position
+        if position in self.known or index <= self.feed.snapshots.taken:
             return
-        self.known[position] = at
-        if position[0] <= self.feed.fed or not self.feed.ring.write(slots.pack_skip(*position)):
-            self._restart = (
-                at,
-                f"Command {position[0]}.{position[1]} is skipped: replaying without it.",
-            )
+        self.known[position] = skip_index
+        is_too_late = index <= self.feed.fed
+        if is_too_late or not self.feed.ring.write(slots.pack_skip(index, ordinal)):
+            reason = f"Command {index}.{ordinal} is skipped: replaying without it."
+            self._restart = skip_index, reason
 
     @property
     def is_restart_due(self) -> bool:
@@ -172,10 +176,12 @@ class Skips:
         elif request.get("operation") != "skip":
             self.admin_replies.answer(control, self.feed.fed, {"id": self.raft.id})
             return
-        elif not (reason := self._refusal((index, ordinal), checked)):
-            self._signal(signal.SIGSTOP)
-            self._request = Request(control, (index, ordinal), self.raft.term)
-            return
+        else:
+            reason = self._refusal((index, ordinal), checked)
+            if not reason:
+                self._signal(signal.SIGSTOP)
+                self._request = Request(control, (index, ordinal), self.raft.term)
+                return
         self.admin_replies.refuse(control, self.feed.fed, reason)
 
     def _refusal(self, position: Position, checked: Any) -> str:
@@ -188,6 +194,8 @@ class Skips:
         if running != position:
             what = "no command" if running is None else f"command {running[0]}.{running[1]}"
             return f"The leader is running {what}: only the command that it is stuck in can be skipped."
+        # In its own term, only this leader can have answered the command. A command from an earlier
+        # term may have been answered by any replica that has led, so each must have been checked.
         others = sorted(raft.membership.electors - {raft.id})
         unreachable = [id for id in others if not isinstance(checked, list) or id not in checked]
         if unreachable and raft.log.term_at(position[0]) != raft.term:
@@ -206,12 +214,12 @@ class Skips:
         request.stopped_ns = request.stopped_ns or now_ns
         if raft.role is not Role.LEADER or raft.term != request.term:
             reason = "The leader has changed, and the command may or may not be skipped: try again."
-        elif request.index:
+        elif request.index:  # The SKIP entry was proposed: wait until it is committed.
             if self.feed.feedable < request.index:
                 return
             self.admin_replies.answer(request.control, self.feed.fed, {"index": request.index})
         elif now_ns - request.stopped_ns < STOPPED_NS:
-            return
+            return  # Logic may not have stopped yet.
         elif self._running_position() != request.position:
             reason = "The command has just finished, and was not skipped."
         else:

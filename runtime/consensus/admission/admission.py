@@ -67,7 +67,9 @@ QUEUE_RINGS = 4
 """The queue holds this many times as many bytes as the ring `apply`. Beyond that, the gateway stops
 reading its connections."""
 COMMIT_SAMPLES = 5
+"""How many recent commits are timed, to estimate the next."""
 SERVICE_SAMPLES = 40
+"""How many rounds of notices a slow or expensive batch is remembered for."""
 UNLIMITED_NS = 1 << 62
 HOLD_ALL, HOLD_NONE = -(1 << 63), (1 << 63) - 1
 MILLISECONDS_MAX = (1 << 32) - 1
@@ -81,8 +83,11 @@ class Admission:
     """The measured costs of requests. Without a logic process, as in tests, this is None and
     everything is admitted."""
     feed: LogicFeed
+    """Gives logic the committed entries, through the ring `apply`."""
     headroom: Headroom
+    """Admits fewer commands while a follower has to catch up."""
     send: Producer
+    """The ring to the gateway, which passes messages on to clients and peers."""
     counters: Counters
     ahead: CData = field(init=False, repr=False)
     """The `struct work_ahead`, which the fast path shares."""
@@ -99,6 +104,7 @@ class Admission:
     _waits: Histogram = field(init=False, repr=False)
     """The histogram of waiting times. This reference keeps it mapped while C writes to it."""
     _output: CData = field(init=False, repr=False)
+    """The buffer in which C writes refusals and notices for clients."""
     _began_ns: int = field(default=0, init=False)
     """When requests last began to queue."""
     _served_ns: int = field(default=0, init=False)
@@ -179,16 +185,18 @@ class Admission:
             if self.costs is None:
                 return
             fits = lib.work_ahead_fits(self.ahead, split, self._work, now_ns)
-            # Only commands and queries wait for timers. Otherwise a lone DRAIN slot would go to the
-            # queue, which would leave it in the ring even with nothing ahead of it.
+            # Only commands and queries wait for timers. A batch may have neither, but only the
+            # DRAIN that announces a graceful stop. The queue never takes a DRAIN, so it would stay
+            # in the ring even with nothing ahead of it.
             must_wait = self.waits_for_timers and bool(split.body_count or split.queries_count)
             if (fits and not must_wait) or refuses_all:
                 return
             if lib.work_ahead_is_holding(self.ahead) or must_wait:
                 self._next_notices_ns = now_ns + SILENT_HOLD_NS
-            # The queue comes into use. The time since it was last served counts against the
-            # overload.
-            self._overloaded_ns = max(0, self._overloaded_ns - (now_ns - self._served_ns))
+            # The queue comes into use. Subtract the time for which it was unused from the duration
+            # of the overload.
+            unused_ns = now_ns - self._served_ns
+            self._overloaded_ns = max(0, self._overloaded_ns - unused_ns)
             self._began_ns = self._served_ns = now_ns
             self.wake_ns = now_ns + POLL_NS_MIN
             # Discard the timings so far. While nothing queued, the end of a batch was noticed only
@@ -206,13 +214,14 @@ class Admission:
         if queue.met_drain:
             self._drain_by_ns = min(self._drain_by_ns, now_ns + DRAIN_NS)
         self._time_commit(now_ns)
-        room_ns = self.headroom.limit_ns(lib.work_ahead_room_ns(self.ahead, now_ns), now_ns)
+        room_ns = lib.work_ahead_room_ns(self.ahead, now_ns)
+        room_ns = self.headroom.limit_ns(room_ns, now_ns)
         if refuses_all:
             room_ns = UNLIMITED_NS
         self._work = ffi.new("struct work *")
-        is_cut = lib.fair_queue_give(queue, split, self._work, room_ns, now_ns)
+        needs_another_split = lib.fair_queue_give(queue, split, self._work, room_ns, now_ns)
         # If there is time for more than this split could hold, serve the queue again soon.
-        if is_cut:
+        if needs_another_split:
             has_given = split.body_count or split.queries_count
             self.wake_ns = now_ns if has_given else min(self.wake_ns, now_ns + NS_PER_MS)
         is_paused = self.waits_for_timers or bool(lib.work_ahead_is_paused(self.ahead, now_ns))
@@ -262,8 +271,12 @@ class Admission:
         return max(self._round_trip_ns, median_low(self._commits_ns))
 
     def _time_commit(self, now_ns: int) -> None:
-        if self._timed_entry is not None and self._timed_entry[0] <= self.feed.feedable:
-            self._commits_ns.append(now_ns - self._timed_entry[1])
+        """Record how long the timed entry has taken to commit, if it is committed by now."""
+        if self._timed_entry is None:
+            return
+        index, proposed_ns = self._timed_entry
+        if index <= self.feed.feedable:
+            self._commits_ns.append(now_ns - proposed_ns)
             self._timed_entry = None
             self.fit(self._round_trip_ns)
 
@@ -274,7 +287,8 @@ class Admission:
 
         Raft's messages need the ring `send` too, so this uses at most a quarter of it.
         """
-        room = max(0, min(len(self._output), self.send.capacity // 4 - self.send.used()))
+        ring_room = self.send.capacity // 4 - self.send.used()
+        room = max(0, min(len(self._output), ring_room))
         size = lib.fair_queue_refusals(self._queue, self._output, room)
         if now_ns >= self._next_notices_ns:
             self._next_notices_ns = now_ns + NOTICES_NS
@@ -284,12 +298,17 @@ class Admission:
             expensive_ms = max(self._expensive_costs_ns) // NS_PER_MS
             service_ms = max(self.ahead.budget_ns, *self._services_ns) // NS_PER_MS
             overloaded_ms = min(self._overloaded_ns // NS_PER_MS, MILLISECONDS_MAX)
-            flags = lib.QUEUE_PAUSED if is_paused else 0
-            flags |= lib.QUEUE_WAITS_FOR_TIMERS if self.waits_for_timers else 0
+            flags = 0
+            if is_paused:
+                flags |= lib.QUEUE_PAUSED
+                overloaded_ms = 0
+            if self.waits_for_timers:
+                flags |= lib.QUEUE_WAITS_FOR_TIMERS
             # The order is that of `struct queue_notice`.
-            fields = service_ms, 0 if is_paused else overloaded_ms, flags, expensive_ms
-            notice, rest = ffi.new("struct queue_notice *", fields), self._output + size
-            size += lib.fair_queue_notices(self._queue, notice, rest, room - size, now_ns)
+            fields = service_ms, overloaded_ms, flags, expensive_ms
+            notice = ffi.new("struct queue_notice *", fields)
+            after_refusals = self._output + size
+            size += lib.fair_queue_notices(self._queue, notice, after_refusals, room - size, now_ns)
         if size:
             is_written = self.send.write(bytes(ffi.buffer(self._output, size)))
             assert is_written, "three quarters of the ring are free"

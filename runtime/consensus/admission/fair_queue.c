@@ -16,7 +16,11 @@
  *
  * A *kind* is a class of requests whose cost is measured together. A *slot* is the bytes of one request, and a *split*
  * is the batch that goes on to the log and to logic. Sessions whose ids begin with SHARE_MARK and the same name form a
- * *share*, which has a single list of requests.
+ * *share*, which has a single list of requests. A *live query* is one whose result a web server keeps up to date for its
+ * pages. A client *recalls* a request to have it refused while it still waits.
+ *
+ * The sections are: the lists; taking requests from the gateway into the queue (`fair_queue_take`); giving them out to a
+ * split (`fair_queue_give`); and telling the clients of refusals and waits.
  */
 #include "fair_queue.h"
 
@@ -64,14 +68,18 @@ struct session_queue {
 static void append_request(struct request_list *list, struct queued_request *request)
 {
     request->next = NULL;
-    *(list->first ? &list->last->next : &list->first) = request;
+    if (list->first)
+        list->last->next = request;
+    else
+        list->first = request;
     list->last = request;
 }
 
 /* Remove the request after `previous`, or the first if that is NULL. */
 static struct queued_request *remove_request(struct request_list *list, struct queued_request *previous)
 {
-    struct queued_request **link = previous ? &previous->next : &list->first, *request = *link;
+    struct queued_request **link = previous ? &previous->next : &list->first;
+    struct queued_request *request = *link;
     *link = request->next;
     if (list->last == request)
         list->last = previous;
@@ -88,8 +96,11 @@ static void free_request(struct fair_queue *queue, struct queued_request *reques
 /* Return whether this is a query whose result a web server keeps up to date. `request` may be NULL. */
 static int is_live_query(const struct queued_request *request)
 {
-    return request && wire_type(request->slot) == WIRE_QUERY && !wire_u16(request->slot + WIRE_TAG_AT) &&
-           wire_u16(request->slot + WIRE_VERSION_AT) == WRAPPER_TRACK_QUERY;
+    if (!request || wire_type(request->slot) != WIRE_QUERY)
+        return 0;
+    /* leftfold's own requests have the message id 0 in their tag, and their version field says which one they are. */
+    int is_system_request = !wire_u16(request->slot + WIRE_TAG_AT);
+    return is_system_request && wire_u16(request->slot + WIRE_VERSION_AT) == WRAPPER_TRACK_QUERY;
 }
 
 /* Return the list of turns in which a session belongs, which depends on its next request. It must have one. */
@@ -101,11 +112,15 @@ static struct session_list *turns_of(struct fair_queue *queue, const struct sess
     return next->kind < OWN_REQUEST_KINDS || is_live_query(next) ? &queue->own : &queue->clients;
 }
 
+/* Put a session at the back of the list of turns in which it belongs. */
 static void line_up(struct fair_queue *queue, struct session_queue *session)
 {
     struct session_list *turns = turns_of(queue, session);
     session->next_in_turn = NULL;
-    *(turns->first ? &turns->last->next_in_turn : &turns->first) = session;
+    if (turns->first)
+        turns->last->next_in_turn = session;
+    else
+        turns->first = session;
     turns->last = session;
 }
 
@@ -128,6 +143,7 @@ static struct session_queue **find_session(const struct fair_queue *queue, const
     return link;
 }
 
+/* Add to the time that express turns may use, up to its limit. */
 static void save_for_express(struct fair_queue *queue, int64_t time_ns)
 {
     queue->express_ns += time_ns;
@@ -145,9 +161,10 @@ static void end_turn(struct fair_queue *queue, struct session_list *turns)
         line_up(queue, session);
         return;
     }
-    if (session->is_express)
+    if (session->is_express) /* Return the borrowed credit that it has not used. */
         save_for_express(queue, session->credit_ns);
-    *find_session(queue, session->id) = session->next_in_bucket;
+    struct session_queue **link = find_session(queue, session->id);
+    *link = session->next_in_bucket;
     queue->bytes -= sizeof *session;
     free(session);
 }
@@ -193,7 +210,7 @@ void fair_queue_hold_from(struct fair_queue *queue, int64_t from_ns)
 
 void fair_queue_free(struct fair_queue *queue)
 {
-    fair_queue_hold_from(queue, INT64_MAX);
+    fair_queue_hold_from(queue, INT64_MAX); /* This moves the held sessions into the other two lists. */
     while (queue->own.first || queue->clients.first) {
         struct session_list *turns = queue->own.first ? &queue->own : &queue->clients;
         free_requests(queue, &turns->first->requests);
@@ -206,11 +223,13 @@ void fair_queue_free(struct fair_queue *queue)
 
 /* Taking */
 
+/* Move the session's request after `previous`, or its first if that is NULL, to the list of refused requests. */
 static void refuse(struct fair_queue *queue, struct session_queue *session, struct queued_request *previous,
                    enum refusal_reason reason)
 {
     struct queued_request *request = remove_request(&session->requests, previous);
-    session->queries -= wire_type(request->slot) == WIRE_QUERY;
+    if (wire_type(request->slot) == WIRE_QUERY)
+        session->queries--;
     request->refusal = reason;
     append_request(&queue->refused, request);
 }
@@ -220,17 +239,21 @@ static void refuse(struct fair_queue *queue, struct session_queue *session, stru
 static void refuse_oldest_query(struct fair_queue *queue, struct session_queue *session)
 {
     struct queued_request *previous = NULL;
-    for (struct queued_request *each = session->requests.first; wire_type(each->slot) != WIRE_QUERY; each = each->next)
-        previous = each;
+    struct queued_request *request = session->requests.first;
+    while (wire_type(request->slot) != WIRE_QUERY) {
+        previous = request;
+        request = request->next;
+    }
     refuse(queue, session, previous, REFUSED_NOT_READY);
 }
 
+/* Return the measured mean cost of a kind of request, or 0 if it has never been measured. */
 static int64_t mean_ns(const struct fair_queue *queue, uint32_t kind)
 {
     return (int64_t)request_costs_read(&queue->costs->kinds[kind].mean_ns);
 }
 
-static void note_kind(const struct fair_queue *queue, struct session_queue *session, uint32_t kind)
+static void note_if_costliest(const struct fair_queue *queue, struct session_queue *session, uint32_t kind)
 {
     if (mean_ns(queue, kind) > mean_ns(queue, session->costliest_kind))
         session->costliest_kind = kind;
@@ -264,7 +287,8 @@ static void line_up_new(struct fair_queue *queue, struct session_queue *session,
     }
 }
 
-/* Refuse all requests of one session that waits for timers. Its client sends them again, in their order. */
+/* Refuse all requests of one session that waits for timers. Its client sends them again, in their order. Their memory is
+ * freed only when the refusals are sent, so nothing more is refused while any refusal is unsent. */
 static void make_room(struct fair_queue *queue)
 {
     while (queue->held.first && !queue->refused.first) {
@@ -284,9 +308,11 @@ static int enqueue(struct fair_queue *queue, const uint8_t *slot, uint64_t size,
     }
     struct session_queue **link = find_session(queue, slot + WIRE_SESSION_OFFSET);
     struct queued_request *request = malloc(sizeof *request + size);
-    /* Use the existing session, or allocate one unless the request's allocation has already failed. */
-    struct session_queue *session = *link || !request ? *link : calloc(1, sizeof *session);
-    if (!request || !session) {
+    if (!request)
+        return 0;
+    int is_new_session = !*link;
+    struct session_queue *session = is_new_session ? calloc(1, sizeof *session) : *link;
+    if (!session) {
         free(request);
         return 0;
     }
@@ -295,16 +321,19 @@ static int enqueue(struct fair_queue *queue, const uint8_t *slot, uint64_t size,
     append_request(&session->requests, request);
     queue->bytes += sizeof *request + size;
     queue->count++;
-    if (!*link) {
+    if (is_new_session) {
         *link = session;
         memcpy(session->id, slot + WIRE_SESSION_OFFSET, SESSION_BYTES);
         session->costliest_kind = request->kind;
         queue->bytes += sizeof *session;
         line_up_new(queue, session, now_ns);
     }
-    note_kind(queue, session, request->kind);
-    if (wire_type(slot) == WIRE_QUERY && ++session->queries > SESSION_QUERIES_MAX)
-        refuse_oldest_query(queue, session);
+    note_if_costliest(queue, session, request->kind);
+    if (wire_type(slot) == WIRE_QUERY) {
+        session->queries++;
+        if (session->queries > SESSION_QUERIES_MAX)
+            refuse_oldest_query(queue, session);
+    }
     return 1;
 }
 
@@ -315,12 +344,14 @@ static void recall(struct fair_queue *queue, const uint8_t *slot)
     uint16_t type = wire_u16(slot + WIRE_TAG_AT);
     if (!session || (type != WIRE_COMMAND && type != WIRE_QUERY))
         return;
-    queue->has_recalled_held |= queue->held.first != NULL;
+    if (queue->held.first) /* The session may be in that list. */
+        queue->has_recalled_held = 1;
     uint64_t first = wire_u64(slot + WIRE_REQUEST_OFFSET), last = wire_u64(slot + WIRE_RECALL_LAST_AT);
     struct queued_request *previous = NULL;
     for (struct queued_request *request = session->requests.first, *next; request; request = next) {
         uint64_t number = wire_u64(request->slot + WIRE_REQUEST_OFFSET);
         next = request->next;
+        /* The list of a share also has the requests of other sessions. */
         int is_same_session = !memcmp(request->slot + WIRE_SESSION_OFFSET, slot + WIRE_SESSION_OFFSET, SESSION_BYTES);
         if (is_same_session && wire_type(request->slot) == type && first <= number && number <= last) {
             refuse(queue, session, previous, REFUSED_OVERLOADED);
@@ -331,12 +362,16 @@ static void recall(struct fair_queue *queue, const uint8_t *slot)
     }
 }
 
+/* Go through the slots that have arrived (`split->run`). Clients' requests enter the queue, and operators' requests go
+ * straight into the split. It stops at a DRAIN, which announces a graceful stop, and at a slot for which there is no
+ * room. Returns 0, or -1 if a slot is malformed. */
 int fair_queue_take(struct fair_queue *queue, struct wire_split *split, int64_t now_ns)
 {
     wire_split_begin(split);
     for (uint64_t size; split->consumed_bytes < split->run_bytes; split->consumed_bytes += size) {
         const uint8_t *slot = split->run + split->consumed_bytes;
-        if (!(size = wire_slot_bytes(slot, split->run_bytes - split->consumed_bytes)))
+        size = wire_slot_bytes(slot, split->run_bytes - split->consumed_bytes);
+        if (!size)
             return -1;
         uint16_t type = wire_type(slot);
         int taken = 1;
@@ -359,12 +394,16 @@ int fair_queue_take(struct fair_queue *queue, struct wire_split *split, int64_t 
 /* Giving */
 
 /* Account for time that `own` or `clients` has used. Neither list saves up time while it has nothing to do. */
-static void count_share(struct fair_queue *queue, const struct session_list *turns, int64_t time_ns)
+static void update_own_lead(struct fair_queue *queue, const struct session_list *turns, int64_t time_ns)
 {
-    if (turns == &queue->clients)
-        queue->own_lead_ns = (queue->own_lead_ns > 0 ? queue->own_lead_ns : 0) - time_ns;
-    else if (queue->clients.first)
+    if (turns == &queue->clients) {
+        /* If the clients go on although they are ahead, `own` has had nothing to do. */
+        if (queue->own_lead_ns < 0)
+            queue->own_lead_ns = 0;
+        queue->own_lead_ns -= time_ns;
+    } else if (queue->clients.first) {
         queue->own_lead_ns += time_ns;
+    }
 }
 
 /* Move requests into `split` until their costs have used up `room_ns`. Each pass of the loop looks at the next
@@ -375,27 +414,30 @@ int fair_queue_give(struct fair_queue *queue, struct wire_split *split, struct w
 {
     if (queue->has_recalled_held)
         review_held(queue);
-    int joined = 0; /* the number of live queries just given out; if not 0, the next needs no turn, room or credit */
+    /* Consecutive live queries of a session leave together, so that they are answered from the same state. While this
+     * counts such a series, its next query needs no turn, room or credit. */
+    int live_series = 0;
     while (queue->own.first || queue->clients.first) {
-        int is_own_turn = queue->own.first && (joined || queue->own_lead_ns <= 0 || !queue->clients.first);
+        int is_own_turn = queue->own.first && (live_series || queue->own_lead_ns <= 0 || !queue->clients.first);
         struct session_list *turns = is_own_turn ? &queue->own : &queue->clients;
         struct session_queue *session = turns->first;
         const struct queued_request *request = session->requests.first;
+        /* The session has no request left, or its next request belongs in another list. */
         if (!request || turns_of(queue, session) != turns) {
             end_turn(queue, turns);
             continue;
         }
-        if (room_ns <= 0 && !joined)
+        if (room_ns <= 0 && !live_series)
             break;
         int64_t cost_ns = request_cost_ns(queue->costs, request->kind, now_ns);
-        int64_t due_ns = charge_ns(queue, request->kind, cost_ns);
-        if (session->credit_ns < due_ns && !joined) {
+        int64_t needed_credit_ns = charge_ns(queue, request->kind, cost_ns);
+        if (session->credit_ns < needed_credit_ns && !live_series) {
             session->credit_ns += QUANTUM_NS;
             end_turn(queue, turns);
             continue;
         }
         /* An expensive request gets a split of its own, so that it delays no other request's reply. */
-        int goes_alone = cost_ns > EXPENSIVE_REQUEST_NS && cost_ns > room_ns && !joined;
+        int goes_alone = cost_ns > EXPENSIVE_REQUEST_NS && cost_ns > room_ns && !live_series;
         if (goes_alone && (split->body_count || split->queries_count))
             return 1;
         if (!wire_split_slot(split, request->slot, wire_padded(wire_length(request->slot))))
@@ -404,13 +446,17 @@ int fair_queue_give(struct fair_queue *queue, struct wire_split *split, struct w
             queue->calls->record(queue->wait_ns, (uint64_t)(now_ns - request->since_ns));
         work_add_request(work, request->slot, cost_ns);
         room_ns -= cost_ns;
-        session->credit_ns -= due_ns;
-        session->queries -= wire_type(request->slot) == WIRE_QUERY;
-        count_share(queue, turns, due_ns);
+        session->credit_ns -= needed_credit_ns;
+        if (wire_type(request->slot) == WIRE_QUERY)
+            session->queries--;
+        update_own_lead(queue, turns, needed_credit_ns);
         if (!is_own_turn)
-            save_for_express(queue, due_ns / EXPRESS_SHARE);
-        int is_joined = is_live_query(request) && is_live_query(request->next);
-        joined = is_joined && joined < LIVE_QUERIES_MAX ? joined + 1 : 0;
+            save_for_express(queue, needed_credit_ns / EXPRESS_SHARE);
+        int series_goes_on = is_live_query(request) && is_live_query(request->next);
+        if (series_goes_on && live_series < LIVE_QUERIES_MAX)
+            live_series++;
+        else
+            live_series = 0;
         free_request(queue, remove_request(&session->requests, NULL));
     }
     return 0;
@@ -448,6 +494,8 @@ uint64_t fair_queue_refusals(struct fair_queue *queue, uint8_t *to, uint64_t roo
     return bytes;
 }
 
+/* Write a notice (a QUEUED slot) for each session of this list that has waited noticeably and was not told recently, as
+ * far as there is room. Returns the bytes written. */
 static uint64_t tell_sessions(const struct fair_queue *queue, const struct session_list *turns,
                               const struct queue_notice *notice, uint8_t *to, uint64_t room, int64_t now_ns)
 {
@@ -458,7 +506,7 @@ static uint64_t tell_sessions(const struct fair_queue *queue, const struct sessi
         if (waited_ns < NOTICE_AFTER_NS || now_ns < session->next_notice_ns)
             continue;
         session->next_notice_ns = now_ns + NOTICE_EVERY_NS;
-        note_kind(queue, session, session->requests.first->kind); /* It may have been measured meanwhile. */
+        note_if_costliest(queue, session, session->requests.first->kind); /* It may have been measured meanwhile. */
         int64_t cost_ns = request_cost_ns(queue->costs, session->costliest_kind, now_ns);
         /* Tell the session how long an admitted request takes, including its own expensive requests and, separately,
          * what other sessions' expensive requests add. */

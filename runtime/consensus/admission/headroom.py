@@ -28,6 +28,7 @@ downtime, and a release restarts each replica in turn."""
 REFILL_RATE = 0.1
 """The ration grows back at this rate."""
 BURST_NS = 50 * NS_PER_MS
+"""The size of the token bucket: how much unused time commands may save up."""
 
 
 @define(eq=False)
@@ -51,12 +52,15 @@ class Headroom:
         What the leader knows about a follower is `commit_ns` old.
         """
         commits = self._commits
+        # The ration shrinks while headroom is given, and otherwise grows back.
         step_ns = now_ns - commits[-1][0] if commits else 0
         change_ns = -step_ns if self.is_given else round(REFILL_RATE * step_ns)
         self._ration_ns = min(self._ration_ns + change_ns, RATION_NS)
         commits.append((now_ns, self.raft.commit))
+        # Drop old samples, but keep one that is old enough for the longest lag.
         while len(commits) > 1 and commits[1][0] <= now_ns - commit_ns - LAGGING_NS:
             commits.popleft()
+        # Once headroom is given, the follower must come closer than LAGGING_NS to end it.
         lag_ns = commit_ns + (LEVEL_NS if self.is_given else LAGGING_NS)
         self.is_given = is_overloaded and self._ration_ns > 0 and self._is_behind(now_ns - lag_ns)
 

@@ -31,6 +31,11 @@ for an entry and for queries, and then chooses one of these cases:
 4. Memory is full (`is_selective`). The commands are taken, and memory_refusal.py sorts out those
    that are refused.
 5. Otherwise, what fits is returned to the caller, to be proposed.
+
+The requests that one call takes are a *split* (ingress_split.py): the commands as the `body` of an
+entry, the queries, and the operators' requests. A client *recalls* a request to withdraw it from
+admission's queue. `queries` (../queries.py) also knows whether this replica leads, and sends all
+refusals, those of commands too.
 """
 
 from functools import partial
@@ -82,6 +87,7 @@ class Ingress:
     admission: Admission
     splitter: IngressSplitter = field(init=False)
     gathered_bytes: int = field(init=False)
+    """How much the ring must hold to be read while the disk is syncing."""
     backlog_max: Allowance = field(init=False)
     """How much may be proposed and not yet applied."""
     group: CData | None = field(default=None, init=False)
@@ -116,7 +122,8 @@ class Ingress:
 
     def wanted_bytes(self, now_ns: int, *, takes_all: bool) -> int:
         """Return how many bytes the ring must hold before anything is taken from it. More than its
-        capacity means that nothing is taken."""
+        capacity means that nothing is taken. `takes_all` turns off the waiting for larger
+        entries."""
         raft = self.raft
         limit = self.backlog_max
         unapplied = raft.log.last - raft.applied_index
@@ -126,13 +133,13 @@ class Ingress:
             wanted = 0
         elif unapplied >= limit.entries or raft.unapplied_bytes >= limit.body_bytes:
             wanted = self.ring.capacity + 1
-        elif self.journal.writes:
+        elif self.journal.writes:  # The disk is syncing.
             wanted = self.gathered_bytes
-        elif self.group is not None and self.group.until_ns:
+        elif self.group is not None and self.group.until_ns:  # Group commit is waiting.
             return lib.group_commit_wanted(self.group, now_ns, self.ring.used())
         else:
             return 0
-        self._end_wait()
+        self._end_group_commit_wait()
         return wanted
 
     @property
@@ -148,7 +155,7 @@ class Ingress:
             sync_ns = now_ns - since_ns
             lib.group_commit_synced(self.group, now_ns, sync_ns, count, len(body), waiting)
 
-    def _end_wait(self) -> None:
+    def _end_group_commit_wait(self) -> None:
         if self.group is not None:
             self.group.until_ns = 0
 
@@ -167,27 +174,19 @@ class Ingress:
         logic `is_stalled`, commands that find no room are refused too, since an operator's request
         may wait behind them. `count_max` limits the commands of the entry.
         """
-        self._end_wait()
+        self._end_group_commit_wait()
         queries, limits, admission = self.queries, self.limits, self.admission
         refusal = queries.refusal()
         frame_bytes_max = limits.frame_bytes_max + slots.ENTRY_OVERHEAD_BYTES
-        query_room = limits.queries_waiting_bytes_max - queries.waiting_bytes
-        if queries.leads:
-            entry_room = self._entry_room()
-            full = self.raft.log.last - self.feed.fed >= IN_FLIGHT_ENTRIES_MAX
-        else:
-            entry_room, query_room, full = limits.entry_bytes_max, max(query_room, 0), False
-        full = (
-            full or count_max == 0 or entry_room < frame_bytes_max or query_room < frame_bytes_max
-        )
-        is_blocked = full or self.raft.refusal(entry_room) is not None
+        entry_room, query_room, is_full = self._rooms(frame_bytes_max, count_max)
+        is_blocked = is_full or self.raft.refusal(entry_room) is not None
         is_closed = admission.is_closed(now_ns)
         refuses_all = is_closed or (is_stalled and (is_blocked or admission.is_full))
         if refuses_all:
             reason = slots.REFUSED_DRAINING if is_closed else slots.REFUSED_NOT_READY
             refusal = refusal or Refusal(reason, b"")
             entry_room, query_room = limits.entry_bytes_max, limits.queries_waiting_bytes_max
-        elif full or (refusal is None and is_blocked):
+        elif is_full or (refusal is None and is_blocked):
             # A failed request for room makes the ring wake this process once there is room.
             self.feed.ring.has_room(2 * frame_bytes_max)
             if not admission.is_queueing:
@@ -198,27 +197,31 @@ class Ingress:
         if is_selective:
             reason, text = slots.REFUSED_MEMORY_FULL, self.memory.refusal
             refusal = Refusal.of(reason, text, self.send.slot_bytes_max)
-        # Take no more commands than there is room to refuse, in half of the free space of `send`.
         if refusal is not None:
+            # Take no more commands than half of the free space in `send` can hold refusals for.
             refusals_max = (self.send.free() // 2) // refusal.slot_bytes
-            count_max = min(count_max, refusals_max) if is_selective and count_max else refusals_max
+            if is_selective and count_max:
+                count_max = min(count_max, refusals_max)
+            else:
+                count_max = refusals_max
             if not count_max:
-                self.send.has_room(2 * refusal.slot_bytes)
+                self.send.has_room(2 * refusal.slot_bytes)  # Ask to be woken, as above.
                 return None
         takes_no_command = refusal is not None and not is_selective
         fill = partial(admission.split, now_ns=now_ns, refuses_all=takes_no_command)
-        has_room, was_queueing = self.admin_replies.room, admission.is_queueing
+        takes_controls = self.admin_replies.room
+        was_queueing = admission.is_queueing
         split = self.splitter.take(
             self.ring,
             entry_room,
             query_room,
             count_max,
             fill=fill,
-            controls=has_room,
+            controls=takes_controls,
             run_bytes=arrived_bytes,
         )
         if was_queueing and not admission.is_queueing:
-            self.ring.want(0)
+            self.ring.want(0)  # The queue is empty, so wake for each new request again.
         if split.count and refusal is not None:
             self._refuse_commands(split, refusal, is_selective=is_selective)
             admission.refused(split.body + split.queries, now_ns)
@@ -233,6 +236,22 @@ class Ingress:
             admission.admitted(now_ns)
         return split
 
+    def _rooms(self, frame_bytes_max: int, count_max: int | None) -> tuple[int, int, bool]:
+        """Return the room in bytes for an entry, the room for queries, and whether the replica is
+        full. It is full if no further entry is allowed now, or if either room is too small for a
+        request of the largest size."""
+        queries, limits = self.queries, self.limits
+        query_room = limits.queries_waiting_bytes_max - queries.waiting_bytes
+        if queries.leads:
+            entry_room = self._entry_room()
+            has_too_many_entries = self.raft.log.last - self.feed.fed >= IN_FLIGHT_ENTRIES_MAX
+        else:  # Only a leader makes entries, so the rings for an entry need no room.
+            entry_room = limits.entry_bytes_max
+            query_room = max(query_room, 0)
+            has_too_many_entries = False
+        lacks_bytes = entry_room < frame_bytes_max or query_room < frame_bytes_max
+        return entry_room, query_room, has_too_many_entries or count_max == 0 or lacks_bytes
+
     def _refuse_commands(
         self, split: IngressSplit, refusal: Refusal, *, is_selective: bool
     ) -> None:
@@ -240,7 +259,8 @@ class Ingress:
         taken, refused = Run(b"", 0), Run(split.body, split.count)
         if is_selective:
             build = self.upgrades.active
-            build = evolve(build, frees=()) if self.memory.waits_for_export else build
+            if self.memory.waits_for_export:  # Refuse even the commands that free memory.
+                build = evolve(build, frees=())
             taken, refused = sort_out(split.body, build, takes_posts=not self.memory.posts_wait)
         if refused.count:
             self.queries.refuse(refusal, refused.body, refused.count)
@@ -250,6 +270,7 @@ class Ingress:
         """Return the longest body that the next entry may have. Only half of the free space counts,
         since padding at the end of a ring may take the other half."""
         half_bytes = self.send.capacity // 2
+        # If there are peers, half of `send` must be free for their copies of the entry.
         if (
             self.raft.progress
             and self.send.used() > half_bytes

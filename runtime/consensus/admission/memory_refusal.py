@@ -49,7 +49,8 @@ _decode_execute = msgspec.msgpack.Decoder(_Execute).decode
 
 @frozen
 class Run:
-    """Padded slots, and their number."""
+    """Consecutive *slots*, and their number. A slot is one request, padded to a multiple of 8
+    bytes."""
 
     body: bytes
     count: int
@@ -61,7 +62,11 @@ def sort_out(body: bytes, build: ActiveBuild, *, takes_posts: bool = False) -> t
     refused: list[bytes] = []
     for kind, _, slot in slots.slots_of(memoryview(body)):
         is_taken = kind != SlotType.COMMAND or _is_taken(slot, build, takes_posts=takes_posts)
-        (taken if is_taken else refused).append(bytes(slot) + bytes(-len(slot) % 8))
+        padded = bytes(slot) + bytes(-len(slot) % 8)
+        if is_taken:
+            taken.append(padded)
+        else:
+            refused.append(padded)
     return Run(b"".join(taken), len(taken)), Run(b"".join(refused), len(refused))
 
 
@@ -81,23 +86,26 @@ def _holds_post(version: int, body: bytes) -> bool:
 
 def _is_taken(slot: memoryview, build: ActiveBuild, *, takes_posts: bool) -> bool:
     """Return whether a command is accepted although memory is full."""
-    _, _, id, _, _, _, key_bytes, version = COMMAND.unpack_from(slot)
+    _, _, message_id, _, _, _, key_bytes, version = COMMAND.unpack_from(slot)
     body = slot[COMMAND.size + key_bytes :]
     # In leftfold's own (system) requests, the version field holds the number of the request.
-    if id == system_requests.SYSTEM:
+    if message_id == system_requests.SYSTEM:
         request = system_requests.REQUESTS.get(version)
         if request not in FOR_CLIENTS + IMPORTS:
             return True
         if takes_posts and request in IMPORTS and _holds_post(version, bytes(body)):
             return True
-        inner = inner_command(id, version, bytes(body), build.frees_by_name)
-        is_empty = inner is not None and not (inner.message_id or inner.body)
-        return is_empty or (inner is not None and inner.message_id in build.frees)
-    if id == build.cache_id:
+        # The request wraps a command of the app, and that command decides.
+        inner = inner_command(message_id, version, bytes(body), build.frees_by_name)
+        if inner is None:
+            return False
+        is_empty = not inner.message_id and not inner.body
+        return is_empty or inner.message_id in build.frees
+    if message_id == build.cache_id:
         try:
             commands = _decode_execute(body).commands
         except msgspec.MsgspecError, ValueError, RecursionError:
             return False
         harmless = _harmless(build.cache_reads)
         return all(words and words[0] in harmless for words in commands)
-    return id in build.frees
+    return message_id in build.frees

@@ -78,7 +78,7 @@ ASK_SOON_NS, ASK_RARELY_NS = 400_000_000, 60_000_000_000
 ASK_TIME_SHARE = 50
 """Logic spends at most 1/N of its time measuring."""
 BURST_COMMANDS, BURST_BYTES = 200_000, 2 * GIB
-"""About the most that logic applies, or allocates, between two housekeepings."""
+"""About the most that logic applies, or allocates, between two regular measurements."""
 FILL_BYTES_PER_NS = 10
 """About the fastest rate at which logic allocates memory."""
 FIRST_GUESS_BYTES, RECENT_COMMANDS = 256 * 1024, 2048
@@ -147,6 +147,7 @@ class MemoryRoom:
     """The logic process's status in shared memory, or None if there is no such process, as in
     tests."""
     apply: Producer
+    """The ring (a queue in shared memory) to the logic process."""
     counters: Counters
     report: Callable[[dict[str, Any]], None]
     refusal: str = field(default="", init=False)
@@ -226,36 +227,38 @@ class MemoryRoom:
         `commands` counts the commands that this replica has proposed and applied, and is None
         unless the replica serves as the leader. `last_index` is the end of its log.
         """
-        logic = 0 if self.running is None else self.running.words[PID]
-        if not logic:
+        logic_pid = 0 if self.running is None else self.running.words[PID]
+        if not logic_pid:
             return
         try:
             if now_ns >= self._refresh_ns:
-                self.gauge.refresh(logic)
+                self.gauge.refresh(logic_pid)
                 self._refresh_ns = now_ns + REFRESH_NS
-            before, self.usage = self.usage, self.gauge.read(logic)
+            previous_usage, self.usage = self.usage, self.gauge.read(logic_pid)
         # The logic process is probably gone, and the supervisor is about to restart everything.
         except OSError:
             return
-        grown_bytes = self.usage.logic_bytes - before.logic_bytes if before.limit_bytes else 0
-        # What logic has returned to the kernel was probably among the reusable memory.
-        # The measurement that ends a search already lacks what that search has returned.
+        grown_bytes = 0
+        if previous_usage.limit_bytes:  # Otherwise this is the first measurement.
+            grown_bytes = self.usage.logic_bytes - previous_usage.logic_bytes
+        # If logic has shrunk, it has probably returned holes to the kernel, so subtract them. But
+        # not right after a search: logic has then measured its holes after returning that memory.
         returned_bytes = 0 if self._has_just_searched else max(0, -grown_bytes)
         self._reusable_bytes = max(0, self._reusable_bytes - returned_bytes)
         self._has_just_searched = False
         self._note_events(grown_bytes)
+        # Only a leader learns the growth per command, and only while it accepts all commands.
         if commands is not None:
             self._grown_bytes += max(0, grown_bytes)
             if not self.refusal and commands > self._commands:
                 self._note_growth(commands - self._commands)
             self._commands = commands
-        if not self.refusal or commands is None:
+        is_refusing_leader = bool(self.refusal) and commands is not None
+        if not is_refusing_leader:
             self._settled_index = last_index
         # While logic may still be applying entries from before the refusal, keep moving the
         # baseline from which growth during the refusal is measured.
-        is_settling = (
-            not self.refusal or commands is None or self._applied_index < self._settled_index
-        )
+        is_settling = not is_refusing_leader or self._applied_index < self._settled_index
         # If no entry that fires timers was pending, timers cannot have caused this growth.
         if self.timers_index <= self._applied_index:
             self._excused_bytes = max(0, self._excused_bytes + grown_bytes)
@@ -264,7 +267,8 @@ class MemoryRoom:
         self._ask_logic(now_ns, applied_index)
 
     def measured(self, reusable_bytes: int, took_ns: int, *, is_after_search: bool = False) -> None:
-        """Take logic's answer, which the next poll uses."""
+        """Take logic's measurement of its holes, which has cost it `took_ns`. The next poll uses
+        it."""
         if is_after_search:
             self._awaits_search, self._has_just_searched = False, True
         self._reusable_bytes, self._pause_ns = reusable_bytes, ASK_TIME_SHARE * took_ns
@@ -277,23 +281,27 @@ class MemoryRoom:
         them.
         """
         assert self.running is not None
-        before, self._event_bytes = self._event_bytes, self.running.words[EVENT_BYTES]
-        filled_bytes = max(0, self._event_bytes - before - max(0, grown_bytes))
+        previous_event_bytes, self._event_bytes = self._event_bytes, self.running.words[EVENT_BYTES]
+        new_event_bytes = self._event_bytes - previous_event_bytes
+        filled_bytes = max(0, new_event_bytes - max(0, grown_bytes))
         self._reusable_bytes = max(0, self._reusable_bytes - filled_bytes)
 
     def _event_figures(self) -> tuple[int, int]:
         """Return the room that is set aside for more events, and the size of the events beyond that
         room."""
         assert self.running is not None
-        kept = self.running.words[EVENT_BYTES]
-        if not self.running.words[MAY_ARCHIVE]:
+        event_bytes = self.running.words[EVENT_BYTES]
+        if not self.running.words[MAY_ARCHIVE]:  # No command that frees memory can emit events.
             return 0, 0
-        set_aside = max(0, EVENTS_KEPT_BYTES - kept) + max(0, OUTPUTS_KEPT_BYTES - kept)
-        return set_aside, max(0, kept - EVENTS_KEPT_BYTES)
+        events_room = max(0, EVENTS_KEPT_BYTES - event_bytes)
+        outputs_room = max(0, OUTPUTS_KEPT_BYTES - event_bytes)
+        set_aside = events_room + outputs_room
+        return set_aside, max(0, event_bytes - EVENTS_KEPT_BYTES)
 
     def _note_growth(self, commands: int) -> None:
         """Update the assumed growth per command, after logic has applied `commands` more."""
         self._grown_commands += commands
+        # Scale both sums down, so that their ratio is an average over the recent commands.
         if self._grown_commands > RECENT_COMMANDS:
             self._grown_bytes = self._grown_bytes * RECENT_COMMANDS // self._grown_commands
             self._grown_commands = RECENT_COMMANDS
@@ -305,40 +313,36 @@ class MemoryRoom:
         """Begin or end a refusal, and decide whether timers and posts wait.
 
         There are two reasons to refuse: too much is in use, or what is taken has reached the
-        `ceiling`. The ceiling is normally `taken_max`. After deletions it rises by a step at a
-        time, up to `last_resort`. `is_settling` says that growth does not count against timers and
-        posts yet.
+        ceiling (`_update_ceiling`). `is_settling` says that growth does not count against timers
+        and posts yet. All sizes here are in bytes, and `logic` is the logic process's part of what
+        is taken.
         """
         taken, logic, limit, source = self.usage
-        at, (set_aside, unexported) = Thresholds.of(limit), self._event_figures()
+        thresholds = Thresholds.of(limit)
+        set_aside, unexported = self._event_figures()
         taken += set_aside
-        reusable = min(self._reusable_bytes, logic)
-        in_use, margin = taken - reusable, self._margin_bytes(at)
+        holes = min(self._reusable_bytes, logic)
+        in_use = taken - holes
+        logic_in_use = logic - holes
+        margin = self._margin_bytes(thresholds)
         if is_settling:
-            self._grown_max_bytes, self._excused_bytes = logic - reusable + at.step, 0
-        if taken < at.taken_max and not self.refusal:
-            self._allowed_bytes = 0
-        if self.refusal:
-            self._full_at_bytes = max(self._full_at_bytes, in_use)
-            has_shrunk = in_use <= self._full_at_bytes - margin
-            # Enough has been deleted to end the refusal, even if the kernel's figure has not
-            # fallen. Allow one more step of growth, to see whether new objects fit the holes.
-            if in_use < at.full - margin and (taken < at.taken_max or has_shrunk):
-                self._allowed_bytes = taken + at.step
-        ceiling = max(at.taken_max, min(self._allowed_bytes, at.last_resort))
+            self._grown_max_bytes = logic_in_use + thresholds.step
+            self._excused_bytes = 0
+        ceiling = self._update_ceiling(thresholds, taken, in_use, margin)
         amounts = f"{usage_text(in_use, limit)} in use, by {source}"
-        self.waits_for_export = unexported > at.step and taken >= at.taken_max
+        self.waits_for_export = unexported > thresholds.step and taken >= thresholds.taken_max
         if self.waits_for_export:
             self._export_lag_ns = now_ns
-        remedy = self._remedy(at)
-        if in_use >= at.full - margin:
+        has_exporter_lagged = now_ns - self._export_lag_ns < CAUGHT_UP_NS
+        remedy = self._remedy(thresholds)
+        if in_use >= thresholds.full - margin:
             self._refuse(f"Memory is full: {amounts}. {remedy}", in_use)
-        elif taken >= ceiling or now_ns - self._export_lag_ns < CAUGHT_UP_NS:
-            holes = (
+        elif taken >= ceiling or has_exporter_lagged:
+            fragmented = (
                 f"{usage_text(taken, limit)} taken, by {source}, and the freed parts are too "
                 "fragmented to reuse"
             )
-            reason = f"Memory is full: {holes}. {remedy} A restart removes the fragmentation."
+            reason = f"Memory is full: {fragmented}. {remedy} A restart removes the fragmentation."
             self._refuse(reason, in_use)
         elif self.refusal:
             if self._has_refused:
@@ -346,15 +350,35 @@ class MemoryRoom:
             self.refusal, self._has_refused = "", False
         # The excess is how far logic has grown during the refusal, beyond the one step that is
         # allowed. Posts wait for any excess, and timers only for what they may have caused.
-        excess_bytes = logic - reusable - self._grown_max_bytes
-        is_dire = in_use >= at.last_resort or self._has_event_backlog(at)
+        excess_bytes = logic_in_use - self._grown_max_bytes
+        is_dire = in_use >= thresholds.last_resort or self._has_event_backlog(thresholds)
         self.posts_wait = bool(self.refusal) and (is_dire or excess_bytes > 0)
         self.timers_wait = bool(self.refusal) and (is_dire or excess_bytes > self._excused_bytes)
-        self._pace(at.step if self.refusal else ceiling - taken)
-        self._publish(in_use, logic - reusable, amounts)
+        room_bytes = thresholds.step if self.refusal else ceiling - taken
+        self._pace(room_bytes)
+        self._publish(in_use, logic_in_use, amounts)
         self.counters.counters["memory_growth_bytes"].set(self._growth.measure(now_ns, logic))
 
-    def _margin_bytes(self, at: Thresholds) -> int:
+    def _update_ceiling(self, thresholds: Thresholds, taken: int, in_use: int, margin: int) -> int:
+        """Return how much may be taken before commands are refused.
+
+        That is normally `taken_max`. But deleting actors often only makes holes, and does not lower
+        what is taken, so the refusal would never end. After deletions the ceiling therefore rises
+        by a step at a time, up to `last_resort`.
+        """
+        if taken < thresholds.taken_max and not self.refusal:
+            self._allowed_bytes = 0
+        if self.refusal:
+            self._full_at_bytes = max(self._full_at_bytes, in_use)
+            has_shrunk = in_use <= self._full_at_bytes - margin
+            is_below_full = in_use < thresholds.full - margin
+            # Enough has been deleted to end the refusal, even if the kernel's figure has not
+            # fallen. Allow one more step of growth, to see whether new objects fit the holes.
+            if is_below_full and (taken < thresholds.taken_max or has_shrunk):
+                self._allowed_bytes = taken + thresholds.step
+        return max(thresholds.taken_max, min(self._allowed_bytes, thresholds.last_resort))
+
+    def _margin_bytes(self, thresholds: Thresholds) -> int:
         """Return by how much the usage must fall to end the refusal.
 
         Once commands have been refused, that is the full margin. During the initial search for
@@ -362,18 +386,18 @@ class MemoryRoom:
         """
         if not self.refusal:
             return 0
-        return at.margin if self._has_refused else at.step
+        return thresholds.margin if self._has_refused else thresholds.step
 
-    def _has_event_backlog(self, at: Thresholds) -> bool:
+    def _has_event_backlog(self, thresholds: Thresholds) -> bool:
         assert self.running is not None
-        return self.running.words[EVENT_BYTES] > EVENTS_KEPT_BYTES + at.step
+        return self.running.words[EVENT_BYTES] > EVENTS_KEPT_BYTES + thresholds.step
 
-    def _remedy(self, at: Thresholds) -> str:
+    def _remedy(self, thresholds: Thresholds) -> str:
         """Say how to free memory, naming the pending events and effects if there are many."""
         assert self.running is not None
         event_bytes, owed_count = self.running.words[EVENT_BYTES], self.running.words[OWED_COUNT]
         causes: list[str] = []
-        if self._has_event_backlog(at):
+        if self._has_event_backlog(thresholds):
             size = f"{event_bytes >> 20:,} MiB"
             causes.append(f"{size} of events wait for an exporter: see `leftfold streams`.")
         if owed_count >= OWED_COUNT_NAMED:
@@ -411,6 +435,8 @@ class MemoryRoom:
         self.refusal = reason
 
     def _publish(self, in_use_bytes: int, logic_bytes: int, amounts: str) -> None:
+        """Update the metrics and the figures that logic reads, and warn if memory has become
+        shorter."""
         limit, counters = self.usage.limit_bytes, self.counters.counters
         counters["memory_in_use_bytes"].set(in_use_bytes)
         counters["memory_state_bytes"].set(logic_bytes)
@@ -419,30 +445,34 @@ class MemoryRoom:
         assert self.running is not None
         full_bytes = max(1, Thresholds.of(limit).full)
         self.running.words[MEMORY_PERCENT] = 100 * max(0, in_use_bytes) // full_bytes
-        logic_bytes_max = 0 if self.refusal else full_bytes - (in_use_bytes - logic_bytes)
+        # Tell logic how large it may grow. The value 1 means that commands are refused, since 0
+        # would mean "not known yet".
+        other_bytes = in_use_bytes - logic_bytes
+        logic_bytes_max = 0 if self.refusal else full_bytes - other_bytes
         self.running.words[LOGIC_BYTES_MAX] = max(1, logic_bytes_max)
         level = level_of(in_use_bytes, logic_bytes, limit)
         if level > self.level and not self.refusal:
             remedy = self._remedy(Thresholds.of(limit))
             self.report({"warning": f"Memory is short: {amounts}. {WARNINGS[level]} {remedy}"})
         # A warning is repeated only after usage has fallen well below its threshold.
-        self.level = max(level, min(self.level, level_of(in_use_bytes, logic_bytes, 0.9 * limit)))
+        cautious_level = level_of(in_use_bytes, logic_bytes, 0.9 * limit)
+        self.level = max(level, min(self.level, cautious_level))
 
     def _ask_logic(self, now_ns: int, applied_index: int) -> None:
         """Ask logic to measure its holes, if memory is short and logic has applied entries since
         the last measurement."""
-        used, logic, limit, _ = self.usage
-        if level_of(used, logic, limit) == ROOMY:
+        taken, logic, limit, _ = self.usage
+        if level_of(taken, logic, limit) == ROOMY:
             self._reusable_bytes = 0
             return
         asked_ns, asked_index = self._asked
         reserve = limit - Thresholds.of(limit).full
-        is_urgent = used + self._event_figures()[0] >= limit - 2 * reserve
-        if (
-            self._pause_ns is not None
-            and applied_index != asked_index
-            and now_ns - asked_ns
-            >= max(self._pause_ns, ASK_SOON_NS if is_urgent else ASK_RARELY_NS)
-            and self.apply.write(ASK_MEMORY)
-        ):
+        set_aside, _ = self._event_figures()
+        is_urgent = taken + set_aside >= limit - 2 * reserve
+        if self._pause_ns is None or applied_index == asked_index:
+            return  # The last request is unanswered, or nothing has changed since.
+        interval_ns = max(self._pause_ns, ASK_SOON_NS if is_urgent else ASK_RARELY_NS)
+        if now_ns - asked_ns < interval_ns:
+            return
+        if self.apply.write(ASK_MEMORY):
             self._asked, self._pause_ns = (now_ns, applied_index), None

@@ -3,7 +3,11 @@
  *
  * Admitted batches wait in two *lanes*, since logic reports its progress separately: commands by the index of the last
  * applied entry, and queries by the total bytes that it has answered. Each look at the room first removes the batches
- * that logic has finished. */
+ * that logic has finished.
+ *
+ * *Logic* is the process that applies the log. The *room* is how much more work may be admitted: the budget, less the
+ * estimated cost of the unfinished batches. If logic takes far longer than estimated, admission *holds*: there is no
+ * room until logic has finished HOLD_FOR_REQUESTS more requests, which correct the estimate. */
 #include "work_ahead.h"
 
 enum {
@@ -11,8 +15,8 @@ enum {
     /* A batch is a surprise once it has run for this time, plus this multiple of all the work ahead. */
     SURPRISE_NS = 8000000,
     SURPRISE_FACTOR = 2,
-    HOLD_FROM_REQUESTS = 32, /* fewer cannot make a long wait */
-    HOLD_FOR_REQUESTS = 16   /* enough to move an estimate a third of the way */
+    HOLD_FROM_REQUESTS = 32, /* with fewer unfinished requests there is no hold, since they cannot make a long wait */
+    HOLD_FOR_REQUESTS = 16   /* enough to move an estimate a third of the way to the true cost */
 };
 
 void work_add_request(struct work *work, const uint8_t *slot, int64_t cost_ns)
@@ -66,8 +70,9 @@ static void finish(struct work_ahead *ahead, struct admitted_batches *lane, uint
 {
     for (; lane->count && lane->batches[lane->first].end <= reached; lane->count--) {
         const struct admitted_batch *batch = &lane->batches[lane->first];
-        /* A pause says nothing about how long later requests will take. */
-        int64_t taken_ns = now_ns - batch->since_ns, taken_ns_max = overdue_after_ns(ahead, batch);
+        int64_t taken_ns = now_ns - batch->since_ns;
+        /* Limit the time, since a pause says nothing about how long later requests will take. */
+        int64_t taken_ns_max = overdue_after_ns(ahead, batch);
         if (taken_ns > taken_ns_max)
             taken_ns = taken_ns_max;
         taken_ns -= batch->expensive_ns;
@@ -90,6 +95,7 @@ static void hold_if_surprised(struct work_ahead *ahead, int64_t now_ns)
 {
     if (ahead->admitted_count - ahead->finished_count < HOLD_FROM_REQUESTS)
         return;
+    /* Logic publishes when it began the batch that it is running. */
     int64_t began_ns = (int64_t)request_costs_read(&ahead->costs->began_ns);
     if (began_ns && now_ns - began_ns > SURPRISE_NS + SURPRISE_FACTOR * ahead->cost_ns)
         ahead->resume_count = ahead->finished_count + HOLD_FOR_REQUESTS;
@@ -114,7 +120,9 @@ int64_t work_ahead_room_ns(struct work_ahead *ahead, int64_t now_ns)
         return 0;
     /* Counting the part that has run lets the next entry commit before an expensive handler ends. */
     int64_t done_ns = now_ns - ahead->advanced_ns;
-    return ahead->budget_ns - ahead->cost_ns + (done_ns < running->cost_ns ? done_ns : running->cost_ns);
+    if (done_ns > running->cost_ns)
+        done_ns = running->cost_ns;
+    return ahead->budget_ns - ahead->cost_ns + done_ns;
 }
 
 int work_ahead_fits(struct work_ahead *ahead, const struct wire_split *split, struct work *work, int64_t now_ns)
@@ -132,8 +140,10 @@ static void append(struct admitted_batches *lane, struct admitted_batch batch, i
 {
     if (!batch.count)
         return;
-    if (lane->count < AHEAD_BATCHES)
-        lane->batches[(lane->first + lane->count++) % AHEAD_BATCHES] = (struct admitted_batch){.since_ns = now_ns};
+    if (lane->count < AHEAD_BATCHES) { /* Begin an empty batch, to which the new one is added below. */
+        lane->batches[(lane->first + lane->count) % AHEAD_BATCHES] = (struct admitted_batch){.since_ns = now_ns};
+        lane->count++;
+    }
     struct admitted_batch *newest = &lane->batches[(lane->first + lane->count - 1) % AHEAD_BATCHES];
     newest->end = batch.end;
     newest->count += batch.count;

@@ -15,6 +15,11 @@ about three quarters of the period:
 
 Files that are older than that, after an outage or a jump of the clock, are replaced at once. Nothing
 here removes a file: the journal does, and only when it has verified two newer snapshots.
+
+A *copy* is something that may still contain deleted data, and its time says how far back it
+reaches: data that was deleted after that time may be in it. The second half of this file finds the
+oldest copy and what keeps it, for the metrics and `leftfold status`. Most times are *log time*, the
+leader's clock as the entries record it.
 """
 
 from collections.abc import Callable, Mapping
@@ -64,7 +69,8 @@ class ForgettingSchedule:
     """The period that this replica sets when it leads: 0 for none, or None to keep the log's
     period."""
     state: Forgetting = field(factory=Forgetting, init=False)
-    """The state of forgetting, as logic last reported it."""
+    """The state of forgetting, as logic last reported it. `state.swept` describes the last sweep:
+    its `time_ns` is when it ran, and its `oldest_ns` how far back the state reached afterwards."""
     _proposed: int = field(default=0, init=False)
     """The index of the last sweep that this replica proposed."""
     _snapshot_ns: int = field(default=0, init=False)
@@ -94,8 +100,8 @@ class ForgettingSchedule:
         # Wait until the last sweep is applied, since `state` is out of date before then.
         if raft.applied_index < min(self._proposed, raft.log.last):
             return
-        is_time = period_ns and log_ns - state.swept.time_ns >= self._sweep_interval_ns
-        if period_ns != state.period_ns or is_time:
+        is_interval_over = period_ns and log_ns - state.swept.time_ns >= self._sweep_interval_ns
+        if period_ns != state.period_ns or is_interval_over:
             ticks = raft.config.election_ticks
             absent = sorted(id for id, peer in raft.progress.items() if not peer.is_heard(ticks))
             oldest_ns = min((copy.time_ns for copy in self._own_copies()), default=0)
@@ -117,10 +123,12 @@ class ForgettingSchedule:
         if period_ns and may_snapshot and is_swept:
             # If a file is too old, and a new snapshot would not reach back as far, replace the file
             # soon. Otherwise keep to the regular interval.
-            useless_ns = min(late_ns, self.state.swept.oldest_ns)
-            if any(copy.time_ns < useless_ns for copy in files):
+            replace_before_ns = min(late_ns, self.state.swept.oldest_ns)
+            if any(copy.time_ns < replace_before_ns for copy in files):
                 self._snapshot_after(self._sweep_interval_ns // 2)
             else:
+                # `share` is a factor from 1 to 1.5, which keeps the replicas from all taking their
+                # snapshots at once.
                 self._snapshot_after(
                     int(period_ns / SNAPSHOTS_PER_PERIOD * self.compaction.share())
                 )
@@ -136,10 +144,8 @@ class ForgettingSchedule:
         snapshots, journal = compaction.snapshots, compaction.journal
         if now_ns - self._snapshot_ns < interval_ns or snapshots.busy:
             return
-        if (
-            compaction.feed.fed > snapshots.taken
-            and journal.room() >= 4 * slots.ENTRY_OVERHEAD_BYTES
-        ):
+        has_new_entries = compaction.feed.fed > snapshots.taken
+        if has_new_entries and journal.room() >= 4 * slots.ENTRY_OVERHEAD_BYTES:
             self._snapshot_ns = now_ns
             journal.write(pack_new_segment())
             snapshots.want(slots.BY_SCHEDULE)
@@ -158,9 +164,12 @@ class ForgettingSchedule:
             return None
         # Copies compare by time. The keeper is that of the oldest cause, if there is one, and the
         # time is always that of the oldest copy.
-        return min(self._causes(copies) or copies)._replace(time_ns=min(copies).time_ns)
+        blamed = min(self._causes(copies) or copies)
+        oldest = min(copies)
+        return blamed._replace(time_ns=oldest.time_ns)
 
     def _copies(self) -> list[Copy]:
+        """Return this replica's copies, and one for each member that the leader cannot reach."""
         absent = self.state.absent.items() if self.period_ns else ()
         return self._own_copies() + [
             Copy(time_ns, Keeper.ABSENT_MEMBER, f"replica {id}") for id, time_ns in absent
@@ -171,7 +180,7 @@ class ForgettingSchedule:
         overdue_ns = self.clock.wall_ns() - self.period_ns
         # The keepers that come after LOG in the enum are those that need an operator.
         return sorted(
-            each for each in copies if each.keeper > Keeper.LOG and each.time_ns < overdue_ns
+            copy for copy in copies if copy.keeper > Keeper.LOG and copy.time_ns < overdue_ns
         )
 
     def status(self) -> dict[str, Any] | None:
@@ -195,6 +204,8 @@ class ForgettingSchedule:
         """Return the oldest copy that each keeper on this replica holds."""
         state = self.state
         if not state.period_ns:
+            # If this replica wants a period that no sweep has put into the log yet, nothing has
+            # been forgotten so far.
             return [Copy(self._log_begin_ns(), Keeper.STALLED_LOG)] if self.period_ns else []
         # The state's oldest data is blamed on the first of these obstacles that exists. The log
         # counts as stalled if no sweep has been applied for a while.
@@ -221,7 +232,7 @@ class ForgettingSchedule:
 
     def _files(self) -> list[Copy]:
         """Return how far back the log and the oldest snapshot reach."""
-        failure = self.compaction.snapshots.failure and "the last snapshot failed"
+        failure = "the last snapshot failed" if self.compaction.snapshots.failure else ""
         copies = [Copy(self._log_begin_ns(), Keeper.LOG, failure)]
         if index := self.journal_counters["oldest_snapshot_index"].value:
             copies.append(Copy(self.state.oldest_ns_in(index), Keeper.SNAPSHOT, failure))

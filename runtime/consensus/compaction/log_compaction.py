@@ -44,7 +44,9 @@ class LogCompaction:
 
     raft: Raft
     snapshots: SnapshotSchedule
+    """Its `taken` is the index of the newest verified snapshot."""
     feed: LogicFeed
+    """Gives logic its entries. `fed` is the last entry that logic was given."""
     peers: PeerMessages
     journal: JournalWrites
     admin_replies: AdminReplies
@@ -164,7 +166,7 @@ class LogCompaction:
 
     def discard(self) -> int:
         """Discard the entries, in memory and on disk, that neither a snapshot nor a reachable
-        replica needs."""
+        replica needs. Return 1 if any were discarded, or else 0."""
         keep_from = min(self.snapshots.keep_from, self.feed.fed + 1)
         # Keep what a slow peer needs, unless the disk is full or the log is too old.
         if self.refusal is None and not self.is_log_too_old:
@@ -179,7 +181,7 @@ class LogCompaction:
     # Disk space
 
     def take_room(self, tag: int, message: str, slot_bytes_max: int) -> None:
-        """Take the journal's report of whether the disk has room."""
+        """Take the journal's report of whether the disk has room, which its `tag` says."""
         if tag == slots.DISK_LOW:
             if self.refusal is None:
                 self.report({"warning": message})
@@ -195,7 +197,8 @@ class LogCompaction:
 
         The log is kept from the older of two snapshots on, so it becomes shortest when both
         snapshots are at its very end. If nothing was written since the newest snapshot, a TIME
-        entry gives the next one an index of its own.
+        entry gives the next one an index of its own. `propose_time` writes that entry, and is None
+        if this replica cannot. Return 1 if either step was taken, or else 0.
         """
         snapshots, fed = self.snapshots, self.feed.fed
         if self.refusal is None or snapshots.busy or now_ns < self.make_room_ns:

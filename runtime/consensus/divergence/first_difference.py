@@ -59,9 +59,9 @@ class _Ordinals:
         digest."""
         last = len(self.digests) // _VALUE.size - 1
         position = min(ordinal, last)
-        value: int = (
-            _VALUE.unpack_from(self.digests, _VALUE.size * position)[0] if position >= 0 else 0
-        )
+        if position < 0:  # There are no digests.
+            return 0
+        value: int = _VALUE.unpack_from(self.digests, _VALUE.size * position)[0]
         return value
 
 
@@ -127,12 +127,12 @@ class FirstDifference:
         reference = self._received[self._reference(verdict)]
         mismatches: dict[int, Mismatch] = {}
         for id in verdict.divergent:
-            own = self._received[id]
-            if not (own.is_usable(verdict) and reference.is_usable(verdict)):
+            theirs = self._received[id]
+            if not (theirs.is_usable(verdict) and reference.is_usable(verdict)):
                 continue
-            longest = max(len(own.digests), len(reference.digests)) // _VALUE.size
+            longest = max(len(theirs.digests), len(reference.digests)) // _VALUE.size
             for ordinal in range(longest):
-                actual, expected = own.at(ordinal), reference.at(ordinal)
+                actual, expected = theirs.at(ordinal), reference.at(ordinal)
                 if actual != expected:
                     mismatches[id] = Mismatch(ordinal, actual, expected)
                     break

@@ -96,6 +96,7 @@ class DivergenceMonitor:
         if notice is not None:
             raise self._divergence_error(notice)
         self.schedule.poll(now_ns)
+        # On a follower, send the leader the new digests. A leader has none to send.
         while (digests := self.output_checks.next_unsent()) is not None:
             self.peers.send_own(digests)
         state = self.state_checks.next_unsent()
@@ -138,10 +139,11 @@ class DivergenceMonitor:
             return verdict
         raft = self.raft
         own = verdict.digests[raft.id]
-        others = sorted(id for id, digest in verdict.digests.items() if digest != own)
+        differing = sorted(id for id, digest in verdict.digests.items() if digest != own)
         if not all(id == raft.id or may_answer(raft, id) for id in raft.membership.voters):
             return None
-        return evolve(verdict, expected=own, divergent=frozenset(others[-1:]))
+        # This leader's digest counts as right. Stop the differing replica with the highest id.
+        return evolve(verdict, expected=own, divergent=frozenset(differing[-1:]))
 
     def forget(self) -> None:
         """Forget all comparisons, since the role of this replica has changed."""
@@ -180,7 +182,8 @@ class DivergenceMonitor:
         can propose a CHECK entry.
 
         Each snapshot needs a comparison of its own: the comparison before a failed snapshot proves
-        nothing for the next one.
+        nothing for the next one. `fed` is the last entry that logic was given, and the snapshot
+        waits until that includes the CHECK.
         """
         if self.raft.role is not Role.LEADER:
             return True
@@ -222,6 +225,5 @@ class DivergenceMonitor:
         log = self.raft.log
         in_log = notice.ordinal != UNKNOWN_ORDINAL and log.first <= notice.index <= log.last
         entries = log.entries(notice.index, notice.index) if in_log else None
-        return OperatorError(
-            divergence_message(notice, command_at(entries[0], notice.ordinal) if entries else "")
-        )
+        command = command_at(entries[0], notice.ordinal) if entries else ""
+        return OperatorError(divergence_message(notice, command))

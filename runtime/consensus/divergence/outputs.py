@@ -11,6 +11,9 @@ A digest covers all outputs up to its entry, so a replica that differed once dif
 A replica whose state alone differs is found by state.py. The digests of the last WINDOW entries are
 kept; older ones that arrive are ignored. Messages may be lost, and after a change of leader they
 may begin at any entry. Missing digests therefore prove nothing, and the newest digest is repeated.
+
+Digests are stored and sent as *runs*: the digests of consecutive entries in one byte string, along
+with the index of the `first` of those entries. *Logic* is the process that applies the log.
 """
 
 from struct import Struct
@@ -30,6 +33,7 @@ SILENT_TIMEOUTS = 4
 """A voter counts as silent after this many election timeouts without a message."""
 REPEAT_AFTER_POLLS = 5
 _VALUE = Struct("<I")
+DIGEST_BYTES = _VALUE.size
 
 
 @frozen
@@ -71,6 +75,7 @@ class OutputChecks:
     sent_through: int = field(default=0, init=False)
     """The last entry whose digest this follower has sent to the leader."""
     _quiet_polls: int = field(default=0, init=False)
+    """How often in a row `next_unsent` has found no new digest."""
     agreed: dict[int, int] = field(factory=dict[int, int], init=False)
     """The last entry up to which each peer's digests equal this replica's."""
     differs: dict[int, tuple[int, bytearray]] = field(
@@ -88,14 +93,14 @@ class OutputChecks:
     def applied(self, first: int, digests: bytes) -> None:
         """Add digests of this replica's own logic, from entry `first` on."""
         # These are the very first digests, or the first after a snapshot was restored.
-        if first != self.base + len(self.own) // 4:
+        if first != self.base + len(self.own) // DIGEST_BYTES:
             self.base = first
             self.own.clear()
             self.sent_through = first - 1
         self.own += digests
-        surplus = len(self.own) // 4 - WINDOW
+        surplus = len(self.own) // DIGEST_BYTES - WINDOW
         if surplus > 0:
-            del self.own[: 4 * surplus]
+            del self.own[: DIGEST_BYTES * surplus]
             self.base += surplus
 
     def next_unsent(self) -> Digests | None:
@@ -109,15 +114,15 @@ class OutputChecks:
         self._quiet_polls = 0 if run else self._quiet_polls + 1
         if self._quiet_polls == REPEAT_AFTER_POLLS:
             self._quiet_polls = 0
-            first, run = first - 1, bytes(self.own[-_VALUE.size :])
+            first, run = first - 1, bytes(self.own[-DIGEST_BYTES:])
         if not run:
             return None
-        self.sent_through = first + len(run) // 4 - 1
+        self.sent_through = first + len(run) // DIGEST_BYTES - 1
         return Digests(raft.id, raft.leader_id, raft.term, first, run)
 
     def received(self, message: Digests) -> None:
         """Take digests of a peer. Only a leader compares them."""
-        count, remainder = divmod(len(message.digests), _VALUE.size)
+        count, remainder = divmod(len(message.digests), DIGEST_BYTES)
         if self.raft.role is not Role.LEADER or remainder or not 0 < count <= DIGESTS_MAX:
             return
         self.peers_applied[message.source] = message.first + count - 1
@@ -132,7 +137,10 @@ class OutputChecks:
         A replica that has already been stopped does not mask a later divergence.
         """
         for peer, blocks in self.waiting.items():
-            while blocks and self._compare(peer, *blocks[0]):
+            while blocks:
+                first, run = blocks[0]
+                if not self._compare(peer, first, run):
+                    break
                 blocks.pop(0)
         for index in sorted({index for index, _ in self.differs.values()}):
             verdict = self._judge(index) if index >= self.base else None
@@ -163,27 +171,28 @@ class OutputChecks:
     def _slice(self, first: int, count: int) -> bytes:
         """Return up to `count` of this replica's digests from entry `first` on, or b"" if that
         entry's digest is no longer kept."""
-        start = 4 * (first - self.base)
-        return bytes(self.own[start : start + 4 * count]) if start >= 0 else b""
+        start = DIGEST_BYTES * (first - self.base)
+        return bytes(self.own[start : start + DIGEST_BYTES * count]) if start >= 0 else b""
 
     def _compare(self, peer: int, first: int, run: bytes) -> bool:
         """Compare one run of digests. Returns False if this replica has not applied all of these
         entries yet."""
-        last = first + len(run) // 4 - 1
-        if last >= self.base + len(self.own) // 4:
+        last = first + len(run) // DIGEST_BYTES - 1
+        if last >= self.base + len(self.own) // DIGEST_BYTES:
             return False
         if peer in self.differs:
             self._extend_difference(peer, first, run)
             return True
+        # Leave out the entries that are older than the oldest digest that this replica keeps.
         skipped = max(0, self.base - first)
-        run, first = run[4 * skipped :], first + skipped
-        own = self._slice(first, len(run) // 4)
+        run, first = run[DIGEST_BYTES * skipped :], first + skipped
+        own = self._slice(first, len(run) // DIGEST_BYTES)
         if run == own:
             self.agreed[peer] = max(self.agreed.get(peer, 0), last)
             return True
-        for at in range(0, len(run), 4):
-            if run[at : at + 4] != own[at : at + 4]:
-                index = first + at // 4
+        for at in range(0, len(run), DIGEST_BYTES):
+            if run[at : at + DIGEST_BYTES] != own[at : at + DIGEST_BYTES]:
+                index = first + at // DIGEST_BYTES
                 # If the peer's first digest differs, nothing is known about the entries before it.
                 if at:
                     self.agreed[peer] = max(self.agreed.get(peer, 0), index - 1)
@@ -195,12 +204,13 @@ class OutputChecks:
         """Keep more digests of a peer that differs: there may be enough for a verdict only at a
         later entry."""
         begin, digests = self.differs[peer]
-        end = begin + len(digests) // 4
+        end = begin + len(digests) // DIGEST_BYTES
         if first > end or begin < self.base:
-            # A peer that differed once differs from then on, so restart here.
+            # The new run leaves a gap, or the kept one is too old to compare. A peer that differed
+            # once differs from then on, so the new run can replace the kept one.
             self.differs[peer] = first, bytearray(run)
         else:
-            digests += run[4 * (end - first) :]
+            digests += run[DIGEST_BYTES * (end - first) :]
 
     def _judge(self, index: int) -> Verdict | None:
         """Collect every known digest of entry `index`, and let the majority decide."""
@@ -208,8 +218,8 @@ class OutputChecks:
         own = _VALUE.unpack(self._slice(index, 1))[0]
         digests = {raft.id: own}
         for peer, (first, run) in self.differs.items():
-            if first <= index < first + len(run) // 4:
-                digests[peer] = _VALUE.unpack_from(run, 4 * (index - first))[0]
+            if first <= index < first + len(run) // DIGEST_BYTES:
+                digests[peer] = _VALUE.unpack_from(run, DIGEST_BYTES * (index - first))[0]
         for peer, through in self.agreed.items():
             if through >= index:
                 digests[peer] = own
@@ -222,11 +232,11 @@ def judge(
     """Return the verdict on an entry at which two replicas differ, or None while a voter that could
     decide it may still answer."""
     voters = raft.membership.voters
-    counted = [value for id, value in digests.items() if id in voters]
-    for value in set(counted):
-        if 2 * counted.count(value) > len(voters):
-            divergent = frozenset(id for id, other in digests.items() if other != value)
-            return Verdict(index, digests, value, divergent, of_state)
+    votes = [digest for id, digest in digests.items() if id in voters]
+    for digest in set(votes):
+        if 2 * votes.count(digest) > len(voters):
+            divergent = frozenset(id for id, theirs in digests.items() if theirs != digest)
+            return Verdict(index, digests, digest, divergent, of_state)
     if any(may_answer(raft, id) for id in voters - digests.keys()):
         return None  # The missing digest will arrive.
     return Verdict(index, digests, None, frozenset(digests), of_state)
@@ -272,8 +282,7 @@ def command_at(entry: Entry, ordinal: int) -> str:
         return ""
     for at, (kind, message, slot) in enumerate(slots.slots_of(memoryview(entry.body))):
         if at == ordinal and kind == slots.COMMAND:
-            # Field 6 of a command's header is the length of its key.
-            key_bytes = COMMAND.unpack_from(slot)[6]
+            _, _, _, _, _, _, key_bytes, _ = COMMAND.unpack_from(slot)
             key = bytes(slot[COMMAND.size : COMMAND.size + key_bytes])
             return f"message {message} for key {key.hex()}"
         if at == ordinal:

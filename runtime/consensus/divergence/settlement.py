@@ -25,10 +25,15 @@ the next comparison. It does not repeat the CHECKs of earlier leaders.
 1. It waits while an entry of this settlement has yet to be proposed or applied.
 2. If nothing differs, it proposes a CHECK if one is due or has to be repeated.
 3. If states differ, it first gets a *table*, which has a digest for each group of actors
-   (`_has_table`). A CHECK with an empty body asks for one digest, and one with a `Group` for a
+   (`_require_table`). A CHECK with an empty body asks for one digest, and one with a `Group` for a
    table.
 4. `_locate` finds the first ordinal or group that differs, and asks logic for the *culprit*. Logic
-   answers with the next entry to propose, which `take` receives.
+   answers with the next entry to propose, which `take` receives. That entry is a CHECK of a smaller
+   group, or the QUARANTINE.
+
+A `Verdict` (outputs.py) says at which entry which replicas differ, and whether in their outputs or
+in their states. This class proposes nothing itself: it queues `entries`, and the caller reports
+each with `proposed` once it is in the log.
 """
 
 from collections import deque
@@ -80,16 +85,18 @@ class Settlement:
     asks_ordinals: bool = field(default=False, init=False)
     """Whether the digests of an entry's ordinals are still missing."""
     timer: CheckTimer = field(factory=CheckTimer, init=False)
-    _awaited: int = field(default=0, init=False)
+    """Says when the digests for the last CHECK are overdue, so that it is repeated."""
+    _awaited_index: int = field(default=0, init=False)
     """The states must be compared at this entry or a later one; 0 if no comparison is due."""
-    _proposed: int = field(default=0, init=False)
+    _proposed_index: int = field(default=0, init=False)
     """The last entry proposed for this settlement."""
     _tables: set[int] = field(factory=set[int], init=False)
     """The indexes of this leader's CHECK entries that asked for a *table*: a digest for each group
     of actors."""
-    _pending: AskCulprit | None = field(default=None, init=False)
-    """The pending question to logic."""
-    _parts: bytearray = field(factory=bytearray, init=False)
+    _question: AskCulprit | None = field(default=None, init=False)
+    """The question for the culprit that logic has not answered yet, if any."""
+    _answer_parts: bytearray = field(factory=bytearray, init=False)
+    """What has arrived so far of logic's answer, which may come in several parts."""
     _ticks: int = field(default=0, init=False)
     """How long the answer to that question has been awaited."""
     _check_again: bool = field(default=False, init=False)
@@ -98,8 +105,8 @@ class Settlement:
     @property
     def is_busy(self) -> bool:
         """Whether a difference is being settled."""
-        is_waiting = bool(self.entries) or self._pending is not None
-        return is_waiting or self._proposed > self.raft.applied_index
+        is_waiting = bool(self.entries) or self._question is not None
+        return is_waiting or self._proposed_index > self.raft.applied_index
 
     def poll(self, now_ns: int, *, has_room: bool) -> Verdict | None:
         """Take the next step, and return the verdict on a divergence that no actor caused, if any.
@@ -107,7 +114,7 @@ class Settlement:
         `has_room` says whether the disk has room for further entries.
         """
         self.asks_ordinals = False
-        if self.entries or self._proposed > self.raft.applied_index:
+        if self.entries or self._proposed_index > self.raft.applied_index:
             return None
         verdict = self.output_checks.poll() or self.state_checks.poll(newest=True)
         if verdict is None:
@@ -117,14 +124,16 @@ class Settlement:
             elif has_room and self._lacks_digests():
                 self._repeat(b"", now_ns)
             elif has_room and self._is_check_due(now_ns):
-                self._awaited, self.timer.repetitions = self.raft.log.last + 1, 0
+                self._awaited_index = self.raft.log.last + 1
+                self.timer.repetitions = 0
                 self._propose(EntryKind.CHECK, b"")
             return None
         self._ticks += 1
-        if self._pending is not None and self._ticks < TIMEOUT_TICKS:
+        # Wait for logic's answer. If it does not come in time, start over and ask again.
+        if self._question is not None and self._ticks < TIMEOUT_TICKS:
             return None
-        self._pending = None
-        if verdict.of_state and not self._has_table(verdict, now_ns):
+        self._question = None
+        if verdict.of_state and not self._require_table(verdict, now_ns):
             return None
         return self._locate(verdict)
 
@@ -135,21 +144,21 @@ class Settlement:
             self._check_began(index, now_ns)
             if body:
                 self._tables.add(index)
-        self._proposed = index
+        self._proposed_index = index
 
     def check_proposed(self, index: int, now_ns: int) -> None:
         """Record that the CHECK which precedes a snapshot is now in the log."""
-        self._awaited, self.timer.repetitions = index, 0
+        self._awaited_index, self.timer.repetitions = index, 0
         self._check_began(index, now_ns)
 
     def take(self, slot: memoryview) -> None:
         """Take one part of the entry that logic asks this leader to propose."""
         kind, part, is_last = unpack_culprit(slot)
-        self._parts += part
+        self._answer_parts += part
         if is_last:
-            body = bytes(self._parts)
-            self._parts.clear()
-            self._pending = None
+            body = bytes(self._answer_parts)
+            self._answer_parts.clear()
+            self._question = None
             self._propose(kind, body)
 
     def settled(self, slot: memoryview) -> None:
@@ -158,14 +167,18 @@ class Settlement:
         self.output_checks.settle(index)
         self.state_checks.settle(index)
         self.first_difference.forget()
-        self._pending, self._check_again, self._awaited = None, True, index
+        self._question = None
+        self._check_again = True
+        self._awaited_index = index
 
     def forget(self) -> None:
         """Abandon the settlement, because the role of this replica has changed."""
         self.entries.clear()
-        self._pending, self._proposed = None, 0
+        self._question, self._proposed_index = None, 0
         self._tables.clear()
-        self._check_again, self._awaited, self.timer = False, 0, CheckTimer()
+        self._check_again = False
+        self._awaited_index = 0
+        self.timer = CheckTimer()
 
     def _is_check_due(self, now_ns: int) -> bool:
         return not self.timer.is_running and self.schedule.is_due(
@@ -176,24 +189,26 @@ class Settlement:
         self.timer.began(now_ns)
         self.schedule.proposed(index, now_ns, self.output_checks.peers_applied)
 
-    def _has_table(self, verdict: Verdict, now_ns: int) -> bool:
+    def _require_table(self, verdict: Verdict, now_ns: int) -> bool:
         """Return whether the verdict is about the newest table of digests, which is the only one
         that logic keeps.
 
         If it is not, take the next step towards such a table.
         """
         is_table = verdict.index in self._tables
-        # The four cases: a later comparison has found no difference; a later entry was proposed, so
-        # a fresh table is needed; this is the table; or this CHECK had only one digest.
         if self.state_checks.is_outdated(verdict):
+            # A later comparison has found no difference, so there is no actor to look for.
             self.state_checks.settle(verdict.index + 1)
-            self._check_again |= is_table  # Other groups may still differ.
+            if is_table:  # Other groups may still differ.
+                self._check_again = True
             self.report({"warning": NO_ACTOR_FOUND.format(index=verdict.index)})
-        elif self._proposed > verdict.index:
+        elif self._proposed_index > verdict.index:
+            # A later entry was proposed, so a fresh table is needed.
             self._repeat(Group().encode(), now_ns)
         elif is_table:
             return True
         else:
+            # This CHECK had only one digest, for the whole state.
             self._propose(EntryKind.CHECK, Group().encode())
         return False
 
@@ -205,7 +220,7 @@ class Settlement:
 
     def _lacks_digests(self) -> bool:
         """Return whether a replica has applied the awaited entry, but was not compared since."""
-        first, applied = self._awaited, self.output_checks.peers_applied
+        first, applied = self._awaited_index, self.output_checks.peers_applied
         peers = {peer for peer, index in applied.items() if index >= first}
         return bool(first and peers) and not self.state_checks.has_digests_since(first, peers)
 
@@ -216,21 +231,21 @@ class Settlement:
 
     def _locate(self, verdict: Verdict) -> Verdict | None:
         """Find the first ordinal at which a follower differs from this leader, and ask logic which
-        actor produced it."""
+        actor produced it. Return the verdict if no actor did, and otherwise None."""
         own = verdict.digests[self.raft.id]
-        others = frozenset(id for id, digest in verdict.digests.items() if digest != own)
-        located = self.first_difference.locate(evolve(verdict, expected=own, divergent=others))
+        differing = frozenset(id for id, digest in verdict.digests.items() if digest != own)
+        located = self.first_difference.locate(evolve(verdict, expected=own, divergent=differing))
         if located is None:
             self.asks_ordinals = True
             return None
-        first = min(
+        first_mismatch = min(
             located.mismatches.values(), key=lambda mismatch: mismatch.ordinal, default=None
         )
-        request = self._culprit_request(verdict, first)
+        request = self._culprit_request(verdict, first_mismatch)
         if request is None:
             return verdict
         if self.apply.write(pack_ask_culprit(request)):
-            self._pending, self._ticks = request, 0
+            self._question, self._ticks = request, 0
         return None
 
     def _culprit_request(self, verdict: Verdict, first: Mismatch | None) -> AskCulprit | None:
@@ -244,14 +259,16 @@ class Settlement:
             is_in_actor = first.ordinal != REST
             return AskCulprit(Difference.OF_STATE, index, first.ordinal) if is_in_actor else None
         # The lowest byte of an ordinal's digest says what produced the output (`OutputOrigin`).
-        source = first.actual & 0xFF
-        if source != first.expected & 0xFF or source == OutputOrigin.NO_ACTOR:
+        origin = first.actual & 0xFF
+        expected_origin = first.expected & 0xFF
+        if origin != expected_origin or origin == OutputOrigin.NO_ACTOR:
             return None
-        if source == OutputOrigin.SENT_AGAIN:
+        if origin == OutputOrigin.SENT_AGAIN:  # A stored reply, whose command has run earlier.
             return AskCulprit(Difference.UNKNOWN, index, 0)
-        command = b"" if source >= OutputOrigin.TIMER else self._command_at(index, first.ordinal)
-        is_known = command or source >= OutputOrigin.TIMER
-        kind = Difference.OF_OUTPUT if is_known else Difference.UNKNOWN
+        if origin >= OutputOrigin.TIMER:  # All values from TIMER on are timers, without a command.
+            return AskCulprit(Difference.OF_OUTPUT, index, first.ordinal, b"")
+        command = self._command_at(index, first.ordinal)
+        kind = Difference.OF_OUTPUT if command else Difference.UNKNOWN
         return AskCulprit(kind, index, first.ordinal, command)
 
     def _command_at(self, index: int, ordinal: int) -> bytes:
@@ -259,9 +276,9 @@ class Settlement:
         request is returned whole, since its body may hold a command."""
         log = self.raft.log
         entries = log.entries(index, index) if log.first <= index <= log.last else None
-        for at, (kind, _, slot) in enumerate(
-            slots.slots_of(memoryview(entries[0].body)) if entries else ()
-        ):
+        if not entries:
+            return b""
+        for at, (kind, _, slot) in enumerate(slots.slots_of(memoryview(entries[0].body))):
             if at == ordinal and kind == slots.COMMAND:
                 length, _, message_id, _, _, _, key_bytes, _ = COMMAND.unpack_from(slot)
                 # A system request has the message id 0.

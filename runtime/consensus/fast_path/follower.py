@@ -7,6 +7,12 @@ each component as its own methods would have.
 The *fast path* is the common case of the consensus process's main loop (switch.py). *Logic* is the
 process that applies the log, and the *journal* the one that writes it to disk. They are reached
 through the *rings* `apply` and `persist`, which are queues of messages (*slots*) in shared memory.
+
+`follow` is the C struct throughout, and follower_loop.h describes each of its fields. Three things
+may be in flight, and are copied: the entries that logic has not been given, the *writes* that the
+journal has not confirmed (handover.py), and the *replies*, which acknowledge entries to the leader
+once their write is on disk. Three indexes of `feed` say how far logic is: it has applied the entry
+`applied_index`, was given `fed`, and may be given `feedable`.
 """
 
 from __future__ import annotations
@@ -50,13 +56,16 @@ class FollowerLoop:
 
     consensus: Consensus
     bell: Waiter
+    """What C sleeps on, until another process writes to one of the input rings."""
     _follow: CData = field(init=False, repr=False)
     _slots: memoryview = field(init=False, repr=False)
+    """The buffer with the slots of the entries, one after the other."""
     _keep_alive: list[CData] = field(factory=lambda: list["CData"](), init=False, repr=False)
     """Objects to which the struct points, which must live as long as it does."""
     _last: int = field(default=0, init=False)
     """The log's end when the run began."""
     _initial: FastPathState = field(init=False, repr=False)
+    """Raft's state when the run began. `leave` replaces the fields that C has changed."""
 
     def __attrs_post_init__(self) -> None:
         consensus = self.consensus
@@ -77,10 +86,12 @@ class FollowerLoop:
         follow.slots, follow.slots_bytes_max = buffer, len(buffer)
         self._keep_alive.append(buffer)
         raft_messages.set_layouts(follow.layouts)
+        # Point the struct at two metrics in shared memory, so that C updates them itself.
         for name in ("commit", "applied"):
             word = consensus.counters.counters[f"{name}_index"].word
-            self._keep_alive.append(ffi.from_buffer("uint64_t[]", word))
-            setattr(follow, f"{name}_count", self._keep_alive[-1])
+            pointer = ffi.from_buffer("uint64_t[]", word)
+            self._keep_alive.append(pointer)
+            setattr(follow, f"{name}_count", pointer)
 
     def replace_calls(self, calls: int) -> None:
         """Replace the table of functions that C calls, so that a test can control the clock and the
@@ -97,7 +108,7 @@ class FollowerLoop:
         if not self._copy_in_flight(exported):
             return False
         self._initial = exported
-        self._copy_in(exported)
+        self._copy_numbers(exported)
         return True
 
     def _may_enter(self) -> bool:
@@ -119,7 +130,7 @@ class FollowerLoop:
             and not peers.is_asked  # Python must forward the question to logic.
             and not journal.waiting
             and not journal.repair_end_bytes  # Python must see the confirmation.
-            and bool(journal.repeated)
+            and bool(journal.repeated)  # C ends each write with the term, vote and commit index.
             and len(journal.writes) <= CARRIED_MAX
             and not feed.unfed_bytes
             and feed.is_steady
@@ -174,11 +185,13 @@ class FollowerLoop:
             self._follow.begins[at] = size
         return True
 
-    def _copy_in(self, exported: FastPathState) -> None:
+    def _copy_numbers(self, exported: FastPathState) -> None:
+        """Give C the rest of the state: ids, times and indexes."""
         follow, consensus = self._follow, self.consensus
         raft, deadline_ns = consensus.raft, consensus.time_entries.deadline_ns
         follow.id, follow.leader = raft.id, raft.leader_id
         follow.term, follow.vote = raft.term, raft.voted_for
+        # A follower's logic emits nothing, unless a client has subscribed to this replica.
         follow.tag = 0 if consensus.feed.has_subscribers else slots.SILENT
         follow.iterations = 0
         follow.tick_due_ns, follow.tick_ns = consensus.next_tick_ns, consensus.tick_ns

@@ -33,8 +33,14 @@ UNPACKED_MAX = 32
 would otherwise have as many packs as entries."""
 
 NUMBERS = (
-    *("sequence", "given_commit", "persisted", "durable", "durable_commit"),
-    *("commit", "applying", "applied"),
+    "sequence",
+    "given_commit",
+    "persisted",
+    "durable",
+    "durable_commit",
+    "commit",
+    "applying",
+    "applied",
 )
 """Fields that both structs have, with the names of raft/bulk_steps.py."""
 
@@ -75,13 +81,15 @@ def new_entries(
 ) -> tuple[Packed | None, list[Entry]]:
     """Return the entries `first` … `last`, packed up to `applied` and unpacked after it.
     `offset_of` maps an index, including `last + 1`, to its offset in the run."""
-    through = min(applied, last)
-    if through < first + UNPACKED_MAX:
+    last_packed = min(applied, last)
+    if last_packed < first + UNPACKED_MAX:
         return None, entries_in(run[offset_of(first) : offset_of(last + 1)])
-    copy = bytes(run[offset_of(first) : offset_of(through + 1)])
-    last_time_ns = slots.unpack_entry(run[offset_of(through) :]).time_ns
-    packed = Packed(first, through, last_time_ns, len(copy), partial(entries_in, copy))
-    return packed, entries_in(run[offset_of(through + 1) : offset_of(last + 1)])
+    packed_slots = bytes(run[offset_of(first) : offset_of(last_packed + 1)])
+    last_time_ns = slots.unpack_entry(run[offset_of(last_packed) :]).time_ns
+    packed = Packed(
+        first, last_packed, last_time_ns, len(packed_slots), partial(entries_in, packed_slots)
+    )
+    return packed, entries_in(run[offset_of(last_packed + 1) : offset_of(last + 1)])
 
 
 def entries_in(run: bytes | memoryview) -> list[Entry]:

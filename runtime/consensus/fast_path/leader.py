@@ -7,7 +7,16 @@ each component as its own methods would have.
 The *fast path* is the common case of the consensus process's main loop (switch.py). *Logic* is the
 process that applies the log, and the *journal* the one that writes it to disk. They are reached
 through the *rings* `apply` and `persist`, which are queues of messages (*slots*) in shared memory.
-leader_state.h describes each field that is copied.
+
+`lead` is the C struct throughout, and leader_state.h describes each of its fields. The file has
+three parts: the fields that are set once, the copying from Python to C, and the copying back. These
+things may be in flight, and are copied both ways:
+
+- The *entries* that logic has not applied, with the times of their proposals.
+- The *writes* that the journal has not confirmed (handover.py).
+- The *reads*: batches of queries that wait until a quorum has answered a `round` of heartbeats.
+  That confirms that this replica still leads. Each read has a number, its `context`.
+- Each peer's *flights*: the AppendEntries messages that it has not answered.
 """
 
 from __future__ import annotations
@@ -43,12 +52,12 @@ CARRIED_ENTRIES_MAX = 256
 TIME_MAX = COUNT_MAX = (1 << 63) - 1
 
 # The layouts of `struct leader_entry`, `struct leader_reached` and `struct leader_read`.
-# An entry is (time of its proposal, offset of its slot, bytes of its body, count of commands). A
-# pair is (index through which the log was durable, when). A read is (context, index, heartbeat
-# round, bytes of its queries).
 _ENTRY = Struct("<QQII")
-_PAIR = Struct("<QQ")
+"""(time of the proposal, offset of the entry's slot, bytes of its body, count of its commands)"""
+_REACHED = Struct("<QQ")
+"""A report of the journal: (index through which the log was durable, when)."""
 _READ = Struct("<QQQQ")
+"""(context, index that logic must have first, round of heartbeats, bytes of the queries)"""
 
 
 @define(eq=False)
@@ -57,10 +66,12 @@ class LeaderLoop:
 
     consensus: Consensus
     bell: Waiter
+    """What C sleeps on, until another process writes to one of the input rings."""
     _lead: CData = field(init=False, repr=False)
     _keep_alive: list[CData] = field(factory=lambda: list["CData"](), init=False, repr=False)
     """Objects to which the struct points, which must live as long as it does."""
     _slots: CData = field(init=False, repr=False)
+    """The buffer with the slots of the entries, one after the other."""
     _queries: CData = field(init=False, repr=False)
     _digests: CData = field(init=False, repr=False)
     _peer_digests: CData = field(init=False, repr=False)
@@ -102,22 +113,24 @@ class LeaderLoop:
         self._bind_metrics(lead, consensus.counters)
 
     def _bind_metrics(self, lead: CData, counters: Counters) -> None:
-        for field_, name in (
+        """Point the struct at the shared memory of the metrics, so that C updates them itself."""
+        for struct_field, metric in (
             ("commands_count", "commands"),
             ("entries_count", "entries"),
             ("commit_count", "commit_index"),
             ("applied_count", "applied_index"),
         ):
-            setattr(lead, field_, self._words(counters.counters[name].word))
-        for field_, name in (
+            setattr(lead, struct_field, self._words(counters.counters[metric].word))
+        for struct_field, metric in (
             ("entry_bytes", "entry_bytes"),
             ("durable_ns", "sequenced_to_durable_ns"),
             ("applied_ns", "sequenced_to_applied_ns"),
         ):
-            histogram = counters.histograms[name]
-            setattr(lead, field_, ffi.cast("uint64_t *", histogram.words))
+            histogram = counters.histograms[metric]
+            setattr(lead, struct_field, ffi.cast("uint64_t *", histogram.words))
+            # The latencies also have tables by entry: `durable_times` and `applied_times`.
             if isinstance(histogram, EntryTimes):
-                setattr(lead, field_.replace("_ns", "_times"), self._words(histogram.rows))
+                setattr(lead, struct_field.replace("_ns", "_times"), self._words(histogram.rows))
         lead.times_rows = ROWS
 
     def replace_calls(self, calls: int, *, groups_commits: bool = False) -> None:
@@ -128,6 +141,7 @@ class LeaderLoop:
         self._lead.calls = ffi.cast("struct shm_calls *", calls)
 
     def _words(self, words: memoryview) -> CData:
+        """Return a C pointer to these 64-bit words, which stays valid as long as this object."""
         pointer = ffi.from_buffer("uint64_t[]", words)
         self._keep_alive.append(pointer)
         return pointer
@@ -146,6 +160,7 @@ class LeaderLoop:
             return False
         self._initial = exported
         assert log_time is not None
+        # The limits, the clocks and Raft's indexes.
         lead.behind_max = consensus.ingress.backlog_max.entries
         lead.behind_bytes_max = consensus.ingress.backlog_max.body_bytes
         lead.unapplied_max = raft.config.unapplied_entries_max
@@ -164,6 +179,7 @@ class LeaderLoop:
         self._copy_peers(exported)
         copy_writes(lead.writes, journal, exported)
         lead.write_first, lead.write_count = 0, len(exported.writes)
+        # The timers and jobs of the app.
         deadline_ns, due_ns = time_entries.deadline_ns, time_entries.due_ns
         lead.deadline_ns = slots.NO_DEADLINE if deadline_ns is None else deadline_ns
         lead.timer_due_ns = min(due_ns, TIME_MAX)
@@ -172,6 +188,7 @@ class LeaderLoop:
         lead.timers = timers_first.outlook if timers_first.outlook.has_timers else ffi.NULL
         self._copy_jobs()
         lead.has_subscribers = feed.has_subscribers
+        # Raft's own timeouts, which count in ticks.
         lead.tick_due_ns, lead.tick_ns = consensus.next_tick_ns, consensus.tick_ns
         lead.heartbeat_ticks = raft.config.heartbeat_ticks
         lead.election_ticks = raft.config.election_ticks
@@ -179,6 +196,7 @@ class LeaderLoop:
         lead.election_elapsed = exported.election_elapsed
         lead.awaited, lead.awaited_ticks = exported.awaited, exported.awaited_ticks
         lead.round = exported.round
+        # Reset what C accumulates during one run.
         lead.unwritten_bytes = lead.given_bytes = lead.confirmed_count = lead.iterations = 0
         lead.digests_first = lead.digests_bytes = lead.peer_digests_bytes = lead.dropped = 0
         return True
@@ -209,28 +227,31 @@ class LeaderLoop:
         """Give C the queries that wait. Returns False if there are too many, or if Raft is also
         confirming a follower's request."""
         lead, queries = self._lead, self.consensus.queries
-        if not len(queries.waiting) == len(state.reads) <= lib.LEADER_READS:
+        if len(state.reads) != len(queries.waiting) or len(state.reads) > lib.LEADER_READS:
             return False
         size = 0
         for at, (context, index, round) in enumerate(state.reads):
-            run = queries.waiting[context]
-            if size + len(run) > lead.queries_bytes_max:
+            batch = queries.waiting[context]
+            if size + len(batch) > lead.queries_bytes_max:
                 return False
-            ffi.memmove(self._queries + size, run, len(run))
-            ffi.memmove(lead.reads + at, _READ.pack(context, index, round, len(run)), _READ.size)
-            size += len(run)
+            ffi.memmove(self._queries + size, batch, len(batch))
+            ffi.memmove(lead.reads + at, _READ.pack(context, index, round, len(batch)), _READ.size)
+            size += len(batch)
         lead.read_count, lead.queries_bytes = len(state.reads), size
         lead.next_context = queries.next_context
         return True
 
     def _copy_peers(self, state: FastPathState) -> None:
+        """Give C the progress of each peer. C sends entries only to the peers that keep up."""
         lead, raft = self._lead, self.consensus.raft
         voters = raft.membership.voters
         lead.peers_count, lead.majority = len(raft.progress), majority(len(voters))
         lead.flights_max = raft.config.appends_in_flight_max
         lead.flight_bytes_max = raft.config.entries_in_flight_bytes_max
         for at, (id, progress) in enumerate(raft.progress.items()):
-            peer, exported, activity = lead.peers[at], state.peers.get(id), state.hearing[id]
+            peer = lead.peers[at]
+            exported = state.peers.get(id)  # None unless the peer has been sent the whole log.
+            activity = state.hearing[id]
             peer.id, peer.votes, peer.match = id, id in voters, progress.match
             peer.keeps_up, peer.round = exported is not None, progress.round
             peer.active, peer.spoken = activity.active, activity.spoken
@@ -292,7 +313,8 @@ class LeaderLoop:
         last = log.last
         if last - first >= CARRIED_ENTRIES_MAX:
             return False
-        lead.first, lead.last, lead.slots_bytes, lead.unapplied_bytes = first, last, 0, 0
+        lead.first, lead.last = first, last
+        lead.slots_bytes = lead.unapplied_bytes = 0
         # These are for the metrics of latency: the first entry whose durability is not recorded
         # yet, the time and the count of commands of each proposal, and the journal's reports that
         # are still to be recorded.
@@ -310,13 +332,15 @@ class LeaderLoop:
             return False
         size = 0
         for at, entry in enumerate(entries):
-            since_ns, count = proposed.get(entry.index, (0, 0))
+            since_ns, command_count = proposed.get(entry.index, (0, 0))
             slot = raft_messages.entry_slot(entry)
-            if size + len(slot) > len(self._slots) // 4:
+            if size + len(slot) > len(self._slots) // 4:  # Leave the rest for new entries.
                 return False
             ffi.memmove(self._slots + size, slot, len(slot))
-            ffi.memmove(lead.entries + at, _ENTRY.pack(since_ns, size, len(entry.body), count), 24)
-            lead.undurable_count += count > 0 and entry.index >= lead.undurable
+            packed = _ENTRY.pack(since_ns, size, len(entry.body), command_count)
+            ffi.memmove(lead.entries + at, packed, _ENTRY.size)
+            if command_count > 0 and entry.index >= lead.undurable:
+                lead.undurable_count += 1
             size += len(slot)
             lead.unapplied_bytes += len(entry.body)
         lead.slots_bytes = size
@@ -342,14 +366,14 @@ class LeaderLoop:
         if not lead.iterations:
             return
         raft, feed = consensus.raft, consensus.feed
-        run = memoryview(ffi.buffer(self._slots, len(self._slots)))
+        entry_slots = memoryview(ffi.buffer(self._slots, len(self._slots)))
         # Each write is (bytes handed to the journal so far, sequence, last index, commit index).
         # The journal needs the first two, and Raft the last three.
         writes = writes_in(lead.writes, lib.LEADER_WRITES, lead.write_first, lead.write_count)
         packed, entries = new_entries(
-            run, self._offset_of, raft.log.last + 1, lead.last, lead.applied
+            entry_slots, self._offset_of, raft.log.last + 1, lead.last, lead.applied
         )
-        self._return_proposals(run)
+        self._return_proposals(entry_slots)
         raft.import_state(
             evolve(
                 self._initial,
@@ -368,29 +392,35 @@ class LeaderLoop:
             )
         )
         consensus.next_tick_ns = lead.tick_due_ns
+        # Python writes what C has found no room for in `persist`.
         at = lead.unwritten_at
         consensus.journal.replace(
             lead.handed_bytes,
             [write[:2] for write in writes],
             slots.pack_hard_state(raft.term, raft.id, lead.given_commit),
-            bytes(run[at : at + lead.unwritten_bytes]),
+            bytes(entry_slots[at : at + lead.unwritten_bytes]),
         )
         feed.resume(lead.fed, lead.applying, lead.unfed_bytes, lead.given_bytes)
-        if lead.digests_bytes:
-            digests = bytes(ffi.buffer(self._digests, lead.digests_bytes))
-            consensus.divergence.output_checks.applied(lead.digests_first, digests)
-        if lead.peer_digests_bytes:
-            for _, _, slot in slots.slots_of(
-                memoryview(ffi.buffer(self._peer_digests, lead.peer_digests_bytes))
-            ):
-                message = raft_messages.decode(slot)
-                assert isinstance(message, Digests)
-                consensus.divergence.output_checks.received(message)
+        self._return_digests()
         consensus.peers.dropped += lead.dropped
         deadline_ns = None if lead.deadline_ns == slots.NO_DEADLINE else lead.deadline_ns
         consensus.applied(lead.applied, lead.digest, deadline_ns)
         if lead.offer_bytes:
             self._return_jobs()
+
+    def _return_digests(self) -> None:
+        """Hand Python the *digests* that C has collected from logic and from the peers. They are
+        checksums of the outputs, which ../divergence/outputs.py compares."""
+        lead, output_checks = self._lead, self.consensus.divergence.output_checks
+        if lead.digests_bytes:
+            digests = bytes(ffi.buffer(self._digests, lead.digests_bytes))
+            output_checks.applied(lead.digests_first, digests)
+        if lead.peer_digests_bytes:
+            messages = memoryview(ffi.buffer(self._peer_digests, lead.peer_digests_bytes))
+            for _, _, slot in slots.slots_of(messages):
+                message = raft_messages.decode(slot)
+                assert isinstance(message, Digests)
+                output_checks.received(message)
 
     def _return_jobs(self) -> None:
         """Hand Python the last batch of jobs that C has proposed. Logic has applied all earlier
@@ -398,30 +428,28 @@ class LeaderLoop:
         lead = self._lead
         jobs, network = self.consensus.time_entries.jobs, self.consensus.time_entries.network
         proposed_ns = lead.entries[lead.job_entry - lead.first].since_ns
+        # `offer` is the message in which logic has offered that batch.
         jobs.take(memoryview(ffi.buffer(lead.offer, lead.offer_bytes)))
         jobs.proposed(lead.job_entry, proposed_ns, network.quorum_round_trip_ns)
         jobs.allowance_ns = lead.job_allowance_ns
 
-    def _return_proposals(self, run: memoryview) -> None:
+    def _return_proposals(self, entry_slots: memoryview) -> None:
         """Hand Python the entries that clients wait for. Python has yet to record their latencies,
         and must refuse their commands if this leader steps down."""
         lead = self._lead
-        reached = ffi.buffer(lead.reached, lead.reached_count * _PAIR.size)
+        reached = ffi.buffer(lead.reached, lead.reached_count * _REACHED.size)
         first_unapplied = lead.applied + 1
         table = ffi.buffer(
             lead.entries + (first_unapplied - lead.first), (lead.last - lead.applied) * _ENTRY.size
         )
-        self.consensus.proposer.proposals.replace(
-            lead.undurable,
-            [
-                (index, since_ns, self._body(run, at, body_bytes), count)
-                for index, (since_ns, at, body_bytes, count) in enumerate(
-                    _ENTRY.iter_unpack(table), first_unapplied
-                )
-                if count
-            ],
-            [(through, now_ns) for through, now_ns in _PAIR.iter_unpack(reached)],
-        )
+        proposals: list[tuple[int, int, bytes, int]] = []
+        for index, entry in enumerate(_ENTRY.iter_unpack(table), first_unapplied):
+            since_ns, at, body_bytes, command_count = entry
+            if command_count:
+                body = self._body(entry_slots, at, body_bytes)
+                proposals.append((index, since_ns, body, command_count))
+        reports = [(through, now_ns) for through, now_ns in _REACHED.iter_unpack(reached)]
+        self.consensus.proposer.proposals.replace(lead.undurable, proposals, reports)
 
     def _return_queries(self) -> list[tuple[int, int, int]]:
         """Hand the waiting queries back to Python, which refuses them if this leader steps down.
@@ -437,7 +465,7 @@ class LeaderLoop:
         for at, (context, index, round, size) in enumerate(_READ.iter_unpack(table)):
             queries.waiting[context] = bytes(held[begin : begin + size])
             begin += size
-            if at < lead.confirmed_count:
+            if at < lead.confirmed_count:  # These wait only for room in `apply`.
                 queries.confirmed(context, index)
             else:
                 reads.append((context, index, round))
@@ -472,6 +500,6 @@ class LeaderLoop:
         }
 
     @staticmethod
-    def _body(run: memoryview, at: int, body_bytes: int) -> bytes:
+    def _body(entry_slots: memoryview, at: int, body_bytes: int) -> bytes:
         begin = at + slots.ENTRY_HEADER_BYTES
-        return bytes(run[begin : begin + body_bytes])
+        return bytes(entry_slots[begin : begin + body_bytes])
