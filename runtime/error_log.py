@@ -114,7 +114,7 @@ class ErrorLog:
                 self._is_draining = False
                 return None
             report = self._waiting.popleft()
-            self._alike -= Counter([report])
+            self._alike -= Counter([report])  # Unlike `-= 1`, this removes a count that reaches 0.
             return report
 
     def _note_loss(self, reason: str) -> None:
@@ -141,7 +141,9 @@ def _log(report: ErrorReport) -> None:
     record = logger.makeRecord(LOGGER, logging.ERROR, file, line, text, (), exc_info, function)
     details = {"handler": report.handler, **report.details}
     extra = {f"leftfold_{name}": value for name, value in details.items()}
-    vars(record).update(extra)  # `makeRecord` refuses the names that logic gives every record.
+    # The logic process gives every record some of these attributes already, and `makeRecord` would
+    # refuse to overwrite them.
+    vars(record).update(extra)
     with own_scopes():  # Otherwise the record would be a breadcrumb of later reports.
         logger.handle(record)
         # Also tell Sentry directly, since Sentry 3 ignores `logging` by default. If it has seen the

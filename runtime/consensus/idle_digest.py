@@ -35,6 +35,7 @@ class IdleDigest:
         `covered`, because a snapshot includes them.
         """
         last = self.raft.log.last
+        # The log is not idle while it grows or is being applied, so the delay starts again.
         if last != self._last or applied < last:
             self._last, self._due_ns = last, now_ns + self.delay_ns
         if not self.delay_ns or self._due_ns is None or now_ns < self._due_ns:
@@ -60,6 +61,7 @@ class IdleDigest:
                 return False
             if _runs_handlers(entries[0]):
                 return True
+            # This entry has no outputs itself, and covers those up to the entry that it records.
             if distance:
                 covered = max(covered, index - distance)
             index -= 1

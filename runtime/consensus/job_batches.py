@@ -55,6 +55,7 @@ class JobBatches:
     _in_flight: deque[int] = field(factory=deque[int], init=False)
     """The indexes of the batches that were proposed in `_term`, and that the offer does not reflect."""
     _next_ns: int = field(default=0, init=False)
+    """The earliest time for the next batch while others are in flight."""
 
     def take(self, slot: memoryview) -> None:
         """Take a JOBS slot, which a leader's logic sends after each run of entries with a batch."""
@@ -78,7 +79,8 @@ class JobBatches:
         if not self._in_flight:
             # While commands are refused for lack of memory, run only the jobs that free some.
             return self._offer.freeing_batch if memory.refusal else self._offer.batch
-        # Near the end of memory, what each batch has used is measured before the next is sent.
+        # A batch is in flight already. Among nearby replicas, that is enough. Near the end of
+        # memory (`is_paced`), what each batch has used must be measured before the next is sent.
         if round_trip_ns < NEARBY_NS or memory.refusal or memory.is_paced:
             return b""
         # The offer was sized for the previous build, and the new code may be much slower.
@@ -96,7 +98,7 @@ class JobBatches:
 
     def awaited_entry(self, term: int, round_trip_ns: int) -> int:
         """Return the index of the batch whose application makes the next one due; 0 if the schedule
-        is not that simple."""
+        is not that simple. The fast path in C proposes the next batch only in this simple case."""
         if term != self._term or round_trip_ns >= NEARBY_NS or len(self._in_flight) != 1:
             return 0
         return self._in_flight[0]

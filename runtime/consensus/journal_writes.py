@@ -46,11 +46,12 @@ class JournalWrites:
     """The writes that the journal has not confirmed, each as (the value of `handed_bytes` at its
     end, the sequence number that Raft gave it)."""
     repair_end_bytes: int = field(default=0, init=False)
-    """The bytes handed over up to the end of a repair, until the journal confirms them; else 0."""
+    """The bytes handed over up to the end of a repair, until the journal confirms them; else 0. A
+    *repair* fetches from the peers the entries that a damaged journal has lost."""
 
     _packed_entry: Entry | None = field(default=None, init=False)
-    """The last entry that was packed. `_packed` is its slot, which logic is given a little
-    later."""
+    """The last entry that was packed. `_packed` is its slot. The logic process is given the same
+    slot a little later, so keeping it saves packing the entry twice (`slot_of`)."""
     _packed: bytes = field(default=b"", init=False)
 
     @property
@@ -83,9 +84,10 @@ class JournalWrites:
             parts.append(self._packed)
         if persist.hard_state is not None:
             state = persist.hard_state
-            parts.append(slots.pack_hard_state(state.term, state.voted_for, state.commit))
-            if self.repeated:
-                self.repeated = parts[-1]
+            state_slot = slots.pack_hard_state(state.term, state.voted_for, state.commit)
+            parts.append(state_slot)
+            if self.repeated:  # It stays empty on a replica without peers.
+                self.repeated = state_slot
         elif self.repeated:
             parts.append(self.repeated)
         self.write(b"".join(parts))
@@ -104,9 +106,11 @@ class JournalWrites:
     def write(self, run: bytes) -> None:
         """Submit a run of slots, queuing whatever does not fit."""
         self.handed_bytes += len(run)
-        if not self.waiting and len(run) <= self.ring.capacity // 4 and self.ring.write(run):
+        piece_bytes_max = self.ring.capacity // 4
+        may_go_whole = not self.waiting and len(run) <= piece_bytes_max
+        if may_go_whole and self.ring.write(run):
             return
-        for piece in pieces(memoryview(run), self.ring.capacity // 4):
+        for piece in pieces(memoryview(run), piece_bytes_max):
             self.waiting.append(piece)
             self.waiting_bytes += len(piece)
         self.flush()
@@ -138,7 +142,7 @@ class JournalWrites:
         `unwritten` found no room in the ring.
         """
         self.writes = deque(writes)
-        self.handed_bytes = handed_bytes - len(unwritten)
+        self.handed_bytes = handed_bytes - len(unwritten)  # `write` below counts these again.
         if self.repeated:
             self.repeated = repeated
         if unwritten:

@@ -56,13 +56,15 @@ class LeaderCommit:
 
     def received(self, message: ReadIndex) -> None:
         """Take a request or a reply."""
-        raft, waiting = self.raft, self._requests.get(message.source)
+        raft = self.raft
         # Only a reply has an index.
         if message.index:
             if message.token == raft.config.seed:
                 self._answer = self._answer or message.index
             return
-        is_new = waiting is None or waiting.term != raft.term
+        # A repeated request needs nothing, since the first will be answered.
+        earlier_request = self._requests.get(message.source)
+        is_new = earlier_request is None or earlier_request.term != raft.term
         # Raft hands back the number (*context*) that it is given here, once it has confirmed the
         # leadership. Queries use positive numbers, so a follower's request uses its negated id.
         if is_new and raft.read_index(-message.source):

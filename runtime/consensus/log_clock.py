@@ -56,8 +56,8 @@ class LogClock:
 
     def leap_ns(self) -> int:
         """Return the size of a forward jump in log time that must be logged, or 0."""
-        ahead_ns = self.ahead_ns()
-        return -ahead_ns if ahead_ns < -LEAP_NS else 0
+        behind_ns = -self.ahead_ns()
+        return behind_ns if behind_ns > LEAP_NS else 0
 
     def follow(self) -> None:
         """Move log time to the wall clock, or toward it."""

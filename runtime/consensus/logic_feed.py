@@ -13,8 +13,12 @@ far behind) are requested from the journal, ahead of time, so that journal and l
 same time. A query follows once logic has all the entries that its answer must reflect. Anything
 that does not fit in `apply` is retried in a later iteration, so that consensus never blocks.
 
-A follower marks entries SILENT, so that logic emits nothing for them, unless a client has
-subscribed to this replica.
+The *tag* of an entry's slot holds flags for logic:
+
+    SILENT     Emit nothing for this entry. A follower sets it, unless a client has subscribed here.
+    REPLAY     The entry was in the log at the start.
+    CATCH_UP   This replica does not serve yet, so check the *digest* that the entry records, which
+               is a checksum of earlier outputs.
 
 Three indexes say how far this has got: `applied_index` (logic has applied it) <= `fed` (logic was
 given it) <= `feedable` (logic may be given it). The entries after `fed` up to `asked_through` are
@@ -120,14 +124,19 @@ class LogicFeed:
         if self.restore is not None:
             if not self.ring.write(slots.pack_restore(*self.restore)):
                 return 0
-            self.journal.write(slots.pack_restore(self.restore[0]))
+            # The snapshot's content goes from the journal directly to logic.
+            snapshot_index, _, _ = self.restore
+            self.journal.write(slots.pack_restore(snapshot_index))
             self.restore = None
             done += 1
         if self.fed < self.feedable:
             tag = 0 if leads or self.has_subscribers else slots.SILENT
-            done += self._give_entries(tag | slots.CATCH_UP if self.is_catching_up else tag)
-        while self.readable and self.readable[0][0] <= self.fed:
-            if not self.ring.write(self.readable[0][1]):
+            if self.is_catching_up:
+                tag |= slots.CATCH_UP
+            done += self._give_entries(tag)
+        while self.readable:
+            needed_index, queries = self.readable[0]
+            if needed_index > self.fed or not self.ring.write(queries):
                 break
             self.readable.popleft()
             done += 1
@@ -138,11 +147,13 @@ class LogicFeed:
         for their slots. Return the number of entries given or requests sent."""
         if self.asked_through > self.fed:
             return self._ask_journal(tag)  # The entries requested from the journal come first.
-        log, last, done = self.raft.log, min(self.feedable, self.fed + ENTRIES_MAX), 0
+        log = self.raft.log
+        last = min(self.feedable, self.fed + ENTRIES_MAX)
+        done = 0
         # Take the entries one by one, since there may be room for only some of them.
         while self.fed < last:
             entries = log.entries(self.fed + 1, self.fed + 1)
-            if entries is None:
+            if entries is None:  # The entry is no longer in memory.
                 return self._ask_journal(tag)
             entry = entries[0]
             size = len(entry.body) + slots.ENTRY_OVERHEAD_BYTES
@@ -164,7 +175,8 @@ class LogicFeed:
     def _ask_journal(self, tag: int) -> int:
         """Request the next entries that are not in memory, and return 1 if a request was sent."""
         requested = max(self.asked_through, self.fed)
-        last = min(self.feedable, requested + READ_AHEAD_ENTRIES, self.raft.log.recent_first - 1)
+        last_not_in_memory = self.raft.log.recent_first - 1
+        last = min(self.feedable, requested + READ_AHEAD_ENTRIES, last_not_in_memory)
         # All entries of one request get the same tag, so a request must not pass the end of the
         # replay.
         if requested < self.replay_through:
@@ -206,30 +218,37 @@ class LogicFeed:
 
     def forward(self, run: memoryview) -> int:
         """Pass on entries that the journal has read, unchanged. Returns the number of bytes
-        consumed."""
-        # `run[start:done]` collects consecutive entries for one write, and `index` is the last of
-        # them. The bytes before `start` hold entries that are skipped.
-        start = done = 0
+        consumed.
+
+        One call makes at most one write to the ring, of consecutive entries. The caller comes back
+        with the rest of the run.
+        """
+        # `run[start:end]` collects the entries for that write, and `index` is the last of them. The
+        # bytes before `start` hold entries that are skipped.
+        start = end = 0
         index = self.fed
         for kind, tag, slot in slots.slots_of(run):
             # Entries with these high tags were read for a peer (peer_messages.py), not for logic.
             if kind != slots.ENTRY or tag >= slots.SINGLE_BATCH_TAG_MIN:
                 break
             length = slots.padded(len(slot))
-            if done > start and done - start + length > self.ring.capacity // 4:
+            collected_bytes = end - start
+            if collected_bytes > 0 and collected_bytes + length > self.ring.capacity // 4:
                 break
             entry = slots.unpack_entry(slot)
-            if entry.index <= self.fed or entry.index > self.asked_through:
-                if done > start:
-                    break
-                # Skip an entry that was requested before logic was given a snapshot.
-                start = done = done + length
+            # An entry is not awaited if it was requested before logic was given a snapshot.
+            is_awaited = self.fed < entry.index <= self.asked_through
+            if not is_awaited:
+                if collected_bytes > 0:
+                    break  # Write those first. The next call skips this entry.
+                end += length
+                start = end
                 continue
             index += 1
             assert entry.index == index, f"entry {entry.index} was read where {index} was expected"
-            done += length
-        if done > start:
-            if not self.ring.write(run[start:done]):
+            end += length
+        if end > start:
+            if not self.ring.write(run[start:end]):
                 return start
-            self._record_fed(index, done - start)
-        return done
+            self._record_fed(index, end - start)
+        return end

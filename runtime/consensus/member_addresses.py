@@ -84,6 +84,7 @@ class MemberAddresses:
         return raft.id if 2 * len(voters - silent) > len(voters) else 0
 
     def _update_addresses(self) -> None:
+        """Propose a change of the membership, if a member reports another address than is known."""
         raft, known = self.raft, self.peers.addresses()
         reported = {**self.peers.listens, raft.id: self.own}
         moved = {
@@ -93,7 +94,8 @@ class MemberAddresses:
         }
         if not moved:
             return
-        # The first change records the initial members' addresses in the log.
+        # Name every member's address, and not only the new ones. The initial members' addresses are
+        # not in the log until the first such change records them.
         addresses = {id: address.encode() for id, address in (known | moved).items()}
         change = Change(
             move={id: addresses[id] for id in raft.membership.members & addresses.keys()}

@@ -78,6 +78,7 @@ class MemberClocks:
         now_ns = self.clock.monotonic_ns()
         base_ns = self.clock.wall_ns() - now_ns
         if self._base_ns is not None and abs(base_ns - self._base_ns) > CLOCK_STEP_NS:
+            # The wall clock was stepped, so the offsets from it are void. Ask again at once.
             self._ask_again_ns = 0
             if self.ahead_ns:
                 self._settled_ns = now_ns + SETTLE_NS
@@ -91,8 +92,8 @@ class MemberClocks:
 
     def ask(self, replica: int) -> None:
         """Ask one replica, if it is linked."""
-        missed = self._unanswered[replica] = self._unanswered.get(replica, 0) + 1
-        if missed > UNANSWERED_MAX:
+        self._unanswered[replica] = self._unanswered.get(replica, 0) + 1
+        if self._unanswered[replica] > UNANSWERED_MAX:
             self.ahead_ns.pop(replica, None)
             self.known.pop(replica, None)
         if replica in self.offers:
@@ -108,10 +109,11 @@ class MemberClocks:
         self.known[condition.source] = condition
         self._unanswered[condition.source] = 0
         if 0 <= took_ns <= SLOW_ANSWER_NS:
-            self.ahead_ns[condition.source] = (
-                condition.wall_ns + took_ns // 2 - self.clock.wall_ns()
-            )
-            if self._others() <= self.ahead_ns.keys():
+            # The peer has read its clock about half a round trip ago.
+            peer_wall_ns = condition.wall_ns + took_ns // 2
+            self.ahead_ns[condition.source] = peer_wall_ns - self.clock.wall_ns()
+            # Once all voters have answered, there is nothing more to wait for after a step.
+            if self._other_voters() <= self.ahead_ns.keys():
                 self._settled_ns = 0
 
     def _condition(self, target: int, asked_ns: int, *, answers: bool) -> Condition:
@@ -131,14 +133,16 @@ class MemberClocks:
         # possible.
         if self.clock.monotonic_ns() < self._settled_ns and self.raft.log.last_time_ns:
             return WallTime(0, FOREVER_NS)
-        known = self._others() & self.ahead_ns.keys()
-        clocks = sorted([0, *(self.ahead_ns[id] for id in known)])
+        known = self._other_voters() & self.ahead_ns.keys()
+        offsets = sorted([0, *(self.ahead_ns[id] for id in known)])  # 0 is the local clock's.
         # These are the two middle offsets, which coincide for an odd number of clocks.
-        lower, upper = clocks[(len(clocks) - 1) // 2], clocks[len(clocks) // 2]
+        lower, upper = offsets[(len(offsets) - 1) // 2], offsets[len(offsets) // 2]
         # If the middle clocks agree, the range is one instant: the local clock's time if that
         # agrees with them too, and otherwise the lower middle clock's.
-        if upper - lower <= WRONG_NS:  # The local clock is the most precise, if it is right.
-            lower = upper = 0 if abs(lower) <= WRONG_NS else lower
+        if upper - lower <= WRONG_NS:
+            if abs(lower) <= WRONG_NS:
+                lower = 0  # The local clock is the most precise, if it is right.
+            upper = lower
         return WallTime(own_ns + lower, own_ns + upper)
 
     def wrong(self) -> dict[int, int]:
@@ -146,14 +150,15 @@ class MemberClocks:
         day."""
         own_ns, wall = self.clock.wall_ns(), self.wall()
         if wall.latest_ns - wall.earliest_ns > WRONG_NS:
-            return {}
-        clocks = {self.raft.id: 0, **self.ahead_ns}
-        ahead_ns = {id: ns + own_ns - wall.earliest_ns for id, ns in clocks.items()}
-        return {id: ns for id, ns in ahead_ns.items() if abs(ns) > WRONG_NS}
+            return {}  # The true time is not known, so nobody can tell which clock is wrong.
+        offsets = {self.raft.id: 0, **self.ahead_ns}
+        errors_ns = {id: own_ns + offset - wall.earliest_ns for id, offset in offsets.items()}
+        return {id: ns for id, ns in errors_ns.items() if abs(ns) > WRONG_NS}
 
     def warning(self) -> str:
         """Say which clock is wrong and what to do, or return "" if none is known to be wrong."""
         wall, wrong = self.wall(), self.wrong()
+        # A range of FOREVER_NS is no disagreement. It only means that the local clock was stepped.
         if WRONG_NS < wall.latest_ns - wall.earliest_ns < FOREVER_NS:
             apart = duration(wall.latest_ns - wall.earliest_ns)
             others = " and ".join(map(str, sorted(self.ahead_ns)))
@@ -172,7 +177,7 @@ class MemberClocks:
             f"{REMEDY}"
         )
 
-    def _others(self) -> frozenset[int]:
+    def _other_voters(self) -> frozenset[int]:
         return frozenset(self.raft.membership.electors - {self.raft.id})
 
     def _report_wrong_clocks(self) -> None:

@@ -56,8 +56,9 @@ class Network:
         """Take extra samples where they are needed.
 
         A new link is sampled until it has SAMPLES. All links are sampled while there is no leader,
-        since elections may be failing because of outdated estimates, and while the pace of a job
-        depends on them.
+        since elections may be failing because of outdated estimates, and while `paces_job` is true.
+        That means that this leader runs a job, a long task in many entries, and spaces those
+        entries by the round trip (job_batches.py).
         """
         for replica, samples in self._samples.items():
             if len(samples) < SAMPLES or not self.raft.leader_id or paces_job:
@@ -93,6 +94,8 @@ class Network:
         ]
 
     def _is_loaded(self, replica: int) -> bool:
+        """Return whether this leader is sending the replica a snapshot (`outgoing`), or many
+        entries."""
         progress = self.raft.progress.get(replica)
         if progress is None:
             return False

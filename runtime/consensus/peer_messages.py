@@ -12,7 +12,10 @@ again. Only bulk transfers (snapshots and catch-up entries) have a queue, becaus
 in flight than the ring holds. An AppendEntries larger than a slot is sent as several. Entries that
 are no longer in memory, and snapshot chunks, are requested from the journal, which answers on the
 ring `read`, and Raft is given the answer. Whenever the members change, the gateway is told to which
-replicas it must connect; that message waits for room and is never dropped.
+replicas it must connect; that message, the PEERS slot, waits for room and is never
+dropped.
+
+The methods come in three groups: the members and their addresses, sending, and receiving.
 """
 
 from __future__ import annotations
@@ -102,7 +105,8 @@ class PeerMessages:
     divergence_notice: Diverged | None = field(default=None, init=False)
     """The leader's message that this replica differs from the others."""
     ordinals_wanted: int = field(default=0, init=False)
-    """The entry for which the leader has asked for the digest after each command, or 0."""
+    """The entry for which the leader has asked for the checksum of the outputs after each command,
+    or 0. The leader uses these to find the first command on which two replicas differ."""
     disk_low: bool = field(default=False, init=False)
     """Whether the disk has no room. Then entries are dropped, and the leader sends them again."""
     serves: dict[int, str] = field(factory=dict[int, str], init=False)
@@ -139,7 +143,11 @@ class PeerMessages:
     # Members
 
     def addresses(self) -> dict[int, str]:
-        """Return the addresses at which the members listen for replicas."""
+        """Return the addresses at which the members listen for replicas.
+
+        An address in the log replaces the one that the cluster started with. A replica that is not
+        a member itself keeps all initial addresses, to have somebody to connect to.
+        """
         membership = self.raft.membership
         recorded = {id: address.decode() for id, address in membership.addresses}
         initial = {
@@ -158,17 +166,19 @@ class PeerMessages:
         offer = self.offer = offer or self.offer
         if not offer.build:
             return
-        raft, before = self.raft, self.announced
-        addresses, last_id, initial = self.addresses(), 0, ""
+        raft, announced = self.raft, self.announced
+        addresses = self.addresses()
         # Before the cluster has begun, replicas compare their lists of initial members. Later,
-        # `last_id` lets the gateway recognize removed members, so it is sent only for a committed
-        # membership.
+        # `last_id`, the highest id that a member has had, lets the gateway recognize removed
+        # members. So it is sent only for a committed membership.
+        founders = ""
+        last_id = 0
         if not raft.log.last and raft.is_member:
-            initial = slots.founders_text(self.initial_members)
+            founders = slots.founders_text(self.initial_members)
         elif raft.commit >= raft.membership_index:
             last_id = raft.membership.last_id
-        if before is not None and raft.is_catching_up:
-            addresses, last_id = before.addresses, before.last_id
+        if announced is not None and raft.is_catching_up:
+            addresses, last_id = announced.addresses, announced.last_id
         peers = slots.Peers(
             offer.build.text,
             self.any_build,
@@ -176,9 +186,9 @@ class PeerMessages:
             offer.rules,
             offer.has_sources,
             last_id,
-            initial,
+            founders,
         )
-        if peers != before:
+        if peers != announced:
             self.announced = peers
             self.unsent_peers = slots.pack_peers(peers)
             self.flush()
@@ -192,7 +202,8 @@ class PeerMessages:
 
     @property
     def is_asked(self) -> bool:
-        """Whether the leader has found a difference, and waits for this replica."""
+        """Whether the leader has found that this replica's results differ, and waits for it to
+        respond."""
         return self.divergence_notice is not None or self.ordinals_wanted != 0
 
     @property
@@ -233,31 +244,37 @@ class PeerMessages:
             yield raft_messages.encode(message)
             return
         room = slot_bytes_max - MESSAGE_FIXED_BYTES
-        run: list[bytes] = []
-        size = 0
-        # Both are (index, term): `previous` of the entry before the current piece, and `last` of
-        # the entry that was added last.
-        previous = (message.prev_index, message.prev_term)
-        last = previous
+        piece_slots: list[bytes] = []
+        piece_bytes = 0
+        # Each piece is a complete AppendEntries, and so must name the entry before its first one.
+        # Both of these are (index, term).
+        before_piece = (message.prev_index, message.prev_term)
+        last_added = before_piece
         for entry in message.entries:
             slot = raft_messages.entry_slot(entry)
-            if run and size + len(slot) > room:
-                yield _append(message, previous, run)
-                run, size, previous = [], 0, last
-            run.append(slot)
-            size += len(slot)
-            last = (entry.index, entry.term)
-        yield _append(message, previous, run)
+            if piece_slots and piece_bytes + len(slot) > room:
+                yield _encode_piece(message, before_piece, piece_slots)
+                piece_slots = []
+                piece_bytes = 0
+                before_piece = last_added
+            piece_slots.append(slot)
+            piece_bytes += len(slot)
+            last_added = (entry.index, entry.term)
+        yield _encode_piece(message, before_piece, piece_slots)
 
     def send_own(self, message: raft_messages.PeerMessage) -> None:
         """Send one of leftfold's own messages to a peer. Like Raft's, it is dropped if there is no
         room."""
-        self.dropped += not self.send.write(raft_messages.encode(message))
+        if not self.send.write(raft_messages.encode(message)):
+            self.dropped += 1
 
     def ask_journal(self, fetches: tuple[Fetch, ...], chunks: tuple[FetchChunk, ...]) -> None:
         """Request entries and snapshot chunks from the journal, for peers that are behind."""
         for fetch in fetches:
-            tag, self._next_tag = self._next_tag, self._next_tag + 1
+            # Each request gets a tag of its own, from the range that is reserved for peers. A tag
+            # has 16 bits, so the numbers wrap around.
+            tag = self._next_tag
+            self._next_tag += 1
             if self._next_tag > 0xFFFF:
                 self._next_tag = slots.SINGLE_BATCH_TAG_MIN
             self._fetches[tag] = fetch
@@ -293,18 +310,19 @@ class PeerMessages:
     # Receiving
 
     def take(self, ring: Consumer, now_ns: int) -> int:
-        """Give Raft the messages that have arrived."""
+        """Take the peers' messages, and the gateway's notices of links that have opened or closed.
+        Returns 1 if there were any."""
         run = ring.peek(TAKE_BYTES)
         if not run:
             return 0
         for kind, tag, slot in slots.slots_of(run):
             if kind == slots.LINK:
-                replica, serves, address, offers, release = slots.unpack_link(slot)
+                replica, serves, listens, offer, installation = slots.unpack_link(slot)
                 if tag == slots.LINK_UP:
                     self.serves[replica] = serves
-                    self.listens[replica] = address
-                    self.offers[replica] = BuildOffer.read(offers)
-                    self.installations[replica] = Installation.read(release)
+                    self.listens[replica] = listens
+                    self.offers[replica] = BuildOffer.read(offer)
+                    self.installations[replica] = Installation.read(installation)
                     self.network.link_opened(replica)
                     self.placement.forget(replica)
                     self._gain_link()
@@ -318,8 +336,8 @@ class PeerMessages:
                 assert kind == slots.RAFT_MESSAGE, f"a link carried a slot of type {kind}"
                 self._take_message(raft_messages.decode(slot), now_ns)
         ring.release(len(run))
-        # `serves` has exactly the linked replicas, so any further offer is from a replica that is
-        # not linked.
+        # A closed link does not remove its offer above: `_forget_offers` says why. `serves` has
+        # exactly the linked replicas, so any further offer is from a replica that is not linked.
         if len(self.offers) > len(self.serves):
             self._forget_offers()
         return 1
@@ -335,7 +353,9 @@ class PeerMessages:
                 del self.offers[replica]
 
     def _take_message(self, message: raft_messages.PeerMessage, now_ns: int) -> None:
+        """Pass one of leftfold's own messages to its component, and any other to Raft."""
         match message:
+            # A Condition asks for a peer's clock and the health of its disk, or answers with them.
             case Condition(answers=True):
                 self.clocks.received(message)
                 self.network.answered(message, self.clocks.clock.monotonic_ns())
@@ -402,6 +422,7 @@ class PeerMessages:
             # Drop the entries, and mark the message as `bulk`. Otherwise Raft would take a message
             # without entries to mean that the leader's log ends here.
             message = evolve(message, entries=(), bulk=True)
+        # To size the window of a bulk transfer, measure how many bytes this message acknowledges.
         bytes_before = self.windows.bulk_bytes_in_flight(message.source)
         try:
             self.raft.step(message)
@@ -419,7 +440,8 @@ def _is_acknowledgement(message: Message) -> bool:
     return isinstance(message, InstallSnapshotReply) and not message.refused
 
 
-def _append(message: AppendEntries, previous: tuple[int, int], run: list[bytes]) -> bytes:
+def _encode_piece(message: AppendEntries, previous: tuple[int, int], run: list[bytes]) -> bytes:
+    """Encode `message` with only the entry slots in `run`, which follow the entry `previous`."""
     index, term = previous
     piece = evolve(message, prev_index=index, prev_term=term, entries=())
     return raft_messages.encode_entries(piece, b"".join(run))

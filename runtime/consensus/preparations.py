@@ -5,6 +5,8 @@ build in the background, which each replica's logic process does. A *rollout* is
 switch to a build that all voters were restarted with.
 
 A *goal* says why a preparation is wanted: for a rollout, or for an operator's `--back` or `--now`.
+In this file, `rules` is the *cluster version* under which the build is to run: the number that
+fixes leftfold's own replicated behavior.
 
 While the leader wants to activate a build, it asks its own logic process (*logic*) and its peers
 several times a second how far they are. The first such request starts the preparation. The leader
@@ -93,7 +95,10 @@ class Preparations:
 
     raft: Raft
     offers: Mapping[int, BuildOffer]
+    """The build that each connected peer offers. Only the keys matter here: they show which peers
+    can be reached."""
     apply: Producer
+    """The ring, or queue in shared memory, that carries requests to logic."""
     memory: MemoryRoom
     send: Callable[[PreparationMessage], None]
     report: Callable[[dict[str, Any]], None]
@@ -127,7 +132,7 @@ class Preparations:
             self._goal = goal
             self.progress = {}
         linked = {raft.id, *self.offers}
-        self.progress = {id: each for id, each in self.progress.items() if id in linked}
+        self.progress = {id: reply for id, reply in self.progress.items() if id in linked}
 
         ready = {id for id in linked if self._counts_as_ready(id)}
         electors = raft.membership.electors
@@ -203,6 +208,7 @@ class Preparations:
     def received(self, message: PreparationMessage, now_ns: int) -> None:
         """Pass the leader's request on to logic, or record a peer's reply."""
         raft = self.raft
+        # Ignore a message from another term, and goals and stages that this leftfold does not know.
         if message.term != raft.term or message.goal > max(Goal):
             return
         # A request names a cluster version, and a reply has 0 there.
@@ -237,6 +243,7 @@ class Preparations:
             self._reported.clear()
 
     def _ask_logic(self, rules: int, goal: Goal, now_ns: int) -> None:
+        """Have logic begin or continue its preparation, and report how far it is."""
         if self._lacks_memory():
             self._publish(Progress(Stage.NO_MEMORY), goal)
             return
@@ -262,6 +269,7 @@ class Preparations:
             if goal is self._goal:
                 self.progress[raft.id] = progress
         elif raft.leader_id in self.offers:
+            # The cluster version 0 marks the message as a reply.
             reply = PreparationMessage(
                 raft.id, raft.leader_id, raft.term, 0, progress.stage, progress.percent, goal
             )

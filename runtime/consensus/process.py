@@ -29,6 +29,15 @@ One iteration (`work`) has these phases:
 
 A replica is *serving* once its start has come far enough to answer clients, and *draining* while it
 shuts down gracefully.
+
+Some of the components have names that need a word:
+
+    skips        leaves out, at an operator's request, a command that hangs or crashes logic
+    divergence   compares the replicas' results by *digests*, which are checksums
+    repair       replaces a state whose replay has given wrong results with a peer's snapshot
+    upgrades     decides when a new *build*, or version of the app, takes effect
+    compaction   takes snapshots, and discards the log before them
+    forgetting   has old events and replies removed
 """
 
 from collections.abc import Callable
@@ -165,7 +174,8 @@ class Consensus:
 
         A single command takes three iterations: one when it arrives, one when it is durable and one
         when it is applied. So it pays for every call here three times. Components with only
-        occasional work are therefore guarded by a cheap check.
+        occasional work are therefore guarded by a cheap check. `ready` has a bit for each ring that
+        holds input.
         """
         rings, lifecycle, time_entries = self.rings, self.lifecycle, self.time_entries
         rings.no_room = False
@@ -185,20 +195,19 @@ class Consensus:
         if now_ns >= self.next_tick_ns:
             self.raft.tick()
             self.next_tick_ns = now_ns + self.tick_ns
-        # If the leader has found that this replica's results differ, respond without waiting for
-        # the next housekeeping.
-        housekeeping = now_ns >= self.next_housekeeping_ns or (
+        # `is_asked`: the leader has found that this replica's results differ, so respond at once.
+        is_housekeeping_due = now_ns >= self.next_housekeeping_ns or (
             self.peers.is_asked and lifecycle.serving and not lifecycle.is_alone
         )
-        if self.timers_first.outlook.has_timers or housekeeping:
+        if self.timers_first.outlook.has_timers or is_housekeeping_due:
             self.timers_first.poll(now_ns)
-        if housekeeping:
+        if is_housekeeping_due:
             self._housekeeping(now_ns)
         # During housekeeping, take whatever is in `ingress`, because operators must get an answer
         # even while the disk or logic hangs. Do the same before each batch of a job. Clients'
         # requests otherwise wait for the disk to fall idle, which a stream of batches never allows.
         job_batch = time_entries.due_job_batch(now_ns) if time_entries.jobs.is_offered else b""
-        takes_all = housekeeping or self.skips.is_stalled or bool(job_batch)
+        takes_all = is_housekeeping_due or self.skips.is_stalled or bool(job_batch)
         # Set how many bytes `ingress` must hold before it counts as ready, and wakes this process.
         self.ingress.ring.want(self.ingress.wanted_bytes(now_ns, takes_all=takes_all))
         if self.ingress.admission.is_queueing:
@@ -211,11 +220,11 @@ class Consensus:
         if job_batch:
             done += time_entries.propose_job_batch(job_batch, now_ns)
         done += self._process_ready()
-        pending = self.feed.pending
-        if pending or lifecycle.draining or not self.skips.are_told:
+        had_pending = self.feed.pending
+        if had_pending or lifecycle.draining or not self.skips.are_told:
             done += self._feed(now_ns)
-        needs_python = housekeeping or self.snapshots.wanted is not None
-        if needs_python and lifecycle.serving:
+        has_occasional_work = is_housekeeping_due or self.snapshots.wanted is not None
+        if has_occasional_work and lifecycle.serving:
             done += self._make_room(now_ns) + self._take_snapshot(now_ns)
             done += self.compaction.discard()
         if self.peers.unsent_peers:
@@ -225,9 +234,10 @@ class Consensus:
         if self.admin_replies.waiting:
             done += self.admin_replies.flush()
         if lifecycle.draining or not self.readiness.is_ready:
-            needs_python = True
+            has_occasional_work = True
             self._announce(now_ns)
-        self.more = needs_python or bool(ready & ~FAST_INPUTS) or (pending and self.feed.pending)
+        had_rare_input = bool(ready & ~FAST_INPUTS)
+        self.more = has_occasional_work or had_rare_input or (had_pending and self.feed.pending)
         return done
 
     def _housekeeping(self, now_ns: int) -> None:
@@ -293,7 +303,8 @@ class Consensus:
     @property
     def _takes_clients(self) -> bool:
         """Whether to read clients' requests from `ingress`. A lone replica leaves them there until
-        it serves, while a member of a cluster takes them at once, if only to refuse them."""
+        it serves, while a member of a cluster takes them at once, if only to refuse them. A
+        leader whose own results differ from the others' (`suspect`) takes none."""
         lifecycle = self.lifecycle
         ready = lifecycle.serving or not lifecycle.is_alone
         return ready and not lifecycle.draining and not self.divergence.suspect
@@ -307,37 +318,42 @@ class Consensus:
         run = ring.peek()
         if not run:
             return 0
-        index = durable_bytes = 0
+        durable_index = durable_bytes = 0
         for kind, tag, slot in slots.slots_of(run):
             if kind == slots.PERSISTED:
-                _, index, durable_bytes = slots.unpack_persisted(slot)
+                _, durable_index, durable_bytes = slots.unpack_persisted(slot)
             elif kind == slots.SNAPSHOT_STATE:
                 # Logic has already reported applying the snapshot's entries. Read that report
                 # first.
                 self._take_applied(now_ns)
-                self.compaction.snapshot_ended(state := slots.unpack_snapshot_state(slot))
-                if state.reason == slots.WRITER_HUNG and not (
-                    self.lifecycle.draining or self.snapshots.busy
-                ):
+                state = slots.unpack_snapshot_state(slot)
+                self.compaction.snapshot_ended(state)
+                # If the process that was writing the snapshot has hung, try again.
+                has_hung = state.reason == slots.WRITER_HUNG
+                if has_hung and not self.lifecycle.draining and not self.snapshots.busy:
                     self.snapshots.want(slots.BY_SCHEDULE)
             elif kind == slots.RECEIVED:
-                if not self.repair.stored(received := unpack_received(slot)):
+                # A peer's snapshot has arrived, either to repair the state or for Raft to catch up.
+                received = unpack_received(slot)
+                was_for_repair = self.repair.stored(received)
+                if not was_for_repair:
                     self.compaction.received(received)
             elif kind == slots.DISK_SPACE:
                 self.compaction.take_room(tag, slots.text_of(slot), self.rings.send.slot_bytes_max)
             else:
                 assert kind == slots.FAILED, f"persisted carried a slot of type {kind}"
         ring.release(len(run))
+        # This is Raft's number for the last write that has just become durable, or 0.
         sequence = self.journal.durable(durable_bytes)
         if sequence:
             self.raft.persisted(sequence)
             # If the disk has nothing left to write, tell `Ingress` about the last batch of
             # commands, from which it decides how long to gather the next one.
-            if not self.journal.writes and (
-                newest := self.proposer.proposals.newest(self.raft.log.last)
-            ):
-                self.ingress.synced(now_ns, *newest)
-        self.proposer.proposals.durable(index, now_ns)
+            if not self.journal.writes:
+                newest = self.proposer.proposals.newest(self.raft.log.last)
+                if newest:
+                    self.ingress.synced(now_ns, *newest)
+        self.proposer.proposals.durable(durable_index, now_ns)
         return 1
 
     def _take_applied(self, now_ns: int) -> int:
@@ -369,6 +385,7 @@ class Consensus:
                 self.divergence.settlement.settled(slot)
             elif kind == slots.REPLAY_VERDICT:
                 self.repair.take_verdict(ReplayVerdict.unpack(tag, slot))
+                # After a wrong replay, `_announce` may have stopped this leader's queries.
                 self.queries.leads = self.lifecycle.leader
             elif kind == slots.FORGETTING:
                 self.forgetting.take(unpack_forgetting(slot))
@@ -413,12 +430,12 @@ class Consensus:
         run = ring.peek(READ_RUN_BYTES)
         if not run:
             return 0
-        done = self.feed.forward(run)
-        done += self.peers.take_read(run[done:])
-        if not done:
+        taken_bytes = self.feed.forward(run)
+        taken_bytes += self.peers.take_read(run[taken_bytes:])
+        if not taken_bytes:
             self.rings.no_room = True
             return 0
-        ring.release(done)
+        ring.release(taken_bytes)
         return 1
 
     def _take_ingress(self) -> int:
@@ -439,6 +456,8 @@ class Consensus:
         if split is None:
             self.rings.no_room = True
             return 0
+        # `split` has the requests by kind: `count` commands in `body`, `queries`, and the
+        # operators' `controls`. If a timer is due, an entry that fires it goes ahead of them.
         follows_timers = self.timers_first.go_ahead_of(split, now_ns)
         if split.count:
             self.proposer.propose_commands(
@@ -449,9 +468,9 @@ class Consensus:
         if split.controls:
             for _, _, slot in slots.slots_of(memoryview(split.controls)):
                 control = slots.unpack_control(slot)
-                body = self.admin_requests.execute(control, self.feed.digest, now_ns)
-                if body is not None:
-                    self.build_entries.upgrade(body, now_ns)
+                upgrade_body = self.admin_requests.execute(control, self.feed.digest, now_ns)
+                if upgrade_body is not None:  # The operator has asked for another build.
+                    self.build_entries.upgrade(upgrade_body, now_ns)
         self.lifecycle.draining = split.drain
         return split.consumed
 
@@ -462,7 +481,8 @@ class Consensus:
         time_entries, reads = self.time_entries, self.queries.times
         if now_ns >= time_entries.due_ns:
             return time_entries.propose(Reason.DEADLINE, now_ns)
-        if reads.awaited_ns and reads.is_entry_wanted and time_entries.propose(Reason.READ, now_ns):
+        read_needs_entry = reads.awaited_ns and reads.is_entry_wanted
+        if read_needs_entry and time_entries.propose(Reason.READ, now_ns):
             reads.note_own_entry()
             return 1
         return 0
@@ -500,8 +520,8 @@ class Consensus:
         the decision to its peers.
         """
         upgrades, offer = self.upgrades, self.peers.offer
-        presumed = not self.lifecycle.serving and bool(upgrades.offered.sources)
-        has_sources = upgrades.active.has_sources or presumed
+        presumes_sources = not self.lifecycle.serving and bool(upgrades.offered.sources)
+        has_sources = upgrades.active.has_sources or presumes_sources
         if offer.has_sources != has_sources:
             self.peers.announce_members(evolve(offer, has_sources=has_sources))
 
@@ -532,7 +552,7 @@ class Consensus:
             if ready.fetch or ready.fetch_chunks:
                 self.peers.ask_journal(ready.fetch, ready.fetch_chunks)
             self._pass_to_logic(ready)
-            if ready.doubt_ended:
+            if ready.doubt_ended:  # An unreadable last batch no longer matters (raft/doubt.py).
                 self.journal.write(slots.pack_doubt_ended())
             if ready.term_to_start:
                 self.term.start()
@@ -552,10 +572,13 @@ class Consensus:
             self.journal.confirm_repair()
 
     def _pass_to_logic(self, ready: Ready) -> None:
+        """Queue for logic what Raft has released: a snapshot to restore, entries, and queries."""
         if ready.restore is not None:
-            self.feed.restart(ready.restore, self.compaction.sizes.pop(ready.restore, 0), "")
+            content_bytes = self.compaction.sizes.pop(ready.restore, 0)
+            self.feed.restart(ready.restore, content_bytes, build="")
         if ready.apply is not None:
-            self.feed.feedable = ready.apply[1]
+            _, last = ready.apply
+            self.feed.feedable = last
         for read in ready.reads:
             self.queries.confirmed(read.context, read.index)
 
@@ -588,10 +611,13 @@ class Consensus:
 
         During a graceful shutdown, the DRAIN message follows the last of these.
         """
+        # Logic must know which commands to skip before it gets any entry.
         if not self.skips.are_told:
             if not self._may_feed():
                 return 0
             self.skips.tell()
+        # Nothing follows DRAIN. Nor is a state fed that must be rebuilt, because it may lack a
+        # skip.
         paused = self.drain.is_sent or self.skips.is_restart_due
         done = 0 if paused else self.feed.give(leads=self.lifecycle.leader)
         if self.lifecycle.draining and not self.drain.is_sent and self._is_quiet():
@@ -620,12 +646,14 @@ class Consensus:
         states."""
         if not self.lifecycle.is_alone and self.compaction.due() is not None:
             propose = partial(self.proposer.propose, EntryKind.CHECK, b"", now_ns)
-            check = propose if self.proposer.may_propose(0) else None
-            last = self.raft.log.last
-            if not self.divergence.checked(check, self.feed.fed, now_ns):
+            propose_check = propose if self.proposer.may_propose(0) else None
+            last_before = self.raft.log.last
+            may_snapshot = self.divergence.checked(propose_check, self.feed.fed, now_ns)
+            if not may_snapshot:
                 # If a CHECK entry was just proposed, report work, so that the next iteration sends
                 # it.
-                return self.raft.log.last - last
+                return self.raft.log.last - last_before
+        # An interim snapshot is an extra one, which only shortens a restart.
         allows_interim = self.memory.level == ROOMY and not self.lifecycle.draining
         return self.compaction.take_snapshot(now_ns, allows_interim=allows_interim)
 
@@ -661,7 +689,7 @@ class Consensus:
                 return
             may_write = self.lifecycle.leader and not self.lifecycle.draining
             if may_write and self.term.finish_start(now_ns):
-                return
+                return  # It has proposed further entries, which logic must apply first.
             self.lifecycle.serving = self.repair.is_verified = True
             self.feed.is_catching_up = False
             self._update_link_policy()

@@ -40,7 +40,10 @@ class Proposals:
         """Return (time of the proposal, body, number of commands) for the log's last entry, or None
         if that is not an unapplied proposal."""
         unapplied = self._unapplied
-        return unapplied[-1][1:] if unapplied and unapplied[-1][0] == last else None
+        if not unapplied:
+            return None
+        index, proposed_ns, body, count = unapplied[-1]
+        return (proposed_ns, body, count) if index == last else None
 
     def durable(self, through: int, now_ns: int) -> None:
         """Note that the entries up to `through` are durable on this replica. Their times are
@@ -52,7 +55,8 @@ class Proposals:
         """Remove the entries that logic has applied, and record their times."""
         histogram = self.counters.histograms["sequenced_to_durable_ns"]
         while self._reached:
-            record_reached(self._undurable, *self._reached.popleft(), histogram)
+            durable_index, durable_ns = self._reached.popleft()
+            record_reached(self._undurable, durable_index, durable_ns, histogram)
         histogram = self.counters.histograms["sequenced_to_applied_ns"]
         record_reached(self._unapplied, through, now_ns, histogram)
 
@@ -65,8 +69,11 @@ class Proposals:
         """Return whether all of these entries come after `applied`, the last entry that logic has
         applied."""
         undurable, unapplied = self._undurable, self._unapplied
-        first = min(undurable[0][0] if undurable else applied + 1, applied + 1)
-        return first > applied and (not unapplied or unapplied[0][0] > applied)
+        # Both queues are in the order of the log, so only the index of each one's first entry
+        # counts.
+        if undurable and undurable[0][0] <= applied:
+            return False
+        return not unapplied or unapplied[0][0] > applied
 
     def in_flight(self) -> tuple[int, dict[int, tuple[int, int]], list[tuple[int, int]]]:
         """Return the state that the fast path (the main loop in C) starts from.
@@ -84,10 +91,14 @@ class Proposals:
         in_flight: Iterable[tuple[int, int, bytes, int]],
         reached: Iterable[tuple[int, int]],
     ) -> None:
-        """Adopt the state in which the fast path has stopped."""
+        """Adopt the state in which the fast path has stopped.
+
+        `undurable` is the first entry that is not recorded as durable. `in_flight` and `reached`
+        become `_unapplied` and `_reached`.
+        """
         self._unapplied = deque(in_flight)
         self._undurable = deque(
-            proposal[:2] for proposal in self._unapplied if proposal[0] >= undurable
+            (index, since_ns) for index, since_ns, _, _ in self._unapplied if index >= undurable
         )
         self._reached = deque(reached)
 

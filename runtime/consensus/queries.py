@@ -34,6 +34,7 @@ class Queries:
     compaction: LogCompaction
     times: ReadTimes
     floor: VersionFloor
+    """Says whether the cluster version is new enough to serve. Until then, a leader refuses too."""
     send: Producer
     counters: Counters
     leads: bool = field(default=False, init=False)
@@ -47,8 +48,13 @@ class Queries:
     def waiting_bytes(self) -> int:
         """The size of all queries that logic has not been given."""
         readable, waiting = self.feed.readable, self.waiting
-        size = sum(len(run) for _, run in readable) if readable else 0
-        return size + sum(len(run) for run in waiting.values()) if waiting else size
+        size = 0
+        # Both are usually empty, and the tests then save the cost of a generator.
+        if readable:
+            size += sum(len(run) for _, run in readable)
+        if waiting:
+            size += sum(len(run) for run in waiting.values())
+        return size
 
     def take(self, run: bytes, now_ns: int) -> None:
         """Take a run of queries and subscriptions from `ingress`."""
@@ -76,9 +82,13 @@ class Queries:
         if not self.feed.has_subscribers:
             kinds = (kind for kind, _, _ in slots.slots_of(memoryview(run)))
             self.feed.has_subscribers = any(kind == slots.SUBSCRIBE for kind in kinds)
-        context, self.next_context = self.next_context, self.next_context + 1
+        context = self.next_context
+        self.next_context += 1
         self.waiting[context] = run
-        accepted = self.raft.read_index(context, needs_last=not self.times.is_own_entry_pending)
+        # The answers must reflect the log's last entry, unless that only brings a newer time for
+        # earlier queries (read_times.py).
+        needs_last = not self.times.is_own_entry_pending
+        accepted = self.raft.read_index(context, needs_last=needs_last)
         # Raft may have stepped down earlier in this iteration. Then the queries in `waiting` are
         # refused at the iteration's end.
         assert accepted or self.raft.role is not Role.LEADER, "a leader takes all that may wait"

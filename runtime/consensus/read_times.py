@@ -83,11 +83,15 @@ class ReadTimes:
 
     def _announce(self, needed: NeededTime) -> None:
         self.announced = needed
+        # The announcement goes to logic in order with the queries. 0 means that it awaits no entry.
         self.feed.readable.append((0, needed.pack()))
 
     def _needed(self, now_ns: int) -> NeededTime:
         """Return the time that a read arriving now needs, and the refusal to send if no entry can
-        provide it."""
+        provide it.
+
+        UNREACHABLE_NS is a time that no entry has, and `last_ns + 1` asks for any newer entry.
+        """
         log_time, last_ns = self.log_clock.time, self.raft.log.last_time_ns
         if log_time is None:  # Only the leader knows the log time.
             reason, bytes_max = slots.REFUSED_NOT_LEADER, self.feed.ring.slot_bytes_max

@@ -77,6 +77,7 @@ class Readiness:
         # If logic has halted its replay, `applied` will not advance, so go by the commit index.
         is_halted = self.repair.verdict.finding is Finding.HALTED
         reached = raft.commit if is_halted else applied
+        # A follower whose disk is full takes no further entries, so it only applies those it has.
         if serve_from is None and self.peers.disk_low:
             return self._follows() and reached >= max(raft.commit, self.feed.replay_through)
         return self.has_caught_up(now_ns, reached, serve_from)
@@ -109,7 +110,8 @@ class Readiness:
 
     def report_ready(self, applied: int, digest: int) -> None:
         """Say that this replica has caught up."""
-        raft, self.is_ready = self.raft, True
+        raft = self.raft
+        self.is_ready = True
         fields = {"index": applied, "term": raft.term, "digest": digest}
         if raft.membership.members != frozenset({raft.id}):
             fields |= {"replica": raft.id, "leader": raft.leader_id}
@@ -117,24 +119,32 @@ class Readiness:
 
     def report_progress(self, now_ns: int, applied: int) -> None:
         """Say how far the replay has got, or that a new cluster waits for its members."""
-        if now_ns >= self._next_report_ns and (goal := self._replay_goal(now_ns, applied)):
+        goal = self._replay_goal(now_ns, applied) if now_ns >= self._next_report_ns else 0
+        if goal:
             self._next_report_ns = now_ns + REPORT_NS
             # Logic's reports can be thousands of entries apart, however long those take. Its status
-            # in shared memory is more recent.
-            if self.running is not None and (index := self.running.words[INDEX]) <= goal:
-                applied = max(applied, index - 1)
+            # in shared memory is more recent, and names the entry that it is applying.
+            if self.running is not None:
+                running_index = self.running.words[INDEX]
+                if running_index <= goal:
+                    applied = max(applied, running_index - 1)
             self.report({"replayed": applied, "of": goal})
-        elif self.raft.is_founding and now_ns >= self._next_notice_ns:
-            if self._next_notice_ns:
-                members = ", ".join(map(str, sorted(self.raft.membership.electors)))
-                if objection := self.objection_to_founding:
-                    self.report({"notice": f"{objection} {BARRED_NOTICE}"})
-                else:
-                    self.report({"notice": BOOTSTRAP_NOTICE.format(members)})
-            # The first call only schedules the notice, and the second gives it, once.
-            self._next_notice_ns = (
-                NEVER_NS if self._next_notice_ns else now_ns + BOOTSTRAP_NOTICE_NS
-            )
+        elif self.raft.is_founding:
+            self._report_founding(now_ns)
+
+    def _report_founding(self, now_ns: int) -> None:
+        """Say once what a replica without a log waits for, if that takes BOOTSTRAP_NOTICE_NS."""
+        if now_ns < self._next_notice_ns:
+            return
+        if not self._next_notice_ns:  # The first call only schedules the notice.
+            self._next_notice_ns = now_ns + BOOTSTRAP_NOTICE_NS
+            return
+        if self.objection_to_founding:
+            self.report({"notice": f"{self.objection_to_founding} {BARRED_NOTICE}"})
+        else:
+            members = ", ".join(map(str, sorted(self.raft.membership.electors)))
+            self.report({"notice": BOOTSTRAP_NOTICE.format(members)})
+        self._next_notice_ns = NEVER_NS
 
     def _replay_goal(self, now_ns: int, applied: int) -> int:
         """Return the index that logic must reach before this replica serves, or 0 if there is no

@@ -94,6 +94,7 @@ class Standstill:
         raft = self.raft
         if waiting := wait_for_batch(raft, self.linked):
             return waiting
+        # A replica with a damaged journal may not know the other voters, and so cannot list them.
         if raft.is_damaged and raft.membership.electors == frozenset({raft.id}):
             return UNKNOWN_VOTERS
         voters = ", ".join(map(str, sorted(raft.membership.electors)))

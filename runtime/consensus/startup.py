@@ -94,18 +94,20 @@ class Startup:
         """Take the first message of the journal and the first of logic. Returns how many there
         were."""
         done = 0
-        while self.recovered is None and (slot := self._first("read", slots.RECOVERED)):
+        while self.recovered is None and (slot := self._take_first("read", slots.RECOVERED)):
             # A summary that is too large for one slot arrives in parts, which the slots' tags mark.
-            tag = slots.HEADER.unpack_from(slot)[2]
+            # A part adds only what follows its header. A summary in one slot is kept whole.
+            _, _, tag = slots.HEADER.unpack_from(slot)
             is_part = tag in (slots.RECOVERED_PART, slots.RECOVERED_LAST)
             self._summary += slot[slots.HEADER_BYTES :] if is_part else slot
             if tag != slots.RECOVERED_PART:
                 self.recovered = slots.unpack_recovered(memoryview(self._summary))
             done += 1
-        while self.build is None and (slot := self._first("applied", slots.BUILD)):
+        while self.build is None and (slot := self._take_first("applied", slots.BUILD)):
             self._parts += slot[slots.HEADER_BYTES :]
             done += 1
-            if slots.HEADER.unpack_from(slot)[2] == BUILD_OFFERED:
+            _, _, tag = slots.HEADER.unpack_from(slot)
+            if tag == BUILD_OFFERED:  # This tag marks the record's last part.
                 self.build = BuildRecord.read(self._parts)
         if done and self.recovered is not None and self.build is not None:
             self.consensus = self._make(self.recovered, self.build)
@@ -124,7 +126,7 @@ class Startup:
         """Sleep as long as possible, since every message wakes the process."""
         return SLEEP_NS_MAX
 
-    def _first(self, ring: str, expected: int) -> bytes:
+    def _take_first(self, ring: str, expected: int) -> bytes:
         """Remove and return the first slot of a ring; empty if there is none yet."""
         consumer = self.consumers[ring]
         run = consumer.peek()
@@ -159,10 +161,12 @@ def raft_config(
     """Raft's configuration for a replica whose log ends at `last`, with a tick every `tick_ns`."""
     limits = config.limits
     voters = frozenset(identity.founders) or frozenset({identity.replica_id})
-    slot = min(limits.bulk_send_bytes, limits.persist_bytes, limits.read_bytes) // SLOT_SHARE
-    unapplied = 2 * limits.apply_bytes
-    in_flight = min(IN_FLIGHT_TO_PEER_BYTES, limits.persist_bytes // 4)
-    chunk = min(CHUNK_BYTES, slot - CHUNK_HEADER_BYTES - MESSAGE_FIXED_BYTES)
+    # A snapshot's chunk passes through these three rings, each time as a single slot.
+    smallest_ring_bytes = min(limits.bulk_send_bytes, limits.persist_bytes, limits.read_bytes)
+    slot_bytes = smallest_ring_bytes // SLOT_SHARE
+    unapplied_bytes = 2 * limits.apply_bytes
+    in_flight_bytes = min(IN_FLIGHT_TO_PEER_BYTES, limits.persist_bytes // 4)
+    chunk_bytes = min(CHUNK_BYTES, slot_bytes - CHUNK_HEADER_BYTES - MESSAGE_FIXED_BYTES)
     return Config(
         id=identity.replica_id,
         voters=frozenset() if identity.joining else voters,
@@ -171,13 +175,15 @@ def raft_config(
         heartbeat_ticks=max(1, config.heartbeat_ms * NS_PER_MS // tick_ns),
         election_ticks=max(2, config.first_election_ms * NS_PER_MS // tick_ns),
         seed=seed,
-        recent_bytes_max=max(RECENT_BYTES if config.peer_address else 0, unapplied),
-        append_bytes_max=min(limits.entry_bytes_max, in_flight),
-        entries_in_flight_bytes_max=in_flight,
-        chunk_bytes_max=chunk,
-        chunks_in_flight_bytes_max=4 * chunk,
+        recent_bytes_max=max(RECENT_BYTES if config.peer_address else 0, unapplied_bytes),
+        append_bytes_max=min(limits.entry_bytes_max, in_flight_bytes),
+        entries_in_flight_bytes_max=in_flight_bytes,
+        chunk_bytes_max=chunk_bytes,
+        chunks_in_flight_bytes_max=4 * chunk_bytes,
         chunks_undurable_bytes_max=limits.persist_bytes,
-        unapplied_bytes_max=unapplied,
+        unapplied_bytes_max=unapplied_bytes,
+        # The whole log may be unapplied at the start, and must not keep a new leader from
+        # proposing.
         unapplied_entries_max=2 * IN_FLIGHT_ENTRIES_MAX + last,
         reads_max=limits.queries_waiting_bytes_max // slots.HEADER_BYTES,
     )
@@ -188,8 +194,9 @@ def log_of(recovered: slots.Recovered) -> Log:
     one."""
     # Each boundary is the (first index, term) of a term.
     boundaries = list(recovered.boundaries)
-    # Let the first boundary begin one entry earlier if that entry has the same term. Otherwise the
-    # entry gets a boundary of its own.
+    # The entry before the first has the term `origin_term`. If the first boundary has the same
+    # term, let that boundary begin one entry earlier. Otherwise the entry gets a boundary of its
+    # own.
     if recovered.first > 1:
         if boundaries and boundaries[0][1] == recovered.origin_term:
             del boundaries[0]
@@ -221,6 +228,7 @@ def raft_of(
 ) -> Raft:
     """Make Raft with the state that was last synced, and the newest snapshot."""
     snapshot = recovered.snapshot_index
+    # The memberships, as (index, membership): the snapshot's, and then those of later entries.
     configurations = [
         (index, Membership.decode(body))
         for index, body in recovered.configurations
@@ -236,6 +244,8 @@ def raft_of(
         configurations=configurations,
         damage=damage_of(recovered),
         observer=observer,
+        # A doubt names where the log may have ended, if its last batch was unreadable
+        # (raft/doubt.py).
         doubt=recovered.doubt and LogEnd(*recovered.doubt),
     )
     if snapshot:

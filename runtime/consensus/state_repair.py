@@ -65,7 +65,7 @@ class StateRepair:
     """The entry that the snapshot must include; 0 until the repair has begun."""
     _answered_ns: int = field(default=0, init=False)
     """When a peer last answered, or when the repair began."""
-    _part: SnapshotPart | None = field(default=None, init=False)
+    _last_part: SnapshotPart | None = field(default=None, init=False)
     """The last part that was stored."""
     _stored_ns: int = field(default=0, init=False)
     """When that part was stored. After PART_LATE_NS without another, the missing parts are
@@ -75,6 +75,7 @@ class StateRepair:
     _asked_bytes: int = field(default=0, init=False)
     """The offset up to which parts have been requested."""
     _window: BulkWindow = field(init=False)
+    """How many bytes may be requested ahead of those that have arrived."""
     _reads: int = field(default=0, init=False)
     """How many parts the journal is reading for peers."""
 
@@ -84,13 +85,16 @@ class StateRepair:
     @property
     def snapshot_progress(self) -> tuple[int, int] | None:
         """The bytes that have arrived of a peer's snapshot, and its size; None before the first."""
-        part = self._part
-        return part and (part.offset + len(part.chunk), part.size)
+        part = self._last_part
+        if part is None:
+            return None
+        return part.offset + len(part.chunk), part.size
 
     def take_verdict(self, verdict: ReplayVerdict) -> None:
         """Take logic's new verdict on the replay, and abandon any repair that has begun."""
-        self.verdict, self.through, self._part = verdict, 0, None
-        # Take a snapshot, so that the next start need not accept the difference again.
+        self.verdict, self.through, self._last_part = verdict, 0, None
+        # The operator has accepted the difference. Take a snapshot, so that the next start need not
+        # accept it again.
         if verdict.finding is Finding.ACCEPTED:
             self.snapshots.want(slots.BY_SCHEDULE)
 
@@ -115,15 +119,15 @@ class StateRepair:
         if now_ns - self._answered_ns >= PEER_TIMEOUT_NS:
             raise OperatorError(self._remedy())
         if now_ns - self._stored_ns >= SOURCE_SILENT_NS:
-            self._part = None
+            self._last_part = None  # Start over, with any peer.
         if now_ns - self._stored_ns >= PART_LATE_NS:
-            self._asked_bytes = 0
+            self._asked_bytes = 0  # Ask again for all parts that have not arrived.
         self._ask()
 
     def stored(self, received: ReceivedSnapshot) -> bool:
         """Take the journal's verdict on a received snapshot, and return whether it belongs to this
         repair."""
-        part = self._part
+        part = self._last_part
         if part is None or part.index != received.index:
             return False
         if received.reason:
@@ -137,11 +141,12 @@ class StateRepair:
 
     @property
     def _is_complete(self) -> bool:
-        part = self._part
+        part = self._last_part
         return part is not None and part.offset + len(part.chunk) >= part.size
 
     def _ask(self) -> None:
-        raft, part = self.raft, self._part
+        """Ask every connected peer for the first part, or the sender of that part for the next."""
+        raft, part = self.raft, self._last_part
         if self.journal.full:
             return
         if part is not None:
@@ -162,16 +167,17 @@ class StateRepair:
             self.peers.send_own(AskSnapshot(raft.id, part.source, raft.term, self.through, offset))
             self._asked_bytes = offset + part_bytes
 
-    def _take(self, part: SnapshotPart, now_ns: int) -> None:
+    def _take_part(self, part: SnapshotPart, now_ns: int) -> None:
         """Store a part if it is the next one. A part without data only shows that the peer is
         alive."""
         if not self.through or self._is_complete:
             return
         self._answered_ns = now_ns
-        # If this replica leads, hand over to the peer that has answered.
+        # If this replica leads, it cannot serve, so hand over to the peer that has answered. On any
+        # other replica, `transfer` does nothing.
         if now_ns >= self._transfer_ns and self.raft.transfer(part.source):
             self._transfer_ns = now_ns + TRANSFER_RETRY_NS
-        last = self._part
+        last = self._last_part
         if last is None:
             is_next = part.offset == 0 and part.index >= self.through
         else:
@@ -179,7 +185,7 @@ class StateRepair:
             is_next = (part.source, part.index, part.offset) == expected
         if not is_next or not part.chunk:
             return
-        self._part, self._stored_ns = part, now_ns
+        self._last_part, self._stored_ns = part, now_ns
         self._window.delivered(len(part.chunk), now_ns, self.network.round_trip_ns(part.source))
         chunk = StoreChunk(part.index, 0, part.size, part.offset, part.chunk, self._is_complete)
         self.journal.write(pack_store_chunk(chunk))
@@ -192,12 +198,15 @@ class StateRepair:
         if verdict.finding is Finding.HALTED:
             return verdict.message
         has_peers = len(self.raft.membership.members) > 1
+        unrepaired = ", and no peer could repair it" if has_peers else ""
+        which_replica = "one replica" if has_peers else "it"
+        other_replicas = ", and the others as usual" if has_peers else ""
         return (
             f"{verdict.message} The replica has stopped rather than serve a different "
-            f"state{', and no peer could repair it' * has_peers}. Its log still has every "
+            f"state{unrepaired}. Its log still has every "
             f"command. {verdict.advice} To continue with the new results, start "
-            f"{'one replica' if has_peers else 'it'} with --accept-difference "
-            f"{verdict.index}{', and the others as usual' * has_peers}. No command is lost, but "
+            f"{which_replica} with --accept-difference "
+            f"{verdict.index}{other_replicas}. No command is lost, but "
             "from this entry on each gets the result of this replay. One that now fails has no "
             "effect. `leftfold upgrade --check APP` lists the differences."
         )
@@ -207,7 +216,7 @@ class StateRepair:
     def received(self, message: AskSnapshot | SnapshotPart, now_ns: int) -> None:
         """Take a peer's message."""
         if isinstance(message, SnapshotPart):
-            self._take(message, now_ns)
+            self._take_part(message, now_ns)
         elif not self.verdict.is_wrong and self._reads < READS_MAX:
             # Postpone the next interim snapshot (an extra one that shortens a restart), since a
             # newer snapshot would make the peer start over.
@@ -221,6 +230,7 @@ class StateRepair:
         if self.is_verified and snapshots.taken >= request.through:
             self._reads += 1
             size = raft.config.chunk_bytes_max
+            # FOR_REPAIR makes the journal's answer come back to `part_read`, and not go to Raft.
             read = ReadChunk(request.source | FOR_REPAIR, snapshots.taken, request.offset, size)
             self.journal.write(pack_read_chunk(read))
             return
@@ -235,7 +245,7 @@ class StateRepair:
         """Send a peer the part that the journal has read for it."""
         self._reads -= 1
         raft, snapshots = self.raft, self.snapshots
-        if index == snapshots.taken:
+        if index == snapshots.taken:  # Otherwise a newer snapshot has been taken meanwhile.
             size = snapshots.file_bytes
             part = SnapshotPart(raft.id, peer, raft.term, index, size, offset, chunk)
             self.peers.send_bulk(raft_messages.encode(part))

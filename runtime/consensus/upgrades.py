@@ -76,7 +76,8 @@ class Upgrades:
         return self.entry_for(evolve(self.offered, rules=rules))
 
     def entry_for(self, record: BuildRecord) -> bytes:
-        """Return the body of an entry that activates a build."""
+        """Return the body of an entry that activates a build. It adds the id of the log's history,
+        and fresh random bytes for the app, to the build's record."""
         entropy = self.random_bytes(entropy_bytes_under(record.rules)) if self.history_id else b""
         return evolve(record, history_id=self.history_id, entropy=entropy).encode()
 
@@ -111,13 +112,14 @@ class Upgrades:
         activating."""
         current = self.active
         # The offered build was rolled back, aborted or refused, so it is not proposed again.
-        if any(map(self.offered.is_called, (current.withdrawn, current.refused))):
+        if self.offered.is_called(current.withdrawn) or self.offered.is_called(current.refused):
             return False
         active, offered = Build.read(current.names), Build.read(self.offered.names)
         # New data files count only once all voters offer the same ones.
-        data = {offer.build.data for offer in self.offers_of_voters().values()}
-        has_new_data = data == {offered.data} and offered.data != active.data
-        return not active.strictly_matches(offered) or has_new_data or rules > current.rules
+        data_of_voters = {offer.build.data for offer in self.offers_of_voters().values()}
+        has_new_data = data_of_voters == {offered.data} and offered.data != active.data
+        has_new_code = not active.strictly_matches(offered)
+        return has_new_code or has_new_data or rules > current.rules
 
     def due(self, now_ns: int) -> bytes | None:
         """Return the body of the UPGRADE entry that the leader has to propose now, or None."""
@@ -142,7 +144,8 @@ class Upgrades:
         return None
 
     def refusal(self, *, back: bool) -> str:
-        """Return why an operator cannot change the build now; empty if the change is allowed."""
+        """Return why an operator cannot change the build now; empty if the change is allowed.
+        `back` asks for a rollback to the previous build, instead of a switch to the offered one."""
         if not self.is_settled:
             return "Another build may be taking effect just now: try again in a moment."
         if back and not self.active.has_previous and self.active.withdrawn:
@@ -163,7 +166,7 @@ class Upgrades:
                 "with the old code."
             )
         if back:
-            return self.active.no_way_back
+            return self.active.no_way_back  # Logic's reason against a rollback, if it has one.
         if self.common_version() is None:
             return f"The voters do not offer the same build: {self.differences()}."
         if self.active.objection:
@@ -171,7 +174,8 @@ class Upgrades:
         return ""
 
     def refusal_to_drop(self, classes: Any, *, back: bool) -> str:
-        """Return why a request cannot drop the actors of these classes; empty if it can try."""
+        """Return why a request cannot drop the actors of these classes; empty if it can try.
+        `classes` comes unchecked from the operator's request."""
         are_names = classes.__class__ is list and all(
             isinstance(name, str) and name.isprintable() for name in classes
         )
@@ -180,7 +184,8 @@ class Upgrades:
         return ""
 
     def now(self) -> bytes:
-        """Return the body of an UPGRADE entry with the offered build, which all voters offer."""
+        """Return the body of an UPGRADE entry with the offered build, which all voters offer, for
+        `leftfold upgrade --now`."""
         return self.record(self.common_version() or self.offered.rules)
 
     def common_version(self) -> int | None:
@@ -214,7 +219,8 @@ class Upgrades:
     def differences(self) -> str:
         """Describe the build that each voter offers."""
         offers = self.offers_of_voters()
-        return ", ".join(
-            f"replica {id} {f'has build {offer.build}' if offer.build else 'is unreachable'}"
-            for id, offer in offers.items()
-        )
+        descriptions: list[str] = []
+        for id, offer in offers.items():
+            state = f"has build {offer.build}" if offer.build else "is unreachable"
+            descriptions.append(f"replica {id} {state}")
+        return ", ".join(descriptions)

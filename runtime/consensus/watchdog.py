@@ -40,9 +40,13 @@ class Watchdog:
     def check_logic(self, now_ns: int, *, is_serving: bool) -> None:
         """Measure how far logic is behind, and publish that."""
         feed, lag = self.feed, self.lag_handover.lag
-        position = feed.ring.position
-        done = Work(feed.applied_index, position - feed.ring.used())
-        lag.poll(now_ns, Work(feed.feedable, position), done)
+        # Logic's work is measured in entries, and in the bytes of the ring through which it gets
+        # them.
+        written_bytes = feed.ring.position
+        read_bytes = written_bytes - feed.ring.used()
+        due = Work(feed.feedable, written_bytes)
+        done = Work(feed.applied_index, read_bytes)
+        lag.poll(now_ns, due, done)
         self.lag_handover.poll(now_ns, is_serving=is_serving)
         self.counters.counters["logic_lag_ms"].set(lag.lag_ns // NS_PER_MS)
         self.counters.counters["logic_stalled"].set(lag.is_stalled)

@@ -106,7 +106,7 @@ class Windows:
         progress = self.raft.progress.get(peer)
         if progress is None:
             return 0
-        if progress.outgoing is not None:
+        if progress.outgoing is not None:  # A snapshot is being sent.
             return progress.outgoing.next - progress.outgoing.acknowledged
         return progress.in_flight_bytes if progress.bulk else 0
 

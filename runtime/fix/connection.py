@@ -17,6 +17,9 @@ To keep latency low, a single message does not wait for another turn of the even
 is sent in the callback that has read the message, and the answer is written in the callback that
 has read the session's event.
 
+Before its first command, a connection leaves *wills* with the cluster: commands that the cluster
+runs if the acceptor stops reporting the connection. They tell the session that it has ended.
+
 Each connection has one task, `_run`. It waits for a Logon, and then `_converse` sends batches until
 the conversation is over. Closing takes three waits, each of at most LINGER_S: for the session's
 last events, for the member to close its side, and for the socket to close.
@@ -77,7 +80,9 @@ class Connection(asyncio.BufferedProtocol):
     is not enough, since one read may hold hundreds of messages."""
     _batch_max: int = field(default=FIRST_BATCH, init=False)
     _times: MessageTimes = field(init=False)
+    """Measures how long the member's messages take, for the metrics."""
     _transcript: Transcript | None = field(default=None, init=False)
+    """Copies the connection's messages to the message log, if there is one."""
     _previous: Connection | None = field(default=None, init=False)
     """The same member's connection that is still ending."""
     _credentials: Credentials | None = field(default=None, init=False)
@@ -107,8 +112,9 @@ class Connection(asyncio.BufferedProtocol):
         self._times = MessageTimes(self.acceptor.metrics)
         self._limit_to(None)
 
-    def _limit_to(self, own_rate: int | None) -> None:
-        rate = own_rate or self.acceptor.limits.messages_per_s_max
+    def _limit_to(self, member_rate: int | None) -> None:
+        """Set both rate limits to the member's own rate, or else to the acceptor's."""
+        rate = member_rate or self.acceptor.limits.messages_per_s_max
         if rate != self._rate:
             self._rate = rate
             self._read_limit, self._send_limit = Bucket(rate, rate), Bucket(rate, rate)
@@ -144,7 +150,9 @@ class Connection(asyncio.BufferedProtocol):
         if not self.acceptor.config.tls_client_authority:
             return None
         certificate: dict[str, Any] = self._transport.get_extra_info("peercert") or {}
-        subject = (pair for part in certificate.get("subject", ()) for pair in part)
+        # The subject is a sequence of groups of (kind, name) pairs. The alternative names are such
+        # pairs without groups.
+        subject = (pair for group in certificate.get("subject", ()) for pair in group)
         pairs = *subject, *certificate.get("subjectAltName", ())
         return [name for kind, name in pairs if kind in ("commonName", "DNS")]
 
@@ -153,7 +161,7 @@ class Connection(asyncio.BufferedProtocol):
         if sentence:
             self.acceptor.warn(f"{self.conversation.member} {sentence.rstrip('.')}.")
 
-    # The socket
+    # The socket. asyncio calls the public methods from here to `resume_writing`.
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
@@ -175,9 +183,13 @@ class Connection(asyncio.BufferedProtocol):
             self._transcript.received(self.conversation.member, data)
         self._resume_task()
         self.acceptor.counters["received"] += count
-        if delay_s := self._read_limit.borrow(max(count, nbytes / MESSAGE_BYTES), now_s):
+        # The bytes have been read already, so take their tokens even if there are too few. Reading
+        # then pauses until the bucket has made up for that.
+        delay_s = self._read_limit.borrow(max(count, nbytes / MESSAGE_BYTES), now_s)
+        if delay_s:
             self.acceptor.counters["throttled"] += 1
             self._throttled_until_s = now_s + delay_s
+            # The extra 2 ms keep a timer that fires early from finding the pause still in force.
             asyncio.get_running_loop().call_later(delay_s + 0.002, self._control_flow)
         self._control_flow()
 
@@ -197,9 +209,13 @@ class Connection(asyncio.BufferedProtocol):
         afterwards."""
         is_full = len(self.conversation.waiting) >= self.acceptor.limits.waiting_max
         must_pause = is_full or time.monotonic() < self._throttled_until_s
-        if must_pause != self._is_paused and not (self._has_eof or self._transport.is_closing()):
-            self._is_paused = must_pause
-            (self._transport.pause_reading if must_pause else self._transport.resume_reading)()
+        if must_pause == self._is_paused or self._has_eof or self._transport.is_closing():
+            return
+        self._is_paused = must_pause
+        if must_pause:
+            self._transport.pause_reading()
+        else:
+            self._transport.resume_reading()
 
     def eof_received(self) -> bool:
         """Close the connection, but still answer the messages that have arrived."""
@@ -273,8 +289,10 @@ class Connection(asyncio.BufferedProtocol):
             if conversation.member:
                 await self._converse()
             self.acceptor.ended(self)
+            # First wait for the session's last events, such as its Logout.
             await self._until(lambda: conversation.has_hung_up or self._is_lost, LINGER_S)
             conversation.has_hung_up = True
+            # Then close our side, and wait for the member to close its own.
             is_open = not self._transport.is_closing()
             if conversation.member and is_open and self._transport.can_write_eof():
                 with contextlib.suppress(OSError):
@@ -292,6 +310,7 @@ class Connection(asyncio.BufferedProtocol):
             self.acceptor.closed(self)
 
     async def _until(self, condition: Callable[[], object], timeout_s: float | None = None) -> None:
+        """Wait until `condition` holds, or until the timeout, which is no error."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
                 while not condition():
@@ -301,24 +320,30 @@ class Connection(asyncio.BufferedProtocol):
         """Send the member's commands to its session in batches, until the conversation is over."""
         conversation = self.conversation
         try:
+            # The session must hear of the end of the member's previous connection before this
+            # Logon.
             if self._previous is not None:
                 await self.acceptor.wait_for_end(self._previous)
                 self._previous = None
             client = await self.acceptor.leave_wills(conversation)
             while not conversation.is_over:
-                now_s, may_resend = time.monotonic(), self._backlog_since_s is None
-                allowed = self._send_limit.available(now_s) if conversation.waiting else 0
-                room = min(allowed, self._batch_max)
-                if not (batch := conversation.next_batch(may_resend=may_resend, room=room)):
+                now_s = time.monotonic()
+                # A resend waits while the member leaves its output unread.
+                may_resend = self._backlog_since_s is None
+                tokens = self._send_limit.available(now_s) if conversation.waiting else 0
+                room = min(tokens, self._batch_max)
+                batch = conversation.next_batch(may_resend=may_resend, room=room)
+                if not batch:
                     await self._work.wait()
                     continue
                 self._send_limit.borrow(len(conversation.in_flight), now_s)
-                if self._is_paused:
+                if self._is_paused:  # Fewer messages wait now, so reading may resume.
                     self._control_flow()
                 was_logged_on = conversation.is_logged_on
                 try:
                     outcomes = await ask_patiently(client, conversation.member, batch)
-                    self._times.end(conversation.settle(outcomes, time.monotonic()))
+                    answered = conversation.settle(outcomes, time.monotonic())
+                    self._times.end(answered)
                 except MemoryFull:
                     self._times.end_refused(conversation.in_flight)
                     if conversation.is_closing or not was_logged_on:
@@ -361,14 +386,15 @@ async def ask_patiently(client: Client, member: str, batch: list[Any]) -> list[o
     other ClientError is raised.
     """
     outcomes: list[object] = []
-    while rest := batch[len(outcomes) :]:
-        for outcome in await _ask_once(client, member, rest):
-            # While the cluster holds the client back, a command may time out as `Unknown`, because
-            # an earlier leader may have taken it. Sending it anew could run it twice, so keep
-            # waiting for its outcome.
+    while unanswered := batch[len(outcomes) :]:
+        for outcome in await _ask_once(client, member, unanswered):
+            # While the cluster holds the client back (`throttle`), a command may time out as
+            # `Unknown`, because an earlier leader may have taken it. Sending it anew could run it
+            # twice, so keep waiting for its outcome.
             while isinstance(outcome, Unknown) and client.session.throttle.is_active:
                 outcome = await _resolve(client, outcome)
-            if isinstance(outcome, Overloaded):  # None of the later commands has run either.
+            # Neither this command nor any later one has run, so the outer loop sends them again.
+            if isinstance(outcome, Overloaded):
                 break
             if isinstance(outcome, ClientError) and not isinstance(outcome, RequestFailed):
                 raise outcome
@@ -377,8 +403,9 @@ async def ask_patiently(client: Client, member: str, batch: list[Any]) -> list[o
 
 
 async def _ask_once(client: Client, member: str, batch: list[Any]) -> list[object]:
+    """Send the commands, and return the reply or the error of each."""
     if len(batch) > 1:
-        return [*await client.ask_many([(member, each) for each in batch])]
+        return [*await client.ask_many([(member, command) for command in batch])]
     try:
         return [await client.ask(member, batch[0])]
     except (Rejected, ClientError) as error:
@@ -396,7 +423,8 @@ def next_batch_max(count: int, took_s: float) -> int:
     """Return how many messages the next batch may have, after a batch of `count` that took this
     long."""
     count_max = max(FIRST_BATCH, BATCH_GROWTH * count)
-    would_be_in_time = took_s * count_max <= BATCH_S * count  # At the same time for each message.
+    # Assume that each message will take as long as in the last batch: `took_s / count`.
+    would_be_in_time = took_s * count_max <= BATCH_S * count
     if would_be_in_time:
         return count_max
     return max(1, int(count * BATCH_S / took_s))

@@ -21,10 +21,18 @@ nothing, since their numbers were not the next, and are sent again.
 
 1. One of our own urgent commands.
 2. The next page of a resend that the member has asked for.
-3. The messages that came early, and whose turn has now come (`_held`).
-4. A Logon or a Logout that had to wait (`_undeferred`).
-5. The messages that have arrived (`_arrived`).
+3. The messages that came early, and whose turn has now come (`_take_held`).
+4. A Logon or a Logout that had to wait (`_take_deferred`).
+5. The messages that have arrived (`_take_waiting`).
 6. The command that ends the connection, once no message waits.
+
+The sections of `Conversation` follow a message's path:
+
+    feed         parses the member's bytes, and queues a request for each message
+    next_batch   chooses the commands to send
+    settle       takes their outcomes, from which it learns of gaps and failures
+    write        turns the session's events into bytes for the member
+    tick         asks for heartbeats, and repeats the request for missing messages
 """
 
 import re
@@ -168,12 +176,14 @@ class Conversation:
     _admission: Admission = field(default=Admission(""), init=False)
     _parser: Parser = field(init=False)
     _gaps: Gaps = field(factory=Gaps, init=False)
+    """The incoming numbers. `expected` is the number that the session takes next, or 0 before the
+    logon, and `early` has the requests that are held until their turn."""
     _heartbeats: Heartbeats = field(factory=Heartbeats, init=False)
     _outgoing: Outgoing = field(factory=Outgoing, init=False)
     _urgent: deque[Command[Any]] = field(factory=deque[Command[Any]], init=False)
     """Our own commands, which go before the member's."""
     _deferred: Deferred | None = field(default=None, init=False)
-    _last: Command[Any] | None = field(default=None, init=False)
+    _closing_command: Command[Any] | None = field(default=None, init=False)
     """The command that ends the connection. It is sent after the waiting commands."""
     _batch_size: int = field(default=BATCH_MAX, init=False)
     """The most requests in a batch. It falls to 1 when a handler fails, and doubles with each
@@ -218,13 +228,19 @@ class Conversation:
     def feed(self, data: bytes, now_s: float, time_s: float) -> int:
         """Take bytes from the member, and return how many messages they complete. `now_s` is
         monotonic, and `time_s` counts from 1970."""
-        count, is_heard, self._now_s = 0, False, now_s
+        self._now_s = now_s
+        count = 0
+        is_heard = False
         self.has_spoken |= bool(data)
         for received in self._parser.feed(data):
             if self.is_closing:
                 break
             count += 1
-            if received and not (received.fault and _is_garbled(received.fault, received.values)):
+            # The parser gives None for garbage, and sets `fault` if a field is malformed.
+            is_garbled = (
+                received and received.fault and _is_garbled(received.fault, received.values)
+            )
+            if received and not is_garbled:
                 is_heard = True
                 self._receive(received, time_s)
             elif self.member:
@@ -243,12 +259,13 @@ class Conversation:
     def _receive(self, received: Frame, time_s: float) -> None:
         if received.version != VERSION:
             return self.close("Incorrect BeginString", log_out=True)
-        if not self._admission.key:
+        if not self._admission.key:  # The member has not been admitted yet.
             return self._receive_logon(received, time_s)
         values = received.values
         if (number := _number_in(values)) is None:
             return self.close("MsgSeqNum is missing or not a number", log_out=True)
-        header = Header(self.id, number, values.get(Tag.POSS_DUP_FLAG) == "Y")
+        may_be_duplicate = values.get(Tag.POSS_DUP_FLAG) == "Y"
+        header = Header(self.id, number, may_be_duplicate)
         sender = self._outgoing.comp_id
         try:
             request = self.translator.request(received, header, sender, time_s)
@@ -257,9 +274,9 @@ class Conversation:
             request = self.translator.reject(values, header, invalid)
         if request.logon:
             self._outgoing.next_expected = request.logon.next_expected
-        self._take(request)
+        self._enqueue(request)
 
-    def _take(self, request: Request) -> None:
+    def _enqueue(self, request: Request) -> None:
         request.read_s = self._now_s
         self.waiting.append(request)
         self.taken += 1
@@ -288,25 +305,29 @@ class Conversation:
             logon = translator.request(received, header, sender, time_s).logon
         except Invalid as invalid:
             if self._admission.is_trusted:
-                self._take(translator.invalid_logon(header, f"Invalid Logon: {invalid}"))
+                self._enqueue(translator.invalid_logon(header, f"Invalid Logon: {invalid}"))
             else:
                 self.has_hung_up = True
             return self.close(f"Its Logon is invalid ({invalid})")
         assert logon is not None
         self._outgoing.next_expected = logon.next_expected
-        self._take(translator.logon(header, logon, resets=self._admission.resets))
+        self._enqueue(translator.logon(header, logon, resets=self._admission.resets))
 
     def close(self, reason: str, *, log_out: bool = False, at_once: bool = False) -> None:
-        """End the connection: after the messages that have arrived, or at once."""
+        """End the connection: after the messages that have arrived, or `at_once`, without them.
+
+        With `log_out`, the session sends the member a Logout. Only the first call's reason counts.
+        """
         if at_once:
             self._forget_input()
         if not self.is_closing:
             self._stage, self.reason = Stage.CLOSING, reason
             self._outgoing.resends.clear()
+            # If the Logon still waits, give it up, along with the messages behind it.
             if self._deferred and not self.has_logged_on:
                 self._forget_input()
-            self._last = self.translator.session.fix_disconnect(self.id, reason, log_out)
-            if not self.member:
+            self._closing_command = self.translator.session.fix_disconnect(self.id, reason, log_out)
+            if not self.member:  # There is no session to tell.
                 self._stage, self.has_hung_up = Stage.OVER, True
 
     def _forget_input(self) -> None:
@@ -323,8 +344,9 @@ class Conversation:
         its waiting messages may go.
         """
         self.in_flight = ()
-        is_idle = not (self.waiting or self._gaps.early or self._urgent or self._outgoing.resends)
-        if (is_idle and self._deferred is None and self._last is None) or self.is_over:
+        has_queued = self.waiting or self._gaps.early or self._urgent or self._outgoing.resends
+        is_idle = not has_queued and self._deferred is None and self._closing_command is None
+        if is_idle or self.is_over:
             return []
         if self.waiting and self.waiting[0].type == LOGOUT:
             self._defer_early_logout()
@@ -332,19 +354,23 @@ class Conversation:
             return [self._urgent.popleft()]
         if resends := self._outgoing.resends:
             if may_resend:
-                return [self.translator.session.fix_resend(self.id, *resends[0])]
+                first, last = resends[0]
+                return [self.translator.session.fix_resend(self.id, first, last)]
             # The member has not read the last resend, so its next ResendRequest has to wait.
             if self.waiting and self.waiting[0].resend:
                 return []
-        batch = self.in_flight = self._held() or self._undeferred() or self._arrived(room)
-        if not (batch or self.waiting) and self._last is not None:
-            return [self._last]
+        batch = self._take_held() or self._take_deferred() or self._take_waiting(room)
+        self.in_flight = batch
+        if not batch and not self.waiting and self._closing_command is not None:
+            return [self._closing_command]
         return [request.command for request in batch]
 
     def _defer_early_logout(self) -> None:
         """Hold back a Logout that has arrived ahead of missing messages. If it took effect first, a
         reset after it might lose these messages."""
         logout, gaps = self.waiting[0], self._gaps
+        # A valid Logout is not `is_ordered`: it would act at once, whatever its number. An ordered
+        # request waits for its turn anyway.
         if logout.is_ordered or self._deferred or self.is_closing:
             return
         if logout.header.number > gaps.expected > 0:
@@ -356,15 +382,17 @@ class Conversation:
                 if gaps.needs_request():
                     self._request_resend()
 
-    def _held(self) -> list[Request]:
+    def _take_held(self) -> list[Request]:
         """Take the early messages whose turn has come."""
         batch: list[Request] = []
         early, expected = self._gaps.early, self._gaps.expected
-        while (request := early.get(expected + len(batch))) and self._fits(batch, request):
+        while request := early.get(expected + len(batch)):
+            if not self._may_join(batch, request):
+                break
             batch.append(early.pop(request.header.number))
         return batch
 
-    def _undeferred(self) -> list[Request]:
+    def _take_deferred(self) -> list[Request]:
         """Take the deferred request, if it is due now."""
         if self._deferred is None:
             return []
@@ -372,40 +400,45 @@ class Conversation:
         if request.type == LOGON:
             is_due = self._now_s - since_s >= LOGON_RETRY_S
         else:
+            # A Logout goes once the gap before it is filled, or when that is no longer to be
+            # expected.
             waited_s = self._now_s - max(since_s, self._gaps.advanced_s)
             is_hopeless = not self.waiting and (self.is_closing or waited_s > LOGOUT_PATIENCE_S)
             is_due = self._gaps.expected >= request.header.number or is_hopeless
-        if is_due:
-            self._deferred = None
-        return [request] if is_due else []
+        if not is_due:
+            return []
+        self._deferred = None
+        return [request]
 
-    def _arrived(self, room: int) -> list[Request]:
+    def _take_waiting(self, room: int) -> list[Request]:
         """Take up to `room` waiting requests, and stop where an early message is next in turn."""
         batch: list[Request] = []
         waiting, early = self.waiting, self._gaps.early
         if self._deferred and self._deferred.request.type == LOGON:
-            return batch
-        while waiting and len(batch) < room and self._fits(batch, waiting[0]):
-            batch.append(waiting.popleft())
-            if batch[-1].header.number + 1 in early:
+            return batch  # No message may overtake the Logon.
+        while waiting and len(batch) < room and self._may_join(batch, waiting[0]):
+            request = waiting.popleft()
+            batch.append(request)
+            if request.header.number + 1 in early:
                 break
         return batch
 
-    def _fits(self, batch: list[Request], request: Request) -> bool:
+    def _may_join(self, batch: list[Request], request: Request) -> bool:
         """Return whether `request` may join the batch.
 
-        Only messages for the app's handlers share a batch, since they do nothing if an earlier one
-        has failed.
+        Only messages for the app's handlers (`is_handled`) share a batch, since they do nothing if
+        an earlier one has failed.
         """
-        return not batch or (
-            request.is_handled and batch[0].is_handled and len(batch) < self._batch_size
-        )
+        if not batch:
+            return True
+        return request.is_handled and batch[0].is_handled and len(batch) < self._batch_size
 
     def settle(self, outcomes: Sequence[object], now_s: float) -> list[Request]:
         """Take the replies or errors of the last batch. Returns the requests that need no further
         command."""
         answered: list[Request] = []
-        before, self._now_s = self._gaps.expected, now_s
+        expected_before = self._gaps.expected
+        self._now_s = now_s
         if not self.in_flight:
             self.settle_own(outcomes[0])
         else:
@@ -415,16 +448,18 @@ class Conversation:
             if isinstance(outcome, int):
                 if self._settle_request(request, outcome):
                     answered.append(request)
-            elif request.is_handled:
+            elif request.is_handled:  # One of the app's handlers has failed.
                 self._refuse(request, outcome)
             elif request.fallback and isinstance(outcome, UnknownMessage):
-                request.command, request.fallback = request.fallback, None
+                # The cluster runs an older build, which lacks this command. Send its older form.
+                request.command = request.fallback
+                request.fallback = None
                 self.waiting.appendleft(request)
             else:
                 self._abandon(outcome)
                 request.outcome = "failed"
                 answered.append(request)
-        if self._gaps.expected != before:
+        if self._gaps.expected != expected_before:
             self._gaps.advanced(now_s)
         if self._gaps.needs_request() and not self.is_closing:
             self._request_resend()
@@ -448,26 +483,34 @@ class Conversation:
             else:
                 self._deferred = Deferred(request, self._now_s)
             return False
-        if not request.is_ordered:  # The numbers may have started again.
+        # A request that is not `is_ordered` acts whatever its number: a Logon, a Logout or a
+        # SequenceReset. The numbers may have started again, so the known gaps are void.
+        if not request.is_ordered:
             self._gaps = Gaps()
         self._gaps.expected = expected
+        # The message is the member's Reject of one of ours. Report it when its number is used up.
         if request.complaint and expected == number + 1:
             self.report("rejected_by_member", request.complaint)
         if request.resend is not None and not self.is_closing:
             self._outgoing.resends.append(request.resend)
-        # The message is ahead of its turn. Most messages are held, and sent again later. A Logon or
-        # a ResendRequest has already taken effect.
-        if number >= expected and (request.is_ordered or request.logon):
-            if request.resend is None and not request.logon:
+        # If the session has not moved past the message's number, the message is ahead of its turn.
+        is_early = number >= expected and (request.is_ordered or request.logon)
+        if is_early:
+            # A Logon or a ResendRequest has taken effect all the same. Any other message is held,
+            # and sent again later.
+            has_taken_effect = request.resend is not None or request.logon
+            if not has_taken_effect:
                 self._gaps.hold(request)
                 return False
+            # Hold a heartbeat instead, which uses up the number once the gap is filled.
             heartbeat = self.translator.session.fix_heartbeat(request.header)
-            # A heartbeat takes its place, to use up its number once the gap is filled.
             self._gaps.hold(Request(request.header, HEARTBEAT, heartbeat))
         if request.logon:
             self._heartbeats.interval_s = request.logon.heartbeat_s
             self.heard(self._now_s)
-            # Our Logon names the next number that we expect, which serves as a ResendRequest.
+            # If the member's Logon names the number that it expects next, so does our answer, which
+            # then serves as a ResendRequest. That does not hold if the older form of the command
+            # had to be sent, in which case `fallback` has been cleared.
             if request.logon.next_expected and request.fallback:
                 self._gaps.requested(self._now_s)
         return True
@@ -488,13 +531,15 @@ class Conversation:
         self._batch_size = 1
         refusal = self.translator.refusal(request, text)
         refusal.outcome = "rejected" if isinstance(error, Rejected) else "failed"
+        # The refusal takes over the failed message's number, and so waits for that number's turn.
         if request.header.number >= self._gaps.expected:
             self._gaps.hold(refusal)
         else:
             self.waiting.appendleft(refusal)
 
     def settle_own(self, outcome: object) -> None:
-        """Take the reply or the error of one of our own commands."""
+        """Take the reply or the error of one of our own commands. A resend replies with a `Page`,
+        and the other commands with a number."""
         if isinstance(outcome, Page):
             if outcome.has_forgotten:
                 self.report("forgotten", "asked for messages that are no longer kept")
@@ -514,7 +559,7 @@ class Conversation:
         self.report("failed", f"is disconnected, because a command of its session failed: {error}")
         self.close("A command of the session failed", at_once=True)
         self._urgent.clear()
-        self._last = self.translator.session.fix_abandon(self.id)
+        self._closing_command = self.translator.session.fix_abandon(self.id)
         if self._has_failed:
             self._end()
         self._has_failed = True
@@ -532,30 +577,36 @@ class Conversation:
 
     def _prompt(self, type: str) -> None:
         """Ask the session to send an administrative message of this MsgType."""
-        self._urge(self.translator.session.fix_prompt(self.id, type))
+        self._queue_urgent(self.translator.session.fix_prompt(self.id, type))
 
-    def _urge(self, command: Command[int]) -> None:
+    def _queue_urgent(self, command: Command[int]) -> None:
         if command not in self._urgent:
             self._urgent.append(command)
 
     # Input from the cluster.
 
     def write(self, event: FixOutgoing | FixHangUp, time_ns: int, now_s: float) -> bytes:
-        """Return the bytes to write for one of this connection's events."""
+        """Return the bytes to write for one of this connection's events. An event is a message for
+        the member, or the session's order to hang up. `time_ns` is the event's time."""
         if self.has_hung_up:
             return b""
         if isinstance(event, FixHangUp):
-            self.has_hung_up, self.reason = True, self.reason or event.reason or "It logged out"
+            self.has_hung_up = True
+            self.reason = self.reason or event.reason or "It logged out"
             self._end()
             return b""
         type, number, body, outgoing = event.type, event.number, event.body, self._outgoing
-        # Another connection wants to log on, and the session asks whether this one is alive.
+        # This special number marks no message, but a question: another connection wants to log on,
+        # and the session asks whether this one is alive. While the member has yet to answer a
+        # TestRequest (`is_testing`), that is in doubt, so the question gets no answer.
         if number == CHALLENGE:
             if not (self.is_closing or self._heartbeats.is_testing):
-                self._urge(self.translator.session.fix_alive(self.id))
+                self._queue_urgent(self.translator.session.fix_alive(self.id))
             return b""
-        # A new message, unlike a resent one, must have the next number.
-        if event.first_sent_ns is None:
+        # A new message, unlike a resent one, must have the next number. Otherwise this acceptor has
+        # missed an event. Only a Logon, or the first message, may have any number.
+        is_new = event.first_sent_ns is None
+        if is_new:
             if type == LOGON:
                 # The member's Logon has shown that it lacks earlier messages.
                 if 0 < outgoing.next_expected < number:
@@ -570,11 +621,14 @@ class Conversation:
         if type == LOGOUT and body in TERSE and not self._admission.is_trusted:
             body = ""
         if outgoing.address:
-            own = header_fields(body)
-            body = fields(*(each for each in outgoing.address.items() if each[0] not in own)) + body
-        self._heartbeats.written_s, ours = now_s, self.translator.comp_id
-        first_ns, microseconds = event.first_sent_ns, self._admission.microseconds
-        return frame(type, number, ours, outgoing.comp_id, time_ns, body, first_ns, microseconds)
+            # Add the SubIDs and LocationIDs that the message does not set itself.
+            present = header_fields(body)
+            missing = ((tag, text) for tag, text in outgoing.address.items() if tag not in present)
+            body = fields(*missing) + body
+        self._heartbeats.written_s = now_s
+        sender, target = self.translator.comp_id, outgoing.comp_id
+        first_sent_ns, microseconds = event.first_sent_ns, self._admission.microseconds
+        return frame(type, number, sender, target, time_ns, body, first_sent_ns, microseconds)
 
     def _note_rejection(self, body: str) -> None:
         """Count the message that an outgoing reject refers to as rejected.
@@ -582,18 +636,23 @@ class Conversation:
         A session catches its handlers' `Rejected`, so the command's reply does not show the
         rejection.
         """
-        if not (self.in_flight and (reference := REFERENCE.match(body))):
+        if not self.in_flight:
             return
-        at = int(reference[1]) - self.in_flight[0].header.number
-        if 0 <= at < len(self.in_flight) and self.in_flight[at].outcome == "ok":
-            self.in_flight[at].outcome = "rejected"
+        reference = REFERENCE.match(body)
+        if not reference:
+            return
+        # Within a batch, the numbers are normally consecutive.
+        position = int(reference[1]) - self.in_flight[0].header.number
+        if 0 <= position < len(self.in_flight) and self.in_flight[position].outcome == "ok":
+            self.in_flight[position].outcome = "rejected"
 
     def events_lost(self) -> None:
         """Handle the news that the acceptor has missed some events, which may have been messages
         for this member.
 
-        If that could go unnoticed, close the connection. Otherwise ask for a heartbeat: `write`
-        sees from its sequence number whether any message is missing.
+        Normally this asks for a heartbeat, from whose sequence number `write` sees whether any
+        message is missing. That would not show the loss of a resent message, or of the very first
+        one, so in those cases the connection is closed.
         """
         if self.member and (self._outgoing.resends or not self._outgoing.next_number):
             self.close(LOST, at_once=True)
@@ -625,8 +684,12 @@ def _number_in(values: dict[int, str]) -> int | None:
 
 
 def _is_garbled(fault: Invalid, values: dict[int, str]) -> bool:
-    """Return whether a malformed message is skipped as garbled, instead of being rejected. A tag
-    that is not a number may be an accident, so such a message is rejected only when it is
-    resent."""
-    is_first_try = fault.reason is Reason.INVALID_TAG and values.get(Tag.POSS_DUP_FLAG) != "Y"
-    return is_first_try or (fault.reason is not Reason.TOO_LARGE and Tag.MSG_SEQ_NUM not in values)
+    """Return whether a malformed message is skipped as garbled, instead of being rejected."""
+    # A tag that is not a number may be an accident, so such a message is rejected only when it is
+    # resent.
+    if fault.reason is Reason.INVALID_TAG and values.get(Tag.POSS_DUP_FLAG) != "Y":
+        return True
+    if fault.reason is Reason.TOO_LARGE:
+        return False
+    # A Reject has to name the message's number.
+    return Tag.MSG_SEQ_NUM not in values

@@ -2,6 +2,10 @@
 
 It checks that a message has only the tags of its type, all that are required, well-formed and listed
 values, and groups with the right counts.
+
+A FIX message is a flat list of (tag, text) pairs. A *repeating group* in it is a tag with a count,
+followed by that many *entries*, each of which begins with the same tag. A *component* is only a
+named list of fields, which the dictionary includes in several messages.
 """
 
 import re
@@ -21,7 +25,9 @@ FRAMING_TAGS = (8, 9, 10)
 """The tags that frame a message. The parser has checked and removed them."""
 
 
-def _reads(kind: type, prefix: str = "") -> Callable[[str], bool]:
+def _check_by_reading(kind: type, prefix: str = "") -> Callable[[str], bool]:
+    """Return a check of whether a text, with `prefix` before it, can be read as a `kind`."""
+
     def is_valid(text: str) -> bool:
         try:
             read_value(kind, prefix + text)
@@ -32,19 +38,21 @@ def _reads(kind: type, prefix: str = "") -> Callable[[str], bool]:
     return is_valid
 
 
-is_integer = _reads(int)
+is_integer = _check_by_reading(int)
 is_decimal = re.compile(r"-?([0-9]+\.?[0-9]*|\.[0-9]+)").fullmatch
 """Matches a decimal number of any length. Only the values that the app reads are limited."""
 CHECKS: dict[str, Callable[[str], object]] = {
     "INT": is_integer,
     **dict.fromkeys(("LENGTH", "NUMINGROUP", "SEQNUM"), re.compile("[0-9]{1,18}").fullmatch),
     **dict.fromkeys(("FLOAT", "QTY", "PRICE", "PRICEOFFSET", "AMT", "PERCENTAGE"), is_decimal),
-    **dict.fromkeys(("LOCALMKTDATE", "UTCDATEONLY"), _reads(date)),
-    "UTCTIMESTAMP": _reads(datetime),
-    "UTCTIMEONLY": _reads(datetime, prefix="20000101-"),
-    "BOOLEAN": _reads(bool),
+    **dict.fromkeys(("LOCALMKTDATE", "UTCDATEONLY"), _check_by_reading(date)),
+    "UTCTIMESTAMP": _check_by_reading(datetime),
+    # With any date before it, a time of day can be checked as a timestamp.
+    "UTCTIMEONLY": _check_by_reading(datetime, prefix="20000101-"),
+    "BOOLEAN": _check_by_reading(bool),
     "CHAR": lambda text: len(text) == 1,
 }
+"""The check of a value's form, by the field's type in the dictionary. Other types take any text."""
 
 
 @define(eq=False)
@@ -106,18 +114,21 @@ class Dictionary:
         """Add the fields, groups and components of an XML element to `part`, and return `part`.
         Within an optional component, `is_required` is False, and no field is required."""
         for element in parent:
-            name, is_needed = element.attrib["name"], is_required and element.get("required") == "Y"
+            name = element.attrib["name"]
+            is_element_required = is_required and element.get("required") == "Y"
             if element.tag == "component":
-                self._add(part, self._components[name], is_required=is_needed)
+                self._add(part, self._components[name], is_required=is_element_required)
                 continue
-            tag, previous = self._numbers[name], next(reversed(part.tags), 0)
+            tag = self._numbers[name]
+            previous_tag = next(reversed(part.tags), 0)
             if tag in FRAMING_TAGS:
                 continue
-            if self._types[tag] == "DATA" and self._types.get(previous) == "LENGTH":
-                self.data_tags[previous] = tag
+            if self._types[tag] == "DATA" and self._types.get(previous_tag) == "LENGTH":
+                self.data_tags[previous_tag] = tag
             is_group = element.tag == "group" and len(element) > 0
             part.tags[tag] = self._add(Part(), element, is_required=True) if is_group else None
-            part.required += [tag] if is_needed else []
+            if is_element_required:
+                part.required.append(tag)
         return part
 
     def check(self, type: str, fields: Fields) -> None:
@@ -142,12 +153,14 @@ class Dictionary:
             seen.add(tag)
             self._check_value(tag, text)
             at += 1
-            # This tag is a group's count. Check the entries that follow, each of which begins with
-            # the tag `first`.
+            # If this tag is a group's count, check the entries that follow.
             if (entry := part.tags[tag]) is not None:
-                first, count = next(iter(entry.tags), 0), 0
-                while at < len(fields) and fields[at][0] == first:
-                    at, count = self._check(entry, fields, at, first), count + 1
+                first_tag = next(iter(entry.tags), 0)
+                count = 0
+                while at < len(fields) and fields[at][0] == first_tag:
+                    at = self._check(entry, fields, at, first_tag)
+                    count += 1
+                # Another tag of the group here would be an entry that begins with the wrong tag.
                 if at < len(fields) and fields[at][0] in entry.tags:
                     raise Invalid(Reason.GROUP_ORDER, fields[at][0])
                 if not is_integer(text) or count != int(text):

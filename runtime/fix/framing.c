@@ -8,7 +8,7 @@
 enum { START_BYTES_MAX = 40 };  /* BeginString and BodyLength */
 enum { OTHER_BYTES_MAX = 160 }; /* the tags, the number, the times and the checksum */
 
-enum { TYPE, SENDER, TARGET, BODY, TEXTS };
+enum { TYPE, SENDER, TARGET, BODY, TEXTS }; /* the positions in `texts`, and their number */
 
 struct outgoing {
     PyObject *texts[TEXTS]; /* as bytes; it owns them */
@@ -20,6 +20,7 @@ struct date {
     int64_t year, month, day;
 };
 
+/* Divide, and round toward minus infinity, as Python does. C rounds toward zero, which is wrong before 1970. */
 static int64_t divide_down(int64_t dividend, int64_t divisor) { return dividend / divisor - (dividend % divisor < 0); }
 
 /* Years are counted from March here, so that a leap day is the last of its year, and of its cycle. */
@@ -41,6 +42,7 @@ static struct date date_of(int64_t days_since_1970)
     int months = 0;
     while (days >= month_days[months])
         days -= month_days[months++];
+    /* `months` counts from March, so 10 and 11 are January and February of the next calendar year. */
     int is_next_year = months >= 10;
     return (struct date){year + years + is_next_year, (months + 2) % 12 + 1, days + 1};
 }
@@ -61,8 +63,10 @@ static char *put_number(char *to, const char *label, int64_t number, int width)
 static char *put_timestamp(char *to, const char *label, int64_t time_ns, int has_microseconds)
 {
     const int64_t us_per_s = 1000000, us_per_day = 86400 * us_per_s;
-    int64_t time_us = divide_down(time_ns, 1000), days = divide_down(time_us, us_per_day);
-    int64_t second = (time_us - days * us_per_day) / us_per_s, fraction_us = (time_us - days * us_per_day) % us_per_s;
+    int64_t time_us = divide_down(time_ns, 1000);
+    int64_t days = divide_down(time_us, us_per_day);
+    int64_t us_of_day = time_us - days * us_per_day;
+    int64_t second = us_of_day / us_per_s, fraction_us = us_of_day % us_per_s;
     struct date date = date_of(days);
     to = put_number(to, label, date.year, 4);
     to = put_number(to, "", date.month, 2);
@@ -111,6 +115,7 @@ static PyObject *new_framed(const struct outgoing *message)
     char *buffer = PyMem_Malloc(capacity);
     if (!buffer)
         return PyErr_NoMemory();
+    /* BodyLength is known only once the content is written, so leave room for it at the front. */
     char *content = buffer + START_BYTES_MAX;
     char *end = put_content(content, message);
     char *start = put_start_before(content, end);

@@ -48,7 +48,9 @@ class Gaps:
         """Record that `expected` has changed."""
         self.advanced_s = now_s
         if self.early:
-            self.early = {n: each for n, each in self.early.items() if n >= self.expected}
+            self.early = {
+                number: request for number, request in self.early.items() if number >= self.expected
+            }
 
     def is_open(self) -> bool:
         """Whether the next message is missing."""
@@ -56,7 +58,9 @@ class Gaps:
 
     def needs_request(self) -> bool:
         """Whether there is a gap that no request covers."""
-        if self.expected == self._requested_from:  # The member has not begun to resend.
+        # A request asks for everything from its first number on. So until the member begins to
+        # resend, it also covers the messages that have arrived since.
+        if self.expected == self._requested_from:
             self._covered = self.highest
         return self._covered < self.expected and self.is_open()
 

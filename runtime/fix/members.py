@@ -76,7 +76,9 @@ class Members:
         certificate, if the acceptor asks for one.
         """
         # Prefer the table COMPID/SUBID to the table COMPID.
-        key = own if (own := f"{comp_id}/{sub_id}") in self._members else comp_id
+        key = f"{comp_id}/{sub_id}"
+        if key not in self._members:
+            key = comp_id
         if key not in self:
             raise Refused(f"{comp_id[:64]!r} is not a member")
         member = self._members.get(key, Member())
@@ -111,8 +113,9 @@ def _read(path: Path) -> dict[str, Member]:
     except OSError as error:
         raise OperatorError(f"Cannot read the members in {path}: {error.strerror}.") from None
     except ValueError as error:
-        place = "".join(re.findall(r" \(at [\w, ]+\)$", str(error)))
-        raise OperatorError(f"{path} is not valid TOML{place}.") from None
+        # Keep only the line and the column from the error's text, which might quote a password.
+        location = "".join(re.findall(r" \(at [\w, ]+\)$", str(error)))
+        raise OperatorError(f"{path} is not valid TOML{location}.") from None
     return {comp_id: _member(path, comp_id, table) for comp_id, table in tables.items()}
 
 
@@ -122,7 +125,8 @@ def _member(path: Path, comp_id: str, table: object) -> Member:
     settings = cast(dict[str, Any], table)
     # Check each setting that is given, and first the one that is required: the password, unless
     # there is a certificate. If it is missing, its value is None, which fails the check of types.
-    for name in ("certificate" if settings.get("certificate") else "password", *settings):
+    required = "certificate" if settings.get("certificate") else "password"
+    for name in (required, *settings):
         if name not in KINDS:
             raise OperatorError(
                 f"{path}: [{comp_id}] has no setting {name}; there are {', '.join(KINDS)}. A CompID "

@@ -62,6 +62,7 @@ class Transcript:
     add: Callable[[list[bytes]], None]
     address: str
     _unread: bytes = field(default=b"", init=False)
+    """The received bytes that are not logged yet, because their message is incomplete."""
     _stranger_bytes: int = field(default=0, init=False)
 
     def received(self, member: str, data: bytes) -> None:
@@ -69,19 +70,25 @@ class Transcript:
         if not member:
             data = data[: STRANGER_BYTES - self._stranger_bytes]
             self._stranger_bytes += len(data)
-        data, start, messages = self._unread + data, 0, list[bytes]()
+        data = self._unread + data
+        messages: list[bytes] = []
+        start = 0
         # The old bytes were searched before, except for a trailer that was cut off. A trailer has
         # at most 8 bytes.
         for trailer in TRAILER.finditer(data, max(0, len(self._unread) - 8)):
             messages.append(masked(data[start : trailer.end()]))
             start = trailer.end()
         self._unread = rest = data[start:]
-        # Log the bytes without waiting for a trailer. Keep the tag of a password that is cut off,
-        # or the last three bytes, which may be such a tag, so that the next line masks the rest.
+        # Too many bytes have come without a trailer, so log them now. The line may end within a
+        # password, whose remainder the next line must mask.
         if len(rest) >= LINE_BYTES:
-            cut = CUT_PASSWORD.search(rest)
-            self._unread = cut[1] + b"=" if cut else rest[-3:]
-            messages.append(masked(rest if cut else rest[:-3]))
+            cut_password = CUT_PASSWORD.search(rest)
+            if cut_password:  # Begin the next line with the password's tag again.
+                self._unread = cut_password[1] + b"="
+                messages.append(masked(rest))
+            else:  # The last three bytes may be such a tag, so leave them for the next line.
+                self._unread = rest[-3:]
+                messages.append(masked(rest[:-3]))
         self._add("in", member, messages)
 
     def sent(self, member: str, messages: Sequence[bytes]) -> None:
@@ -169,7 +176,10 @@ class MessageLog:
     def write(self) -> None:
         """Write the lines that wait. After a failure, the file ends with a whole line."""
         with self._lock:
-            lines, self._waiting, self._waiting_bytes, lost = self._waiting, [], 0, self.lost
+            lines = self._waiting
+            self._waiting = []
+            self._waiting_bytes = 0
+            lost_until_write = self.lost
         if not lines:
             return
         try:
@@ -179,8 +189,9 @@ class MessageLog:
                 return self._lose(len(lines), error.strerror or str(error))
         with self._lock:
             # The losses are over if nothing more was lost during this write.
-            if self._lost_before is not None and self.lost == lost:
-                count, self._lost_before = self.lost - self._lost_before, None
+            if self._lost_before is not None and self.lost == lost_until_write:
+                count = self.lost - self._lost_before
+                self._lost_before = None
                 self._news.append(
                     ("notice", f"The message log works again. Messages lost: {count}.")
                 )

@@ -10,6 +10,10 @@ If this process dies, the sessions must learn that their connections have ended.
 leaves *wills* with the cluster: commands that end it in its session. The acceptor regularly reports
 which connections are still present, and the cluster runs the wills of those that are no longer
 reported.
+
+`Acceptor.run` opens the port, and runs a few tasks beside those of the connections. The main one,
+`_follow_cluster`, keeps three clients of the cluster open: for the members' messages and the
+sessions' events, for those reports of presence, and for heartbeats.
 """
 
 import asyncio
@@ -80,6 +84,7 @@ class Acceptor:
         self.counters = Counter[str]()
         self.metrics = metrics
         self.buffer = memoryview(bytearray(READ_BYTES))
+        """The buffer into which every connection reads. Each copies its bytes out at once."""
         self.connections: dict[int, Connection] = {}
         self.by_member: dict[str, Connection] = {}
         """Each member's connection, from its admission until its session has heard of its end."""
@@ -94,11 +99,15 @@ class Acceptor:
         """The message ids that the cluster has assigned to the commands of the wills, by name."""
         self._changed = asyncio.Event()
         """Set and replaced when there is a client, and when a connection has ended."""
-        self._warnings, self._notices = Bucket(20, 1), Bucket(config.limits.connections_max, 20)
+        # These limit the lines for the operator. Each has the size of a burst, and a rate per
+        # second.
+        self._warnings = Bucket(20, 1)
+        self._notices = Bucket(config.limits.connections_max, 20)
         self.message_log: MessageLog | None = None
         if config.message_log is not None:
             self.message_log = MessageLog(config.message_log, config.message_log_days)
         self._grace_ns = reported_grace_ns(config.grace_s)
+        """How long the cluster waits for a report of presence before it runs the wills."""
 
     def warn(self, sentence: str) -> None:
         """Tell the operator, but not so often that members could fill the log."""
@@ -107,7 +116,9 @@ class Acceptor:
 
     def logged_on_members(self) -> list[str]:
         """The CompIDs of the members that are logged on."""
-        return sorted(id for id, each in self.by_member.items() if each.conversation.is_logged_on)
+        return sorted(
+            id for id, connection in self.by_member.items() if connection.conversation.is_logged_on
+        )
 
     # Methods that the connections call.
 
@@ -116,7 +127,8 @@ class Acceptor:
         self.connections[connection.id] = self._strangers[connection.id] = connection
         is_full = len(self.connections) > self.limits.connections_max
         if is_full or len(self._strangers) > self.limits.strangers_max:
-            self._strangers.pop(next(iter(self._strangers))).drop("There are too many connections")
+            oldest_id = next(iter(self._strangers))
+            self._strangers.pop(oldest_id).drop("There are too many connections")
 
     def admitted(self, connection: Connection, comp_id: str) -> None:
         """Register a connection whose Logon has the right password."""
@@ -161,6 +173,7 @@ class Acceptor:
     async def leave_wills(self, conversation: Conversation) -> Client:
         """Register the connection's wills, and return the client for its commands. Raises
         ClientError or Rejected."""
+        # If the cluster is not connected just now, wait for it as long as a Logon may take.
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(self.limits.logon_s):
                 while self.client is None:
@@ -187,8 +200,11 @@ class Acceptor:
         return [session.fix_disconnect(id, "The acceptor fell silent"), session.fix_abandon(id)]
 
     def _encode(self, member: str, command: Command[int]) -> EncodedCommand:
-        encoded, id = call(member, command), self._ids[message_names(type(command))[0]]
-        return EncodedCommand("str", encoded.key, id, encoded.version, encoded.body)
+        """Encode a command for the member's session as the cluster stores it in a will. "str" is
+        the type of the session's key."""
+        encoded = call(member, command)
+        message_id = self._ids[message_names(type(command))[0]]
+        return EncodedCommand("str", encoded.key, message_id, encoded.version, encoded.body)
 
     # The cluster
 
@@ -197,13 +213,15 @@ class Acceptor:
         outage, cluster = Outage("the cluster", self._report), ANY_CLUSTER
         credentials = self.config.credentials
         options: dict[str, Any] = {"authority": credentials.authority, "token": credentials.token}
-        last: Client | None = None
+        # Each new client must reach the same cluster as the previous one, and starts with the
+        # replicas' addresses that the previous one has learned.
+        previous: Client | None = None
         while True:
             try:
                 client = EagerClient.connect(self.config.connect, cluster=cluster, **options)
-                inherit_addresses(client, last)
+                inherit_addresses(client, previous)
                 async with client:
-                    cluster, last = client.cluster_id, client
+                    cluster, previous = client.cluster_id, client
                     # The reports of presence have a client of their own. Otherwise they would wait
                     # behind the members' messages during an overload, and the wills would
                     # disconnect everybody.
@@ -227,10 +245,12 @@ class Acceptor:
     ) -> None:
         """Let the connections use these clients, and deliver the sessions' events, until the client
         fails."""
-        # Only the classes of the wills matter here, so any connection id will do.
+        # A will names its command by the id that the cluster has assigned, so ask for those ids.
+        # Only the classes of the wills matter here, so any connection id will do. The events are
+        # then followed from the query's position in the log.
         names = [message_names(type(will))[0] for will in self._wills(1)]
         ids, position = await client.query_with_position(NO_KEY, ReadIds(names))
-        if not ids.assigned.keys() >= {*names}:
+        if any(name not in ids.assigned for name in names):
             raise Disconnected(f"its active build has no {self.translator.session.__name__}")
         outage.end()
         self.client, self.prompter, self._ids = client, prompter, ids.assigned
@@ -244,7 +264,7 @@ class Acceptor:
                 try:
                     await client.listen(wanted, position, self._deliver)
                 except EventsLost as lost:
-                    position = lost.floor
+                    position = lost.floor  # Go on with the events that the cluster still has.
                     for connection in self.by_member.values():
                         connection.conversation.events_lost()
         finally:
@@ -263,6 +283,7 @@ class Acceptor:
                     connection.write(message, event.time_ns)
                     addressed[connection.id] = connection
                 elif message.connection == NOBODY and isinstance(message, FixHangUp):
+                    # A hang-up for no connection is how a session sends the operator a notice.
                     self._notify(str(event.key), message.reason)
         finally:
             for connection in addressed.values():
@@ -314,17 +335,18 @@ class Acceptor:
 
     async def run(self, ready: Callable[[str, int], None]) -> None:
         """Serve until cancelled, and then log the members out. Raises OperatorError."""
-        config, tls, handshake_s = self.config, None, None
-        work = [self._follow_cluster, self._keep_time, self._follow_members]
+        config = self.config
+        tls = handshake_s = None
+        loops = [self._follow_cluster, self._keep_time, self._follow_members]
         if config.tls_certificate:
             authority = Path(config.tls_client_authority) if config.tls_client_authority else None
             certificate = Certificate(
                 Path(config.tls_certificate), Path(config.tls_key), authority, server="fix"
             )
             tls, handshake_s = certificate.context, self.limits.logon_s
-            work.append(certificate.follow)
+            loops.append(certificate.follow)
         if (log := self.message_log) is not None:
-            work.append(lambda: self._watch_message_log(log))
+            loops.append(lambda: self._watch_message_log(log))
         try:
             where: dict[str, Any] = {"host": config.host, "port": config.port}
             if config.host == ANY_HOST:
@@ -337,12 +359,13 @@ class Acceptor:
             raise OperatorError(
                 f"Cannot listen on {address}: {error.strerror}. Choose another port with --port."
             ) from None
-        tasks = [asyncio.create_task(function()) for function in work]
+        tasks = [asyncio.create_task(loop()) for loop in loops]
         try:
             if log is not None:
                 log.start()
             self.metrics.listening()
             ready(config.host, server.sockets[0].getsockname()[1])
+            # These tasks end only by an error, which `result` raises.
             done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
             done.pop().result()
         finally:

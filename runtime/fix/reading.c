@@ -10,6 +10,10 @@
  *
  * The `kind` of a field is the class of its value, or a dict from each permitted text to its value. `invalid` makes the
  * exception for a message that is to be rejected. A function named `new_...` returns a new reference.
+ *
+ * The file has three parts: the conversion of single values, the reading of a message along its layout, and the three
+ * functions that Python calls. Apart from the parsers of values, a function that returns an int returns 1 for success,
+ * or 0 with an exception set, unless its name begins with `is_`.
  */
 #include "fix_text.h"
 
@@ -18,7 +22,9 @@ enum { FRACTION_DIGITS_MAX = 12, MICROSECOND_DIGITS = 6 };
 static PyObject *date_class, *datetime_class, *utc, *one_second, *no_arguments;
 static PyObject *allowed_name, *cls_name, *first_tag_name, *tagged_name, *tags_name;
 
-/* Values. Each of these returns NULL without an exception for malformed text, or with ValueError. */
+/* Values. For malformed text, each `new_...` function up to `new_parsed` returns NULL. It sets no exception, unless
+ * Python's constructor has raised ValueError. A `struct text` is the part of the text that remains to be read, and each
+ * `take_...` function consumes its start. */
 
 static PyObject *new_integer(struct text text)
 {
@@ -70,7 +76,7 @@ static int take_date(struct text *text, struct moment *moment)
            take_number(text, "", 2, &moment->day);
 }
 
-/* Digits beyond microseconds are dropped. */
+/* Take "-HH:MM:SS", with or without a fraction. Digits beyond microseconds are dropped. */
 static int take_time(struct text *text, struct moment *moment)
 {
     if (!take_number(text, "-", 2, &moment->hour) || !take_number(text, ":", 2, &moment->minute) ||
@@ -81,7 +87,7 @@ static int take_time(struct text *text, struct moment *moment)
     int64_t fraction, dropped;
     int digits = take_digits(text, MICROSECOND_DIGITS, &fraction);
     take_digits(text, FRACTION_DIGITS_MAX - MICROSECOND_DIGITS, &dropped);
-    for (int place = digits; place < MICROSECOND_DIGITS; place++)
+    for (int padded = digits; padded < MICROSECOND_DIGITS; padded++)
         fraction *= 10;
     moment->microsecond = (int)fraction;
     return digits > 0;
@@ -149,13 +155,14 @@ static PyObject *new_value(PyObject *kind, PyObject *string)
 
 /* Messages */
 
-/* The fields of one message, and the one that is looked at. */
+/* A position in the fields of one message. */
 struct cursor {
     PyObject *fields, *invalid;
-    Py_ssize_t next;
-    PyObject *tag, *string; /* NULL after the last field */
+    Py_ssize_t next;        /* the index of the field after the current one */
+    PyObject *tag, *string; /* the current field, borrowed from `fields`; NULL after the last field */
 };
 
+/* Move to the next field. Passing the last one is no error. */
 static int advance(struct cursor *cursor)
 {
     cursor->tag = cursor->string = NULL;
@@ -178,13 +185,15 @@ static int refuse(const struct cursor *cursor, enum reason reason, PyObject *tag
 }
 
 /* The layout of the message or the repeating group that is being read. It owns its references. `cls` is the class to
- * build, `tagged` has its declared fields by tag, and each entry of a group begins with `first_tag`. */
+ * build, `tagged` has its declared fields by tag, and `tags` is the set of all its tags, including those of nested
+ * groups. Each entry of a group begins with `first_tag`. */
 struct scope {
     PyObject *cls, *tagged, *tags;
     PyObject *first_tag;        /* NULL for a message */
     const struct scope *parent; /* likewise */
 };
 
+/* Fill `scope` from a layout. The caller must call `leave_scope` even if this fails. */
 static int enter_scope(struct scope *scope, PyObject *layout, const struct scope *parent)
 {
     *scope = (struct scope){.parent = parent};
@@ -204,38 +213,46 @@ static void leave_scope(struct scope *scope)
 
 static int is_among(PyObject *tag, PyObject *tags) { return PySet_Contains(tags, tag) == 1; }
 
-static int is_at_entry(const struct cursor *cursor, const struct scope *group)
+static int is_at_entry_start(const struct cursor *cursor, const struct scope *group)
 {
     return cursor->tag && PyObject_RichCompareBool(cursor->tag, group->first_tag, Py_EQ) == 1;
 }
 
-/* An entry ends where the next one begins, or at a tag that the message declares outside of the group. */
+/* Whether the message or the entry that is being read has ended. A message ends only with its fields. An entry also ends
+ * where the next one begins, or at a tag that the message declares outside of the group. */
 static int is_at_end(const struct cursor *cursor, const struct scope *scope)
 {
-    if (!cursor->tag || !scope->parent)
-        return !cursor->tag;
+    if (!cursor->tag)
+        return 1;
+    if (!scope->parent)
+        return 0;
     const struct scope *message = scope;
     while (message->parent)
         message = message->parent;
-    return is_at_entry(cursor, scope) || (is_among(cursor->tag, message->tags) && !is_among(cursor->tag, scope->tags));
+    if (is_at_entry_start(cursor, scope))
+        return 1;
+    return is_among(cursor->tag, message->tags) && !is_among(cursor->tag, scope->tags);
 }
 
 static PyObject *new_instance_of(struct cursor *cursor, const struct scope *scope);
 
 static int take_entries(struct cursor *cursor, const struct scope *group, PyObject *entries)
 {
-    while (is_at_entry(cursor, group)) {
+    while (is_at_entry_start(cursor, group)) {
         PyObject *entry = new_instance_of(cursor, group);
         int is_added = entry && PyList_Append(entries, entry) == 0;
         Py_XDECREF(entry);
         if (!is_added)
             return 0;
     }
+    /* Another tag of the group here would be an entry that begins with the wrong tag. */
     if (cursor->tag && is_among(cursor->tag, group->tags))
         return refuse(cursor, REASON_GROUP_ORDER, cursor->tag);
     return 1;
 }
 
+/* Read a repeating group into a list of instances, and check that there are `count` of them. `field` is the declaration
+ * of the count's field. */
 static PyObject *new_entries(struct cursor *cursor, const struct scope *parent, const struct tagged *field, PyObject *count)
 {
     struct scope group;
@@ -249,6 +266,7 @@ static PyObject *new_entries(struct cursor *cursor, const struct scope *parent, 
     return entries;
 }
 
+/* Convert the current field, and turn a failure into the `Invalid` that rejects the message. */
 static PyObject *new_checked_value(const struct cursor *cursor, const struct tagged *field)
 {
     PyObject *value = new_value(field->kind, cursor->string);
@@ -262,7 +280,10 @@ static PyObject *new_checked_value(const struct cursor *cursor, const struct tag
     return NULL;
 }
 
-/* Add a declared field to `values`, with its entries if it counts a group. Any other field is skipped. */
+/* Add the current field to `values`, the keyword arguments for the scope's class, and move past it. If the field is the
+ * count of a group, its value is the list of the entries. A field that the class does not declare is skipped.
+ *
+ * A `struct tagged` is the declaration of one field, unpacked from its Python object. */
 static int take_field(struct cursor *cursor, const struct scope *scope, PyObject *values)
 {
     struct tagged field;
@@ -317,16 +338,22 @@ static PyObject *new_instance_of(struct cursor *cursor, const struct scope *scop
 
 /* The checks take a copy of the cursor, and so leave it at the first field. */
 
+/* Refuse a tag that the layout does not allow. If its `allowed` is None, it allows every tag. */
 static int check_allowed(struct cursor cursor, PyObject *layout)
 {
     PyObject *allowed = PyObject_GetAttr(layout, allowed_name);
     int succeeded = allowed != NULL;
-    while (succeeded && allowed != Py_None && cursor.tag)
-        succeeded = is_among(cursor.tag, allowed) ? advance(&cursor) : refuse(&cursor, REASON_NOT_IN_MESSAGE, cursor.tag);
+    while (succeeded && allowed != Py_None && cursor.tag) {
+        if (is_among(cursor.tag, allowed))
+            succeeded = advance(&cursor);
+        else
+            succeeded = refuse(&cursor, REASON_NOT_IN_MESSAGE, cursor.tag);
+    }
     Py_XDECREF(allowed);
     return succeeded;
 }
 
+/* Refuse a tag that is not positive, an empty value, and a tag of the header after one of the body. */
 static int check_order(struct cursor cursor, PyObject *header_tags)
 {
     int is_in_body = 0;

@@ -2,12 +2,20 @@
  *
  * Each function does what raft/core.py would do. As in leader_loop.c, messages are first inspected: one *qualifies* if
  * C can handle it, and otherwise Python takes the whole batch. A *flight* is an AppendEntries that a peer has not
- * answered. */
+ * answered. `l` is the state of the leader's loop (leader_state.h). In it, a peer's `match` is the last entry that the
+ * peer is known to have, and `next` is the first that it has not been sent. */
 #include "leader_peers.h"
 
 _Static_assert(sizeof ((struct leader_peer *)0)->flights == LEADER_FLIGHTS * sizeof(struct leader_flight),
                "leader_state.h repeats the number");
 
+/* The positions of a message's 64-bit fields. Every message begins with the same three, and the rest depend on its
+ * type. */
+enum { FIELD_TARGET, FIELD_SOURCE, FIELD_TERM };
+enum { APPEND_REPLY_INDEX = 3, APPEND_REPLY_SUCCESS = 6, APPEND_REPLY_REPAIRING = 7 };
+enum { HEARTBEAT_REPLY_ROUND = 3 };
+
+/* A message with a larger index, term or id than this is left to Python. */
 static const uint64_t NUMBER_MAX = (UINT64_C(1) << 62) - 1;
 
 static struct leader_peer *peer_of(struct leader_loop *l, uint64_t id)
@@ -18,10 +26,10 @@ static struct leader_peer *peer_of(struct leader_loop *l, uint64_t id)
     return NULL;
 }
 
-/* Return a message's 64-bit field number `at`: 0 is the target, 1 the source and 2 the term. The fields of its type
- * follow. */
+/* Return the message's 64-bit field at the position `at`. */
 static uint64_t number(const uint8_t *slot, int at) { return wire_u64(slot + RAFT_TARGET_AT + 8 * at); }
 
+/* Whether the first `count` fields are within NUMBER_MAX. */
 static int numbers_qualify(const uint8_t *slot, int count)
 {
     for (int at = 0; at < count; at++)
@@ -33,20 +41,24 @@ static int numbers_qualify(const uint8_t *slot, int count)
 /* Whether a reply is for this leader and term, from a peer that has been sent the whole log. */
 static int reply_qualifies(struct leader_loop *l, const uint8_t *slot)
 {
-    struct leader_peer *peer = peer_of(l, number(slot, 1));
-    return peer && peer->keeps_up && peer->next == l->last + 1 && number(slot, 0) == l->id &&
-           number(slot, 2) == l->term;
+    struct leader_peer *peer = peer_of(l, number(slot, FIELD_SOURCE));
+    return peer && peer->keeps_up && peer->next == l->last + 1 && number(slot, FIELD_TARGET) == l->id &&
+           number(slot, FIELD_TERM) == l->term;
 }
 
-/* Whether C can handle this message. Each case lists its fields from number 3 on. So a reply to AppendEntries qualifies
- * only if it reports success (6), from a peer that is not being repaired (7). */
+/* Whether C can handle this message. Each case lists the fields that follow the term. A reply to AppendEntries qualifies
+ * only if it reports success, from a peer that is not being repaired.
+ *
+ * A DIGESTS message has the checksums of a peer's outputs. C only collects such messages for Python, so
+ * `peer_digests_bytes` adds up their sizes, to see whether they fit into the buffer. */
 static int message_qualifies(struct leader_loop *l, const uint8_t *slot, uint64_t *peer_digests_bytes)
 {
     uint32_t length = wire_length(slot);
     switch (wire_u16(slot + WIRE_TAG_AT)) {
     case RAFT_APPEND_REPLY: /* index | hint index | hint term | success | repairing */
         return length == 72 && numbers_qualify(slot, 6) && reply_qualifies(l, slot) &&
-               number(slot, 3) <= l->last && number(slot, 6) == 1 && number(slot, 7) == 0;
+               number(slot, APPEND_REPLY_INDEX) <= l->last && number(slot, APPEND_REPLY_SUCCESS) == 1 &&
+               number(slot, APPEND_REPLY_REPAIRING) == 0;
     case RAFT_HEARTBEAT_REPLY: /* round */
         return length == 40 && numbers_qualify(slot, 4) && reply_qualifies(l, slot);
     case RAFT_DIGESTS: /* first | the digests */
@@ -77,10 +89,12 @@ void leader_advance_commit(struct leader_loop *l)
     for (uint64_t at = 0; at <= l->peers_count; at++) {
         if (at < l->peers_count && !l->peers[at].votes)
             continue;
-        uint64_t match = at < l->peers_count ? l->peers[at].match : l->durable, have = match <= l->durable;
+        uint64_t match = at < l->peers_count ? l->peers[at].match : l->durable;
+        uint64_t holders = l->durable >= match ? 1 : 0;
         for (uint64_t other = 0; other < l->peers_count; other++)
-            have += l->peers[other].votes && l->peers[other].match >= match;
-        if (have >= l->majority && match > index)
+            if (l->peers[other].votes && l->peers[other].match >= match)
+                holders++;
+        if (holders >= l->majority && match > index)
             index = match;
     }
     if (index > l->commit)
@@ -99,7 +113,9 @@ static void pop_in_flight(struct leader_peer *peer)
     peer->flight_count--;
 }
 
-/* Send AppendEntries with the newest entry, or without one. If there is no room, it is lost, as Raft allows. */
+/* Send AppendEntries with the newest entry, or without one. If there is no room, it is lost, as Raft allows.
+ *
+ * A message with an entry is built directly in the ring `send`, and one without in `head`, from where it is copied. */
 static void send_append(struct leader_loop *l, struct leader_peer *peer, int with_entry)
 {
     uint8_t head[RAFT_APPEND_BYTES], *slot = head;
@@ -123,14 +139,19 @@ static void send_append(struct leader_loop *l, struct leader_peer *peer, int wit
         wire_put_u64(slot + RAFT_APPEND_COMMIT_AT, l->commit);
         wire_put_u64(slot + RAFT_BULK_AT, 0);
     }
-    if (with_entry && slot) {
+    if (!with_entry) {
+        if (l->calls->write(l->send, slot, bytes) != 1)
+            l->dropped++;
+        return;
+    }
+    if (slot) {
         memcpy(slot + RAFT_APPEND_BYTES, l->slots + entry->at, bytes - RAFT_APPEND_BYTES);
-        l->dropped += l->calls->commit(l->send, bytes) != 0;
-    } else if (with_entry || l->calls->write(l->send, slot, bytes) != 1) {
+        if (l->calls->commit(l->send, bytes) != 0)
+            l->dropped++;
+    } else {
         l->dropped++;
     }
-    if (!with_entry)
-        return;
+    /* A dropped entry counts as sent, like one that the network has lost. */
     peer->next = l->last + 1;
     peer->flights[(peer->flight_first + peer->flight_count++) % LEADER_FLIGHTS] =
         (struct leader_flight){l->last, entry->body_bytes};
@@ -150,7 +171,8 @@ static void take_append_reply(struct leader_loop *l, struct leader_peer *peer, u
 /* Returns whether something was sent. */
 static int take_heartbeat_reply(struct leader_loop *l, struct leader_peer *peer, uint64_t round)
 {
-    /* As in raft/core.py, free one place in the window, in case the replies to all flights were lost. */
+    /* As in raft/core.py, forget the oldest flight. If the replies to all flights were lost, `may_send` would otherwise
+     * stay false forever. */
     if (peer->flight_count)
         pop_in_flight(peer);
     if (round > peer->round)
@@ -173,13 +195,13 @@ int leader_take_messages(struct leader_loop *l, const uint8_t *run, uint64_t byt
             l->peer_digests_bytes += size;
             continue;
         }
-        struct leader_peer *peer = peer_of(l, number(slot, 1));
+        struct leader_peer *peer = peer_of(l, number(slot, FIELD_SOURCE));
         peer->active = peer->spoken = 1;
         peer->silent_ticks = 0;
         if (tag == RAFT_APPEND_REPLY)
-            take_append_reply(l, peer, number(slot, 3));
+            take_append_reply(l, peer, number(slot, APPEND_REPLY_INDEX));
         else
-            sent |= take_heartbeat_reply(l, peer, number(slot, 3));
+            sent |= take_heartbeat_reply(l, peer, number(slot, HEARTBEAT_REPLY_ROUND));
     }
     return sent;
 }
@@ -192,12 +214,14 @@ int leader_tick_is_quiet(const struct leader_loop *l)
         return 0; /* if the disk hangs, Raft makes this leader step down */
     if (l->election_elapsed + 1 < l->election_ticks)
         return 1;
+    /* This tick ends an election timeout, within which a majority must have answered, this replica included. */
     uint64_t heard = 1;
     for (uint64_t at = 0; at < l->peers_count; at++)
         heard += l->peers[at].votes && l->peers[at].active;
     return heard >= l->majority;
 }
 
+/* Send each peer a heartbeat, and return whether there are any peers. */
 static int send_heartbeats(struct leader_loop *l)
 {
     for (uint64_t at = 0; at < l->peers_count; at++) {
@@ -217,11 +241,13 @@ static int send_heartbeats(struct leader_loop *l)
 int leader_tick(struct leader_loop *l)
 {
     /* Once in each election timeout, begin a new check of whether a majority still answers. */
-    int asks = ++l->election_elapsed >= l->election_ticks, sent = 0;
-    if (asks)
+    l->election_elapsed++;
+    int begins_check = l->election_elapsed >= l->election_ticks;
+    int sent = 0;
+    if (begins_check)
         l->election_elapsed = 0;
     for (uint64_t at = 0; at < l->peers_count; at++) {
-        l->peers[at].active &= !asks;
+        l->peers[at].active &= !begins_check;
         l->peers[at].silent_ticks++;
     }
     if (++l->heartbeat_elapsed >= l->heartbeat_ticks) {

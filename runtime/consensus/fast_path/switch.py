@@ -63,6 +63,8 @@ class FastPath:
     def enter(self) -> LeaderLoop | FollowerLoop | None:
         """Hand the state to the loop for this replica's role, if that is possible and pays."""
         consensus = self.consensus
+        # `consensus.skips` has nothing to do with `_skips_left`. It notices when the logic process
+        # hangs in a command, which an operator may then ask Python to skip.
         if self._skips_left or not consensus.config.fast_path or consensus.skips.is_stalled:
             self._skips_left = max(0, self._skips_left - 1)
             return None
@@ -76,7 +78,10 @@ class FastPath:
         """Take the state back after a run."""
         consensus = self.consensus
         loop.leave()
-        due = consensus.clock.monotonic_ns() >= consensus.next_housekeeping_ns
-        short = loop.iterations < SHORT_RUN_ITERATIONS and not due
-        self._backoff = min(2 * self._backoff + 1, self.skipped_max) if short else 0
+        # A run that housekeeping has cut short is no sign that C does not pay.
+        housekeeping_is_due = consensus.clock.monotonic_ns() >= consensus.next_housekeeping_ns
+        if loop.iterations < SHORT_RUN_ITERATIONS and not housekeeping_is_due:
+            self._backoff = min(2 * self._backoff + 1, self.skipped_max)
+        else:
+            self._backoff = 0
         self._skips_left = self._backoff

@@ -43,25 +43,27 @@ class DiskHandover:
     _retry_ns: int = field(default=0, init=False)
 
     def poll(self, now_ns: int, lagging: frozenset[int] = frozenset()) -> None:
-        """Measure this disk, and hand over if it is full or slow, but not to one of `lagging`."""
+        """Measure this disk, and hand over if it is full or slow, but not to one of `lagging`, the
+        followers that are behind in applying the log."""
         self.members.full = self.compaction.refusal is not None
         if now_ns < self._next_poll_ns:
             return
         self._next_poll_ns = now_ns + WINDOW_NS
-        synced = self._measure()
+        has_synced = self._measure()
         if self.raft.role is not Role.LEADER:
             self._slow_windows = 0
             return
         faster = self._faster() - lagging
-        # Count only the windows in which there was a sync to measure.
-        self._slow_windows = self._slow_windows + synced if faster else 0
+        if not faster:
+            self._slow_windows = 0
+        elif has_synced:  # A window without a sync has measured nothing, and does not count.
+            self._slow_windows += 1
         if now_ns < self._retry_ns:
             return
         if self.members.full:
-            others = {
-                id: condition for id, condition in self.members.known.items() if not condition.full
-            }
-            self._hand_over(frozenset(others) - lagging, "This replica's disk is full", now_ns)
+            known = self.members.known
+            with_room = frozenset(id for id, condition in known.items() if not condition.full)
+            self._hand_over(with_room - lagging, "This replica's disk is full", now_ns)
         elif self._slow_windows >= SLOW_WINDOWS:
             best_ns = min(self.members.known[id].sync_ns for id in faster)
             reason = (
@@ -99,7 +101,8 @@ class DiskHandover:
 
     def _hand_over(self, candidates: frozenset[int], reason: str, now_ns: int) -> None:
         self._retry_ns, self._slow_windows = now_ns + RETRY_NS, 0
-        target = self.raft.best_transfer_target(self.raft.membership.voters - candidates)
+        excluded = self.raft.membership.voters - candidates
+        target = self.raft.best_transfer_target(excluded)
         if target and self.raft.transfer(target):
             self.report({"warning": f"{reason}: replica {target} takes over as the leader."})
 

@@ -60,7 +60,8 @@ class ElectionTimeout:
     def poll(self, now_ns: int) -> None:
         """Follow the measurements, and warn if the timeout is too short for them."""
         if self.is_derived:
-            self._set(max(self.config.first_election_ms, min(self._fitting_ms(), DERIVED_MS_MAX)))
+            derived_ms = min(self._fitting_ms(), DERIVED_MS_MAX)
+            self._set(max(self.config.first_election_ms, derived_ms))
         self._check_fit(now_ns)
         self._check_elections()
 
@@ -94,6 +95,8 @@ class ElectionTimeout:
         return max(ELECTION_MS, steps * STEP_MS)
 
     def _check_fit(self, now_ns: int) -> None:
+        """Warn once if the timeout has been too short for MISFIT_NS, counted from the first poll at
+        the earliest."""
         fits = self.current_ms >= EXCHANGES_NEEDED * self._exchange_ms()
         if fits or not self._fitted_ns:
             self._fitted_ns = now_ns
@@ -103,6 +106,7 @@ class ElectionTimeout:
             self._warn(f"The election timeout of {self.current_ms} ms is too short.")
 
     def _check_elections(self) -> None:
+        """Warn once if term after term passes without a commit."""
         if self.raft.commit != self._commit:
             self._commit = self.raft.commit
             self._failed_terms.clear()

@@ -81,6 +81,8 @@ class LeaderPlacement:
     network: Network
     priority: int
     offers: Mapping[int, BuildOffer]
+    """The build of the app that each connected peer offers. Only the keys matter here: they show
+    which peers can be reached."""
     lag_handover: LagHandover
     disk_handover: DiskHandover
     send: Callable[[Candidacy], None]
@@ -107,28 +109,38 @@ class LeaderPlacement:
         tenure = self._tenure
         if tenure is None or not is_ready:
             return
+        # The operator's choice has expired, or the trial is passed. Earlier failures no longer
+        # count.
         if now_ns - tenure.began_ns >= TENURE_NS:
             tenure.is_operators_choice = False
             tenure.is_on_trial = False
             self._declining = Backoff()
-        best = self._best()
-        if best is None or tenure.is_operators_choice or not _outranks(best, self._own(0)):
+        best = self._best_candidacy()
+        if (
+            best is None
+            or tenure.is_operators_choice
+            or not _outranks(best, self._own_candidacy(0))
+        ):
             tenure.challenged_ns = None
         elif tenure.challenged_ns is None:
             tenure.challenged_ns = now_ns
         elif now_ns >= max(tenure.challenged_ns + STEADY_NS, tenure.retry.until_ns):
+            # The pause matters only if the transfer fails, since the tenure ends otherwise.
             tenure.retry.begin(now_ns)
             self._hand_over(best)
 
     def successor(self) -> int:
         """Return the voter that should lead next if this one must give up the lead, or 0 if there
-        is none."""
-        soonest = self.lag_handover.successor()
-        best = self._best()
-        rival = self._candidacies.get(soonest)
-        if best is not None and rival is not None and _outranks(best, rival):
+        is none.
+
+        That is the voter that is most up to date, unless another is much better placed.
+        """
+        up_to_date_id = self.lag_handover.successor()
+        best = self._best_candidacy()
+        up_to_date = self._candidacies.get(up_to_date_id)
+        if best is not None and up_to_date is not None and _outranks(best, up_to_date):
             return best.source
-        return soonest
+        return up_to_date_id
 
     def operator_chose(self, target: int) -> None:
         """Tell the target of an operator's transfer that it is to keep the lead."""
@@ -136,20 +148,22 @@ class LeaderPlacement:
             self._tenure.is_on_trial = False
             self._tenure.challenged_ns = None
         self._operators_choice = target
-        self._send(evolve(self._own(target), hands_over=True, by_operator=True))
+        self._send(evolve(self._own_candidacy(target), hands_over=True, by_operator=True))
 
     def priority_of(self, replica: int) -> int | None:
         """Return a member's priority, if it is known."""
         if replica == self.raft.id:
             return self.priority
         candidacy = self._candidacies.get(replica)
-        return candidacy and candidacy.priority
+        return None if candidacy is None else candidacy.priority
 
     # Messages
 
     def tell(self, replica: int) -> None:
         """Send a replica this one's candidacy."""
-        self._send(evolve(self._own(replica), by_operator=replica == self._operators_choice))
+        self._send(
+            evolve(self._own_candidacy(replica), by_operator=replica == self._operators_choice)
+        )
 
     def received(self, candidacy: Candidacy) -> None:
         """Take another replica's candidacy."""
@@ -166,7 +180,7 @@ class LeaderPlacement:
         """Forget the candidacy of a replica whose link has closed or been replaced."""
         self._candidacies.pop(replica, None)
 
-    def _own(self, target: int) -> Candidacy:
+    def _own_candidacy(self, target: int) -> Candidacy:
         """Return this replica's candidacy, addressed to `target`. That is 0 if the candidacy is
         only compared."""
         raft = self.raft
@@ -196,10 +210,14 @@ class LeaderPlacement:
                 self._tenure.is_operators_choice = transfer.by_operator
                 self._tenure.is_on_trial = not transfer.by_operator
 
-    def _best(self) -> Candidacy | None:
+    def _best_candidacy(self) -> Candidacy | None:
         """Return the best placed of the other members that could take over, or None."""
         able = filter(self._could_serve, self._candidacies.values())
-        return min(able, key=lambda each: (-each.priority, each.quorum_round_trip_ns), default=None)
+        return min(
+            able,
+            key=lambda candidacy: (-candidacy.priority, candidacy.quorum_round_trip_ns),
+            default=None,
+        )
 
     def _could_serve(self, candidacy: Candidacy) -> bool:
         """Return whether this member could take over at once, and would have no reason to hand
@@ -221,7 +239,7 @@ class LeaderPlacement:
     def _hand_over(self, best: Candidacy) -> None:
         if not self.raft.transfer(best.source):
             return
-        own = self._own(best.source)
+        own = self._own_candidacy(best.source)
         self._send(evolve(own, hands_over=True))
         if best.priority > own.priority:
             reason = "it has a higher priority"
@@ -233,9 +251,9 @@ class LeaderPlacement:
         self.report({"notice": f"Replica {best.source} takes over as the leader: {reason}."})
 
 
-def _outranks(one: Candidacy, other: Candidacy) -> bool:
-    """Return whether `one` is so much better placed that a transfer from `other` pays."""
-    if one.priority != other.priority:
-        return one.priority > other.priority
-    near_ns = one.quorum_round_trip_ns
-    return other.quorum_round_trip_ns > max(FARTHER_FACTOR * near_ns, near_ns + FARTHER_NS)
+def _outranks(challenger: Candidacy, holder: Candidacy) -> bool:
+    """Return whether `challenger` is so much better placed that a transfer from `holder` pays."""
+    if challenger.priority != holder.priority:
+        return challenger.priority > holder.priority
+    near_ns = challenger.quorum_round_trip_ns
+    return holder.quorum_round_trip_ns > max(FARTHER_FACTOR * near_ns, near_ns + FARTHER_NS)

@@ -46,11 +46,13 @@ SLOW_FACTOR = 3
 """A leader whose logic is slow but makes progress hands over only when it is this many times as far
 behind."""
 STALLED_NS = 5_000_000_000
+"""The time without progress after which a replica is reported as not serving."""
 CAUGHT_UP_NS = 1_000_000_000
 """A follower has caught up if it has applied what was committed this long ago."""
 GRACE_NS = 1_000_000_000
 RETRY_NS = 1_000_000_000
 SLOW_PAUSE_NS, SLOW_PAUSE_NS_MAX = 60_000_000_000, 3_600_000_000_000
+"""The first and the longest pause between two handovers for being slow."""
 STEP_NS_MAX = 500_000_000
 """The most time that one poll counts. A longer gap means that consensus itself was paused."""
 BACKLOG_MAX = 1024
@@ -96,20 +98,29 @@ class LogicLag:
     def poll(self, now_ns: int, due: Work, done: Work) -> None:
         """Measure how far the work that is `done` lags behind the work that is `due`. Call this
         several times a second."""
-        running = self.running and self.running.running()
+        running_command = self.running and self.running.running()
         is_querying = self.running is not None and self.running.query_number()
-        step_ns = 0 if self._polled_ns is None or is_querying else now_ns - self._polled_ns
-        step_ns, self._polled_ns = min(step_ns, STEP_NS_MAX), now_ns
+        # The part of the time since the last poll that can be blamed on logic.
+        step_ns = 0
+        if self._polled_ns is not None and not is_querying:
+            step_ns = min(now_ns - self._polled_ns, STEP_NS_MAX)
+        self._polled_ns = now_ns
         self._counted_ns += step_ns
+
         backlog = self._backlog
         while backlog and done.covers(backlog[0][1]):
             backlog.popleft()
-        is_stalled = bool(backlog) and (done, running) == self._seen
-        self.stalled_ns, self._seen = (
-            self.stalled_ns + step_ns if is_stalled else 0,
-            (done, running),
-        )
-        if not done.covers(due) and not (backlog and backlog[-1][1] == due):
+
+        # Logic makes progress if it finishes work, or moves on to another command within an entry.
+        progress = done, running_command
+        if backlog and progress == self._seen:
+            self.stalled_ns += step_ns
+        else:
+            self.stalled_ns = 0
+        self._seen = progress
+
+        is_in_backlog = bool(backlog) and backlog[-1][1] == due
+        if not done.covers(due) and not is_in_backlog:
             # Bound the list by dropping every other sample.
             if len(backlog) == BACKLOG_MAX:
                 backlog = self._backlog = deque(list(backlog)[::2])
@@ -148,26 +159,31 @@ class LagHandover:
         commits.append((now_ns, raft.commit))
         while len(commits) > 1 and commits[1][0] <= now_ns - self.stuck_ns:
             commits.popleft()
-        is_stuck = (lag.stalled_ns if is_serving else lag.lag_ns) >= self.stuck_ns
+        waited_ns = lag.stalled_ns if is_serving else lag.lag_ns
+        is_stuck = waited_ns >= self.stuck_ns
         is_behind = is_stuck or lag.lag_ns >= SLOW_FACTOR * self.stuck_ns
         leads = raft.role is Role.LEADER
-        self._was_behind = is_behind and (self._was_behind or not leads)
-        healthy = self._caught_up(now_ns) if leads and is_behind else None
-        if not healthy:
+        if not is_behind:
+            self._was_behind = False
+        elif not leads:
+            self._was_behind = True
+        caught_up = self._caught_up(now_ns) if leads and is_behind else None
+        if not caught_up:
             self._overtaken_ns = None
             return
         if self._overtaken_ns is None:
             self._overtaken_ns = now_ns
         if now_ns < self._retry_ns:
             return
-        if not self._was_behind and now_ns - self._overtaken_ns < GRACE_NS:
+        fell_behind_as_leader = not self._was_behind
+        if fell_behind_as_leader and now_ns - self._overtaken_ns < GRACE_NS:
             return
-        if not self._was_behind and not is_stuck:
+        if fell_behind_as_leader and not is_stuck:  # Logic is only slow, so the pause applies.
             if now_ns < self._slow_retry_ns:
                 return
             self._slow_retry_ns = now_ns + self._slow_pause_ns
             self._slow_pause_ns = min(2 * self._slow_pause_ns, SLOW_PAUSE_NS_MAX)
-        self._hand_over(healthy, now_ns)
+        self._hand_over(caught_up, now_ns)
 
     def fit(self, election_ns: int) -> None:
         """Follow a change of the election timeout."""
@@ -175,7 +191,8 @@ class LagHandover:
 
     @property
     def lagging(self) -> frozenset[int]:
-        """The followers that lag too, and would only hand leadership back to this leader."""
+        """The followers that lag too, and would only hand leadership back to this leader. They
+        have not applied what was committed `stuck_ns` ago."""
         commit = self._commits[0][1] if self._commits else 0
         return frozenset(id for id, applied in self.applied.items() if applied < commit)
 
@@ -191,16 +208,18 @@ class LagHandover:
         """Return the responsive followers that have applied what was committed CAUGHT_UP_NS ago."""
         raft = self.raft
         earlier = [commit for at_ns, commit in self._commits if at_ns <= now_ns - CAUGHT_UP_NS]
+        needed_index = earlier[-1] if earlier else raft.commit
         return frozenset(
             id
             for id, progress in raft.progress.items()
-            if self.applied.get(id, 0) >= (earlier[-1] if earlier else raft.commit)
+            if self.applied.get(id, 0) >= needed_index
             and progress.is_heard(raft.config.election_ticks)
         )
 
-    def _hand_over(self, healthy: frozenset[int], now_ns: int) -> None:
+    def _hand_over(self, caught_up: frozenset[int], now_ns: int) -> None:
         raft = self.raft
-        target = raft.best_transfer_target(raft.membership.voters - healthy)
+        excluded = raft.membership.voters - caught_up
+        target = raft.best_transfer_target(excluded)
         if not target or not raft.transfer(target):
             return
         self._retry_ns = now_ns + RETRY_NS

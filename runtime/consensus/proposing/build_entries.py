@@ -38,7 +38,13 @@ class BuildEntries:
     random_bytes: Callable[[int], bytes]
 
     def poll(self, now_ns: int) -> None:
-        """Activate the build that all voters offer, once the state is prepared for it."""
+        """Activate the build that all voters offer, once the state is prepared for it.
+
+        Two things go first: raising the active build to the floor, and a switch for which an
+        operator is waiting. After that, there is either no build to activate, a build whose refusal
+        must be logged, or a build that waits for the replicas' preparation. `proposer.is_open()`
+        means that this replica leads, and may propose entries of its own.
+        """
         proposer, upgrades, preparations = self.proposer, self.upgrades, self.preparations
         preparations.poll(now_ns)
         if proposer.is_open() and self.reach_floor(now_ns):
@@ -47,7 +53,8 @@ class BuildEntries:
             return
         may_propose = not self.lifecycle.is_alone and proposer.is_open()
         body = upgrades.due(now_ns) if may_propose else None
-        self.floor.watch(is_stuck=proposer.is_open() and body is None and upgrades.is_settled)
+        has_nothing_to_propose = proposer.is_open() and body is None and upgrades.is_settled
+        self.floor.watch(is_stuck=has_nothing_to_propose)
         if body is None:
             preparations.forget()
         elif refusal := upgrades.noting_failure(preparations.failure):
@@ -71,14 +78,17 @@ class BuildEntries:
         if body is None:
             return False
         index = self.follow_up(EntryKind.UPGRADE, body, now_ns)
-        self.upgrades.proposed = self.add_entropy(now_ns) or index
+        entropy_index = self.add_entropy(now_ns)  # 0 if no such entry is needed
+        self.upgrades.proposed = entropy_index or index
         return True
 
     def upgrade(self, body: bytes, now_ns: int) -> None:
         """Propose an UPGRADE entry. The caller has checked that there is room."""
         parts, _ = self.upgrades.split(body)
-        append = self.follow_up if parts else self.proposer.propose
-        self.upgrades.proposed = append(EntryKind.UPGRADE, body, now_ns)
+        if parts:
+            self.upgrades.proposed = self.follow_up(EntryKind.UPGRADE, body, now_ns)
+        else:
+            self.upgrades.proposed = self.proposer.propose(EntryKind.UPGRADE, body, now_ns)
         self.add_entropy(now_ns)
         self.preparations.forget()
 

@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from ..._native import CData
 
 NOTICED_NS = 250 * NS_PER_MS
+"""A shorter wait than this is not reported."""
 WAITS_APART_NS = 10 * NS_PER_S
 """After a wait that was reported, the next is reported only if it lasts beyond this time."""
 COMPARED_NS = 5 * NS_PER_S
@@ -40,7 +41,7 @@ class LateTimerReports:
     report: Callable[[dict[str, Any]], None]
     _reported_wait_ns: int | None = field(default=None, init=False)
     """When the present wait began, if it has been reported."""
-    _next_wait_ns: int = field(default=0, init=False)
+    _next_wait_report_ns: int = field(default=0, init=False)
     _next_comparison_ns: int = field(default=0, init=False)
     _earlier_lateness_ns: int = field(default=0, init=False)
     _next_warning_ns: int = field(default=0, init=False)
@@ -51,13 +52,14 @@ class LateTimerReports:
         `began_ns` is when requests began to wait for a backlog of timers, or None if they do not
         wait.
         """
+        # The wait that was reported has ended, even if another has begun since.
         if self._reported_wait_ns is not None and self._reported_wait_ns != began_ns:
             waited = _seconds(now_ns - self._reported_wait_ns)
             self.report({"notice": f"Requests no longer wait for timers, after {waited}."})
-            self._reported_wait_ns, self._next_wait_ns = None, now_ns + WAITS_APART_NS
+            self._reported_wait_ns, self._next_wait_report_ns = None, now_ns + WAITS_APART_NS
         if began_ns is None or self._reported_wait_ns is not None:
             return
-        if now_ns >= max(began_ns + NOTICED_NS, self._next_wait_ns):
+        if now_ns >= max(began_ns + NOTICED_NS, self._next_wait_report_ns):
             self._reported_wait_ns = began_ns
             notice = f"Requests wait for timers that are {_seconds(late_ns)} late{self._busiest()}."
             self.report({"notice": notice})

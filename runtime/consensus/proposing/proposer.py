@@ -61,9 +61,10 @@ class Proposer:
 
     def measure_memory(self, now_ns: int) -> None:
         """Have memory measured, along with how many commands it took to use that much."""
-        applied = self.counters.counters["commands"].value - self.proposals.commands
+        applied_commands = self.counters.counters["commands"].value - self.proposals.commands
+        # The counter has only the commands that this replica has proposed itself.
         is_known = self.lifecycle.leader and self.lifecycle.serving
-        commands = applied if is_known else None
+        commands = applied_commands if is_known else None
         self.memory.poll(now_ns, self.feed.applied_index, commands, self.raft.log.last)
 
     # Proposing
@@ -87,7 +88,9 @@ class Proposer:
         log, feed = self.raft.log, self.feed
         note = 0
         if self.records_outputs:
-            note = slots.outputs_note(log.last + 1 - feed.applied_index, feed.digest)
+            # The note has the digest, and says how many entries back that was taken.
+            distance = log.last + 1 - feed.applied_index
+            note = slots.outputs_note(distance, feed.digest)
         append = self.raft.follow_up if has_no_limit else self.raft.propose
         index = append(kind, body, self.time_ns(now_ns), note)
         assert index is not None, "the caller has checked for a refusal"

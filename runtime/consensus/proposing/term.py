@@ -57,7 +57,11 @@ class Term:
     clients once this entry is applied."""
 
     def start(self) -> None:
-        """Start the log time; then write the build and the skips into the log."""
+        """Start the log time; then write the term's first entries.
+
+        These are, in order: a TERM_START entry, the build's record if that entry is too small for
+        it, new secret keys if they are needed, and the skips.
+        """
         assert self.raft.role is Role.LEADER
         self.log_clock.start_term(self.raft.log.last_time_ns)
         log_time, builds = self.log_clock.time, self.build_entries
@@ -74,6 +78,8 @@ class Term:
         if record is not None and parts:
             last = builds.follow_up(EntryKind.TERM_START, record, now_ns)
         lacks_record = record is None and not self.upgrades.awaits_screening
+        # A record carries fresh entropy for the app's UUIDs. Without one, an entry of its own must.
+        # `add_entropy` returns 0 if it writes nothing.
         last = builds.add_entropy(now_ns, for_uuids=lacks_record) or last
         for position in self.skips:
             last = self.proposer.propose(EntryKind.SKIP, slots.pack_skip_body(*position), now_ns)
@@ -96,18 +102,24 @@ class Term:
         if lifecycle.is_alone or not lifecycle.serving:
             record = upgrades.at_term_start(is_alone=lifecycle.is_alone)
         has_log = self.raft.log.last_time_ns > 0
+        # Logic screens a build against the active one, so an empty log needs no screening. After a
+        # restore from a backup, logic objects to any code other than the log's.
         needs_screening = self.build_entries.build.needs_screening or upgrades.is_restored
         may_be_objected = needs_screening and has_log
         upgrades.awaits_screening = record is not None and may_be_objected and not lifecycle.serving
-        return None if upgrades.awaits_screening or upgrades.active.objection else record
+        if upgrades.awaits_screening or upgrades.active.objection:
+            return None
+        return record
 
     def finish_start(self, now_ns: int) -> bool:
         """Write the entries that had to wait until logic had applied the log, and return whether
         there were any."""
         if self.upgrades.awaits_screening:
             self._activate_screened_build(now_ns)
-        elif not self.build_entries.reach_floor(now_ns):
-            return False
+        else:
+            has_proposed = self.build_entries.reach_floor(now_ns)
+            if not has_proposed:
+                return False
         self.serve_from = self.upgrades.proposed
         return True
 
@@ -117,14 +129,16 @@ class Term:
         upgrades, builds = self.upgrades, self.build_entries
         upgrades.awaits_screening = False
         record = upgrades.at_term_start(is_alone=self.lifecycle.is_alone)
-        index, lacks_record = upgrades.proposed, True
-        if record is not None and (refusal := upgrades.noting_failure()):
-            index = self.proposer.follow_up(EntryKind.UPGRADE, refusal, now_ns)
-        elif record is not None:
-            index = builds.follow_up(EntryKind.TERM_START, record, now_ns)
-            lacks_record = False
-        index = builds.add_entropy(now_ns, for_uuids=lacks_record) or index
-        upgrades.proposed = index
+        last = upgrades.proposed
+        lacks_record = True
+        if record is not None:
+            refusal = upgrades.noting_failure()  # The body of an entry, if logic has objected.
+            if refusal:
+                last = self.proposer.follow_up(EntryKind.UPGRADE, refusal, now_ns)
+            else:
+                last = builds.follow_up(EntryKind.TERM_START, record, now_ns)
+                lacks_record = False
+        upgrades.proposed = builds.add_entropy(now_ns, for_uuids=lacks_record) or last
 
     def keep_time(self, now_ns: int) -> None:
         """Compare the clocks, and keep a leader's log time in step with the wall clock."""

@@ -8,14 +8,18 @@ logic has applied the previous TIME entry, and no further entry is proposed for 
 Logic also says how many timers that entry should fire (runtime/logic/timer_pacing.py). Sweeps,
 entropy and the entry for a full disk fire timers too, but are rare, and wait for no other entry.
 
-A *sweep* removes old events and replies from the state. A *backlog* is more due timers than one
-entry can fire. A client's *will* is a command that runs when the client is gone, and a *lease* is a
-worker's claim on an effect.
+A *sweep* removes old events and replies from the state. *Entropy* is a new secret key for the app's
+random numbers. A *backlog* is more due timers than one entry can fire. A client's *will* is a
+command that runs when the client is gone, and a *lease* is a worker's claim on an effect.
 
-While requests wait for a backlog of timers, the entries fire only timers, and stop the *session
-clock*, by which idle sessions expire. If the backlog never ended, no session or lease would ever
-expire, and no client's will would run. So in a lasting backlog (timers_first.py), the clock runs
-unless a request has waited for long, and some entries end sessions as usual.
+Besides firing timers, an entry normally advances the *session clock*, by which idle sessions and
+leases expire. A client must not expire only because the leader keeps its request waiting. So while
+requests wait for a backlog of timers, the entries fire only timers, and stop that clock.
+
+But if the backlog never ended, no session or lease would ever expire, and no client's will would
+run. So once a backlog has gone on for some seconds, it counts as *lasting* (timers_first.py). The
+clock then runs unless a request has waited for LONG_WAIT_NS, and one entry in each
+ORDINARY_EVERY_NS ends sessions as usual.
 
 While timers wait for memory (../admission/memory_room.py), every entry but the rare kinds above is
 a `MemoryWait`. The deadline then stays due, so these entries are written only at intervals.
@@ -90,6 +94,7 @@ class TimeEntries:
     network: Network
     idle_digest: IdleDigest
     admission: Admission
+    """The queue in which clients' requests wait until the leader takes them."""
     jobs: JobBatches = field(factory=JobBatches, init=False)
     deadline_ns: int | None = field(default=None, init=False)
     """The log time that logic waits for."""
@@ -103,7 +108,8 @@ class TimeEntries:
     proposed: Counter[Reason] = field(factory=Counter[Reason], init=False)
     """How many entries Python has proposed for each reason."""
     _is_clock_stopped: bool = field(default=False, init=False)
-    """Whether requests were already waiting for timers when the last entry was proposed."""
+    """Whether the last entry for timers has stopped the session clock, and the reason still
+    holds."""
     _is_backlog_lasting: bool = field(default=False, init=False)
     _next_ordinary_ns: int = field(default=0, init=False)
     """The earliest time at which a lasting backlog gets an entry that also ends sessions and
@@ -114,6 +120,7 @@ class TimeEntries:
     def _append(self, reason: Reason, body: bytes, now_ns: int) -> int:
         """Put an entry into the log, and return its index. The caller has checked for room."""
         self.proposed[reason] += 1
+        # Tell the measurement of memory that this entry may fire timers, and so use memory.
         if not self.waits_for_memory:
             self.proposer.memory.timers_index = self.proposer.raft.log.last + 1
         # This entry must directly follow the previous one, so that no handler uses the old keys.
@@ -150,10 +157,15 @@ class TimeEntries:
         is_too_soon = reason is Reason.DEADLINE and now_ns < self._next_memory_wait_ns
         if is_too_soon and self.waits_for_memory:
             return False
-        return self.newest <= self.feed.applied_index and self._is_open(now_ns)
+        is_deadline_current = self.newest <= self.feed.applied_index
+        return is_deadline_current and self._may_run_app(now_ns)
 
-    def _is_open(self, now_ns: int) -> bool:
-        """Return whether an entry that runs the app's timers or jobs may be proposed now."""
+    def _may_run_app(self, now_ns: int) -> bool:
+        """Return whether an entry that runs the app's timers or jobs may be proposed now.
+
+        That takes a leader that may write, and a cluster version that is new enough to serve (the
+        *floor*). Clients that are queued also get their turns in between.
+        """
         may_run_code = self.proposer.is_open() and self.proposer.floor.is_reached
         return may_run_code and not self.admission.is_clients_turn(now_ns)
 
@@ -167,7 +179,9 @@ class TimeEntries:
         if self.waits_for_memory:
             self._next_memory_wait_ns = now_ns + MEMORY_WAIT_NS
         stops_clock = self._must_stop_clock(now_ns)
-        self._is_clock_stopped &= stops_clock
+        # The clock's stop ends at once, but begins only below, when an entry has been proposed.
+        if not stops_clock:
+            self._is_clock_stopped = False
         body = self._usual_body(now_ns, stops_clock=stops_clock)
         encoded = body.encode()
         if not self.proposer.has_room_for(len(encoded)):
@@ -188,7 +202,8 @@ class TimeEntries:
         age."""
         if self.waits_for_memory:
             return MemoryWait(None if self.proposer.memory.waits_for_export else self.paces.usual)
-        if stops_clock or (self._is_backlog_lasting and now_ns < self._next_ordinary_ns):
+        is_between_ordinary = self._is_backlog_lasting and now_ns < self._next_ordinary_ns
+        if stops_clock or is_between_ordinary:
             return TimersOnly.during_wait(self.paces.usual, is_first=not self._is_clock_stopped)
         return Paced(self.paces.usual, self.admission.longest_wait_ns(now_ns))
 
@@ -196,14 +211,17 @@ class TimeEntries:
         """Once the log is idle, add an entry that records the digest of the last replies. No replay
         needs the entries up to `covered`."""
         proposer, feed = self.proposer, self.feed
-        may_record = self._is_open(now_ns) and proposer.records_outputs and proposer.has_room_for(0)
+        may_record = (
+            self._may_run_app(now_ns) and proposer.records_outputs and proposer.has_room_for(0)
+        )
         if may_record and self.idle_digest.is_due(now_ns, feed.applied_index, feed.digest, covered):
             self.propose(Reason.IDLE_DIGEST, now_ns)
 
     # Entries that go ahead of requests. The caller has checked for room.
 
     def propose_ahead(self, now_ns: int, *, must_fire_all: bool) -> None:
-        """Fire the due timers before the requests that follow."""
+        """Fire the due timers before the requests that follow. `must_fire_all` means that the
+        requests have to see the effects of every due timer."""
         if must_fire_all:
             body = TimersOnly.all_due(self.paces.widest)
         else:
@@ -254,7 +272,7 @@ class TimeEntries:
         """
         proposer = self.proposer
         waits_for_timers = self.admission.waits_for_timers and not self._is_backlog_lasting
-        if not self._is_open(now_ns) or waits_for_timers:
+        if not self._may_run_app(now_ns) or waits_for_timers:
             self.jobs.pause()
             return b""
         term, round_trip_ns = proposer.raft.term, self.network.quorum_round_trip_ns

@@ -7,19 +7,21 @@ auction should have closed.
 
 If a timer is due, an entry that fires timers goes just ahead of the requests. Both commit together,
 so a command pays no further round trip. One entry may not be enough, and then there is a *backlog*.
-A request waits in admission's queue for as long as the backlog contains a timer that was due when
-the request arrived. Such a timer *holds* the request. The app's option `wait_for_timers_s` says
-which timers do that. In this table, a *tick* is one run of a recurring schedule, which either
-catches up on missed runs or skips them:
+A request then waits in the leader's queue (`admission`) for as long as the backlog contains a timer
+that was due when the request arrived. Such a timer *holds* the request. The app's option
+`wait_for_timers_s` says which timers do that. In this table, a *tick* is one run of a recurring
+schedule, which either catches up on missed runs or skips them:
 
     wait_for_timers_s   the timers that hold requests      for how long
     not set             all but ticks                      until the requests' own deadlines
     N                   the same, and catch-up ticks       N seconds
     0                   none
 
-A request that no timer holds, or whose N seconds are over, takes turns with the backlog. A new
-leader is stricter at first: for START_NS, catch-up ticks hold requests even if the option is not
-set, and N does not end the wait. With the option 0, nothing waits even then.
+A request that no timer holds, or whose N seconds are over, takes turns with the backlog.
+
+A new leader is stricter at first, since ticks were missed while there was no leader. For START_NS,
+catch-up ticks hold requests even if the option is not set, and N does not end the wait. With the
+option 0, nothing waits even then.
 
 The leader does not see the timers. It decides by a forecast that logic publishes, `outlook`, whose
 `deadlines` are log times:
@@ -119,10 +121,13 @@ class TimersFirst:
 
     def poll(self, now_ns: int) -> None:
         """Decide whether requests wait. Call it before taking any, and often while they do."""
-        if (term := self.proposer.raft.term) != self._term:
-            self._term, self.phase = term, Phase.IDLE
+        term = self.proposer.raft.term
+        if term != self._term:
+            self._term = term
+            self.phase = Phase.IDLE
         self.phase = self._next_phase(now_ns)
-        self.admission.held_from_ns = held_from_ns = self._held_from_ns(now_ns)
+        held_from_ns = self._held_from_ns(now_ns)
+        self.admission.held_from_ns = held_from_ns
         # `held_from_ns` advances as the backlog's timers fire, so it shows how much of the backlog
         # is done. HOLD_ALL is below every time and HOLD_NONE above, so neither counts as lasting.
         is_lasting = self._backlog_began_ns + LASTING_NS <= held_from_ns < HOLD_NONE
@@ -131,24 +136,35 @@ class TimersFirst:
     def _held_from_ns(self, now_ns: int) -> int:
         """Return when the first timer that holds requests fell due, by the monotonic clock.
         Requests that have arrived since then wait. HOLD_ALL and HOLD_NONE make all or none wait."""
+        if self.phase is Phase.LEARNING:
+            return HOLD_ALL
         if self.phase is not Phase.WAITING:
-            return HOLD_ALL if self.phase is Phase.LEARNING else HOLD_NONE
+            return HOLD_NONE
         log_time = self.time_entries.log_clock.time
+        # A request that arrived just before the timer was due may be rounded up to the timer's
+        # time.
         due_ns = self._first_holding_ns(now_ns) - ROUNDING_NS
-        # Log time ran at another pace before its base, so an earlier time cannot be converted to
-        # the monotonic clock.
+        # `log_time` relates the two clocks only from `base_log_ns` on. Before that, log time may
+        # have run at another pace, so an earlier time cannot be converted to the monotonic clock.
         if log_time is None or due_ns < log_time.base_log_ns:
             return HOLD_ALL
         return min(log_time.reached_at(due_ns), now_ns)
 
     def _next_phase(self, now_ns: int) -> Phase:
+        """Return the phase that follows the present one, and record what begins with it.
+
+        A leader goes from IDLE through LEARNING to IN_ORDER. A backlog takes it to WAITING, and
+        perhaps on to OVERTAKING, and the end of the backlog takes it back to IN_ORDER.
+        """
         phase = self.phase
-        if not (self.outlook.has_timers and self._can_write) or self.time_entries.waits_for_memory:
+        can_fire_timers = self.outlook.has_timers and self._can_write
+        if not can_fire_timers or self.time_entries.waits_for_memory:
             return Phase.IDLE
         if phase is Phase.IDLE or phase is Phase.LEARNING:
             if not self._knows_timers:
                 return Phase.LEARNING
-            self._start_until_ns, phase = now_ns + START_NS, Phase.IN_ORDER
+            self._start_until_ns = now_ns + START_NS
+            phase = Phase.IN_ORDER
         if not self._has_backlog(now_ns):
             if phase is Phase.OVERTAKING:
                 self._reports.order_restored()
@@ -182,7 +198,7 @@ class TimersFirst:
 
         There are two signs that one entry is not enough:
 
-        - `is_full`: logic's forecast says so.
+        - `is_forecast`: logic's forecast says so.
         - `is_late`: the first timer is so late that an entry's worth of timers would have fallen
           due since. The forecast misses this if one late timer stands for many missed runs.
 
@@ -194,14 +210,15 @@ class TimersFirst:
         if late_ns < 0:
             self._usual_lateness_ns = 0
             return False
-        is_full = time_ns >= deadlines.backlog_ns
+        is_forecast = time_ns >= deadlines.backlog_ns
         # The backlog's newest entry is applied, and one entry would fire the rest. So take the
         # remaining lateness as usual. That makes `is_late` false below, and ends the backlog.
-        if not is_full and self._has_caught_up:
+        if not is_forecast and self._has_caught_up:
             self._usual_lateness_ns = late_ns
-        fill_ns = min(max(self.outlook.fill_ns or LATE_NS_MAX, LATE_NS_MIN), LATE_NS_MAX)
+        fill_ns = self.outlook.fill_ns or LATE_NS_MAX  # 0 means that logic has no estimate.
+        fill_ns = min(max(fill_ns, LATE_NS_MIN), LATE_NS_MAX)
         is_late = late_ns > fill_ns + 2 * self._usual_lateness_ns
-        return (is_full or is_late) and time_ns >= self._first_holding_ns(now_ns)
+        return (is_forecast or is_late) and time_ns >= self._first_holding_ns(now_ns)
 
     @property
     def _has_caught_up(self) -> bool:
@@ -213,7 +230,8 @@ class TimersFirst:
         return self._backlog_first_index <= self.time_entries.newest <= applied_index
 
     def _first_holding_ns(self, now_ns: int) -> int:
-        """Return when the first timer that holds requests is due."""
+        """Return when the first timer that holds requests is due, in log time. `outlook.wait_ns` is
+        the option `wait_for_timers_s`, and the table at the top of this file has the rules."""
         wait_ns, deadlines = self.outlook.wait_ns, self.outlook.deadlines
         if wait_ns == 0:
             return NEVER_NS
@@ -236,6 +254,7 @@ class TimersFirst:
         """Propose an entry ahead of the requests in `split`, if they need one. Returns whether it
         did. The caller has checked that there is room for an entry.
 
+        `split` has the requests that the leader has just taken: `count` commands, and `queries`.
         The entry normally fires the timers that are due. While other requests wait for a backlog,
         it only keeps the commands that pass from advancing the stopped session clock.
         """
