@@ -240,7 +240,8 @@ def test_live_queries_stay_true():
         runs += pages.settle()
         assert pages.shown == pages.truth()
 
-    assert 40 < runs < 40 * 25
+    # A query whose recheck finds another answer counts twice.
+    assert 40 < runs < 40 * 30
 
 
 def articles(*indexes, hint=tuple[str, ...]):
