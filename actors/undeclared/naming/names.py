@@ -392,19 +392,23 @@ class Names:
         return found
 
     def heir_of(self, name: str, former: Names | None) -> Any:
-        """Find this build's object for a name that another build has stored, or return MISSING.
-        `former` has that build's names, if they are known. A class may have moved to another
-        module, provided that the former build had no class of its name there.
+        """Find the class, function or constant that a stored name means in this build, even if a
+        release has renamed it or moved it to another module. That object is the name's *heir*. Returns
+        MISSING if there is none, or if several could be meant.
 
-        After the declared renames are applied, it tries in this order:
+            names.heir_of("shop.model:Order", former)  # The class `Order`, now in shop.orders.
 
-        1. The name itself, unless the release has dropped its module.
-        2. If there is no namesake: a function or a constant that has moved (`_before_move`). A
-           *namesake* is a class in any module that has the same name, or has it as an alias, or had
-           it before `former` renamed the class.
-        3. The name in a dropped module, if there is no namesake or this build still lists the
-           class.
-        4. The namesake, if there is exactly one, and `former` did not have it too.
+        `former` has the names of the build that stored `name`, if they are known.
+
+        The declared renames are applied first. A *namesake* is then a class in any module that has
+        the same name, or has it as an alias, or had it before `former` renamed the class. The heir
+        is the first of these that exists:
+
+        1. The object of that very name, unless the release has dropped its module.
+        2. A function or a constant that has moved (`_before_move`), if there is no namesake.
+        3. The object of that name in a dropped module, if there is no namesake or this build still
+           lists the class.
+        4. The only namesake, unless `former` had it too, as a class of its own.
         """
         name = self._after_renames(name, former)
         module, _, path = name.partition(":")
