@@ -50,6 +50,8 @@ class Problem:
     alternative: str = ""
     """Advice on what the author may write instead of converting the value or declaring the
     problem."""
+    can_be_kept: bool = False
+    """Whether the objects have room for the attribute, although their new class does not name it."""
 
     @property
     def is_loss(self) -> bool:

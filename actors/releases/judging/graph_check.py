@@ -22,6 +22,7 @@ from ...schema.field_compatibility import Schema
 from ...schema.routes import ActorType
 from ...undeclared.converting.adaptation import Loss, Unreadable
 from ...undeclared.serializing.loading import Loading
+from ...undeclared.storable import kinds
 from .class_change import ClassChange
 from .declarations import GONE, LEFT_OUT, Declarations, Problem, removal_of
 from .inventory import Harm
@@ -151,7 +152,9 @@ class GraphCheck:
             moving += f", which then needs version={step + 1}"
         renaming = f'App(..., renamed={{"{owner}.{loss.name}": "its_new_name"}})'
         alternative = f"if it was renamed, write {renaming}; if it is a property now, {moving}"
-        return evolve(problem, alternative=alternative)
+        is_hidden = isinstance(kinds.class_default(loss.cls, loss.name), property)
+        can_be_kept = bool(loss.cls.__dictoffset__) and not (is_hidden or loss.is_left_out)
+        return evolve(problem, alternative=alternative, can_be_kept=can_be_kept)
 
 
 def _is_validated(cls: type) -> bool:

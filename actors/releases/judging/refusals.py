@@ -47,6 +47,8 @@ class Obstacle:
     """Whether the values would be replaced by others, and not dropped or misread."""
     offers_consent: bool = False
     """Whether the refusal of a release names `--drop-values`, as that of a rollback always does."""
+    caution: str = ""
+    """What an operator should know before consenting to a rollback."""
 
 
 def refusal_for(
@@ -66,6 +68,9 @@ def refusal_for(
     if faults:
         verdict = f"{'; '.join(faults)}. Besides, {verdict if firm else 'values would be lost'}"
     problems = "; ".join(each.problem for each in shown)
+    # Tools show only the problems, and word the consent themselves. One example is enough.
+    if going_back and (caution := next((each.caution for each in shown if each.caution), "")):
+        problems += f"; {caution}"
     remedies = [each.remedy for each in shown]
     # Older code cannot be edited, so consent replaces the remedies of all obstacles that it would
     # lift. For a release, consent is only offered in addition to them.
@@ -100,6 +105,17 @@ def staying_empty(removed: Collection[str]) -> str:
     return (
         f"what the release has removed ({', '.join(sorted(removed))}) comes back empty, since a "
         "rollback moves no values back"
+    )
+
+
+def keeping_attribute(problem: Problem) -> str:
+    """Word the remedy for an attribute that an older class does not name, but may still use."""
+    if not problem.can_be_kept:
+        return ""
+    return (
+        "if the older code sets such an attribute indirectly, as with setattr or in a helper, do not "
+        f'drop it: write App(..., renamed={{"{problem.subject}": "{problem.name}"}}) in the active '
+        "code, release that, and then restart the replicas with the older code"
     )
 
 

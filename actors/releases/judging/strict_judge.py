@@ -76,6 +76,7 @@ from .refusals import (
     fitting,
     holding,
     inverting,
+    keeping_attribute,
     leaving_alone,
     refusal_for,
     removing_class,
@@ -437,7 +438,7 @@ class StrictJudge:
             example = self._example_of(self.checks[id], problem, holders)
             return Obstacle(f"{sentence} ({some_keys(actor, holders)}), as {example}", "")
         if problem.is_loss:
-            return Obstacle(sentence, declaring(problem))
+            return Obstacle(sentence, declaring(problem), caution=keeping_attribute(problem))
         has_text_keys = actor.has_text_keys or heir.has_text_keys
         if has_text_keys and (problem.owner, problem.name) == (actor.name, KEY):
             remedy = "delete these actors, and try again" if self._is_older else KEY_REMEDY

@@ -213,6 +213,7 @@ def abandoned_attributes(builds: BuildPair, state: State) -> list[str]:
         # Begin with the attributes that the class no longer names. Clear those that a trial or a
         # factory still sets, and report the rest if a stored object holds them.
         suspects = unnamed_attributes(cls, former, new_names, names.renames)
+        suspects -= names.renames.handed_back(cls, former, former_names.renames)
         if suspects:
             suspects -= _built_in_trials(cls, suspects, watch)
             suspects -= by_factories().get(cls.__qualname__, set())

@@ -98,7 +98,7 @@ class Adaptation:
     """The attributes that `App(renamed=...)` gives another name, by their stored names."""
     unnamed: frozenset[str] = frozenset()
     """The attributes that the objects keep, although the class no longer names them
-    (`unnamed_attributes`)."""
+    (`unnamed_attributes` and `Renames.handed_back`)."""
     objects: dict[int, tuple[object, Fields]] = Factory(dict[int, tuple[object, Fields]])
     """Maps the `id` of each object to the object and its attributes."""
     slots: dict[str, type] = Factory(lambda self: kinds.slot_owners(self.cls), takes_self=True)

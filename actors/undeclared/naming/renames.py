@@ -5,6 +5,10 @@
 A rename is applied when a build reads objects that another build has stored. It is undone when the
 build that declares it hands its objects to an older build, or to a build whose class has returned to
 the former name, as after `git revert`. Merely deleting the declaration undoes nothing.
+
+A declaration also says that earlier builds stored the attribute, so a rollback keeps it even if the
+earlier class sets it only indirectly, as with `setattr`. An attribute that is listed under its own
+name, as in `{"Sensor.unit": "unit"}`, says only that.
 """
 
 from collections.abc import Collection, Iterable, Mapping
@@ -27,6 +31,8 @@ class Renames:
     """The current name of each renamed class, by its former name."""
     attributes: dict[str, dict[str, str]] = Factory(dict[str, dict[str, str]])
     """The renamed attributes of each class, under the current name of that class."""
+    unchanged: frozenset[tuple[str, str]] = field(default=frozenset(), eq=False)
+    """The attributes that are listed under their own names, each with the name of its class."""
     discarded: frozenset[str] = field(default=frozenset(), eq=False)
     """What the App lists in `removed`, and its actors' upcasters in `drops`."""
 
@@ -39,6 +45,7 @@ class Renames:
             _check_spelling(old, new)
         classes = _resolved({old: new for old, new in declared.items() if "." not in old})
         attributes: dict[str, dict[str, str]] = {}
+        unchanged: set[tuple[str, str]] = set()
         for old, new in declared.items():
             owner, _, name = old.rpartition(".")
             if not owner:
@@ -49,8 +56,12 @@ class Renames:
                 raise DefinitionError(
                     f"App(renamed=...) cannot move {old} to another class: use an upcaster"
                 )
-            attributes.setdefault(owner, {})[name] = new_name
-        return cls(classes, {owner: _resolved(names) for owner, names in attributes.items()})
+            if new_name == name:
+                unchanged.add((owner, name))
+            else:
+                attributes.setdefault(owner, {})[name] = new_name
+        attributes = {owner: _resolved(names) for owner, names in attributes.items()}
+        return cls(classes, attributes, frozenset(unchanged))
 
     def check(self, classes: Iterable[type]) -> None:
         """Refuse a former name that one of the app's classes still uses."""
@@ -111,9 +122,21 @@ class Renames:
             is_reverted = was_named and not self.is_discarded(cls, new)
             if old in known and (is_older or is_reverted):
                 names[new] = old
-            elif is_older and not was_named:
+            elif is_older and (cls.__dictoffset__ or not was_named):
                 names.setdefault(new, old)
         return names
+
+    def handed_back(self, cls: type, former: type, leaving: Renames) -> frozenset[str]:
+        """Return the attributes that the objects of `cls` keep, whether or not that class names
+        them. Only the `leaving` build lists them for its class `former`, so it says that builds
+        like this one store them."""
+        names = leaving._former_names(former) - self._former_names(cls)
+        return frozenset(name for name in names if not self.is_discarded(cls, name))
+
+    def _former_names(self, cls: type) -> set[str]:
+        """Return the attributes of a class and of its bases that are the keys of declarations."""
+        owners = {base.__name__ for base in cls.__mro__}
+        return {*self._of_class(cls), *(name for owner, name in self.unchanged if owner in owners)}
 
     def is_discarded(self, cls: type, attribute: str) -> bool:
         """Tell whether the App declares that the values of an attribute may be dropped."""

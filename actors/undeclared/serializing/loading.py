@@ -326,15 +326,24 @@ class Loading:
             if stored in layout.attributes and names.count(name) > 1:
                 raise Unreadable(f"a {cls.__name__} has both {stored} and {name}, its new name")
         adaptation = Adaptation(cls, former, names, layout.attributes, is_declared, new_names)
-        # A rollback must be able to drop what the release has added, such as an object of a new class.
-        is_release = (
-            RUNNING_ENTRY.rules.unnamed_attributes_kept and not self.shapes.names.is_restored
-        )
-        if former and not is_declared and is_release:
-            adaptation.unnamed = unnamed_attributes(
-                cls, former, new_names, self.shapes.names.renames
-            )
+        if former and not is_declared:
+            adaptation.unnamed = self._kept_though_unnamed(cls, former, new_names)
         return self._attribute_reading(kind, adaptation)
+
+    def _kept_though_unnamed(
+        self, cls: type, former: type, new_names: dict[str, str]
+    ) -> frozenset[str]:
+        """Return the attributes that objects keep, although only their former class names them."""
+        names = self.shapes.names
+        kept = names.renames.handed_back(cls, former, self._former_renames)
+        # A rollback must be able to drop what the release has added, such as an object of a new class.
+        if RUNNING_ENTRY.rules.unnamed_attributes_kept and not names.is_restored:
+            kept |= unnamed_attributes(cls, former, new_names, names.renames)
+        return kept
+
+    @property
+    def _former_renames(self) -> Renames:
+        return self.former_names.renames if self.former_names else Renames()
 
     def _attribute_reading(self, kind: Kind, adaptation: Adaptation) -> Reading:
         """Return a reading by which C fills the objects itself, if they need at most simple
@@ -368,7 +377,7 @@ class Loading:
         if self.former_names is None and Decoding.source is not DataOrigin.OTHER_BUILD:
             return {}
         names = self.shapes.names
-        leaving = self.former_names.renames if self.former_names else Renames()
+        leaving = self._former_renames
         return names.renames.attribute_names(cls, former, leaving, is_older=names.is_restored)
 
     def _former_class(self, name: str) -> type | None:

@@ -8,6 +8,7 @@ from samples.object_worlds import restart
 
 from leftfold import Folded
 from leftfold.actors.protocol.build_record import BuildRecord
+from leftfold.actors.protocol.error_texts import values_dropped
 from leftfold.actors.protocol.rules import NEWEST
 from leftfold.actors.releases.predicting.rollback_conditions import (
     full_schema,
@@ -48,7 +49,7 @@ PLANT = """
 
         {upcaster}
     {migration}
-    app = App(actors=[Site])
+    app = App(actors=[Site], renamed={renamed})
 """
 UPCASTER = """@upcast(from_version=0, of=Sensor)
         @staticmethod
@@ -63,9 +64,8 @@ MIGRATION = """@migration
 @pytest.fixture
 def plant(monkeypatch):
     blanks = dict.fromkeys(("sensor_body", "plant", "command", "upcaster", "migration"), "")
-    return lambda **parts: build_from(
-        monkeypatch, PLANT.format(**blanks | {"sensor": "pass", "version": 0} | parts)
-    )
+    defaults = {"sensor": "pass", "version": 0, "renamed": {}}
+    return lambda **parts: build_from(monkeypatch, PLANT.format(**blanks | defaults | parts))
 
 
 def started(old):
@@ -133,6 +133,47 @@ def test_an_attribute_is_kept_however_the_constructor_sets_it(plant, spelling, i
         fold.roll_back()
     stored = fold.actor((new if is_reversed else old).Site, "a").plant
     assert [each.unit for each in (stored, *stored.sensors)] == ["C"] * 3
+    fold.check_replay()
+
+
+INDIRECT = {
+    "helper": {"sensor": "configure(self)"},
+    "outside": {"command": "configure(self.plant.sensors[-1])"},
+}
+
+
+@pytest.mark.parametrize(
+    ("older", "body"), [("helper", ""), ("outside", ""), ("helper", "unit = 'F'")]
+)
+def test_the_remedy_of_a_refused_rollback_keeps_what_older_code_sets(plant, older, body):
+    old = plant(**INDIRECT[older])
+    fold = started(old)
+    parts = {"sensor": "self.unit = 'K'", "sensor_body": body}
+    new = plant(**parts)
+    fold.upgrade(new.app)
+    fold.at(new.Site, "a").add()
+    with pytest.raises(UpgradeRefused) as refused:
+        fold.roll_back()
+    # `leftfold upgrade` shows only this part of the refusal.
+    advice = re.search("renamed=({.*})", values_dropped(str(refused.value)))
+
+    fold.upgrade(plant(**parts, renamed=advice[1]).app)
+    fold.upgrade(old.app)
+    fold.at(old.Site, "a").add()
+    assert [each.unit for each in fold.actor(old.Site, "a").plant.sensors] == ["C", "K", "C"]
+    fold.check_replay()
+
+
+@pytest.mark.parametrize("name", ["unit", "scale"])
+def test_a_rollback_keeps_an_attribute_that_is_listed_as_renamed(plant, name):
+    old = plant(**INDIRECT["helper"])
+    fold = started(old)
+    new = plant(sensor=f"self.{name} = 'K'", renamed={"Sensor.unit": name})
+    fold.upgrade(new.app)
+    fold.at(new.Site, "a").add()
+    fold.roll_back()
+    sensors = fold.actor(old.Site, "a").plant.sensors
+    assert [*map(vars, sensors)] == [{"unit": "C"}, {"unit": "K"}]
     fold.check_replay()
 
 
