@@ -17,10 +17,25 @@ Each machine has one context, which is reset for each handler. Do not keep it. C
 need the undo log, so machine/transaction_context.py implements them. Logs of cluster versions 1 to
 5 get the subclass in machine/replay_only/context.py.
 
+This file has the base class. The machine uses one of those subclasses, which override some methods.
+
 A test of `_rules` keeps the behavior of an older cluster version for the entries that were written
-under it (protocol/rules.py). The public methods come first, each with its own helpers. The shared
-helpers that encode outputs and check limits are at the end. Most limits warn at half of their
-value, which is why sizes are first compared with `limit // 2`.
+under it (protocol/rules.py). For today's behavior, read every `_rules.x` as true.
+
+The public methods come first, each followed by its own helpers: time and identity, random numbers,
+calls and jobs, events, timers, and then effects and posts. The shared helpers that encode outputs
+and check limits are at the end. Most limits warn at half of their value, which is why sizes are
+first compared with `limit // 2`.
+
+Some terms of the helpers:
+
+- A *route* (schema/routes.py) joins a message class to the actor class and method that take it.
+- A *body* is the encoded form of a message.
+- An event's *audience* is the callers who may receive it (access/private_events.py).
+- A *shape* describes a class's declared types to C, which can then test whether a value fits them.
+- An *open record* is an attrs instance that may have attributes besides its fields. msgspec would
+  encode those too, so the shortcuts of the encoders do not apply to it.
+- A *hold* keeps outputs in the state until an exporter or another cluster has taken them.
 """
 
 from __future__ import annotations
@@ -156,7 +171,9 @@ class SetTimer:
     effect: PendingEffect | None = attrs.field(default=None, repr=False)
     """The decoded body, if this timer stands for an effect."""
     cause: bytes | UnsetType = attrs.field(default=UNSET, repr=False)
+    """The encoded `TimerCause`, if the timer is not its own cause (machine_state/timer_causes.py)."""
     tick: int | UnsetType = attrs.field(default=UNSET, repr=False)
+    """The mark of a timer that repeats quickly (machine_state/ticks.py)."""
 
     def as_timer(self) -> Timer:
         """Return the timer as the state will hold it."""
@@ -204,7 +221,9 @@ class JobSteps:
     keys: list[bytes]
     first_ordinal: int
     is_final: bool
+    """Whether this is the call of the job's final method (`then=`)."""
     has_read_counts: bool = False
+    """Whether the final method has read `context.job`, and so knows of any missed actors."""
 
     def identity(self, ordinal: int) -> object:
         """Return what identifies the step with this ordinal in the keys of its effects."""
@@ -292,7 +311,9 @@ class Context:
     _no_holds_left: type[LimitExceeded] = attrs.field(
         default=_by_rule("shared_limits_refused", NoHoldsLeft, LimitExceeded), repr=False
     )
-    # Whether the running code may exceed the timer and hold limits (machine/replay_only/shared_limits.py).
+    # Whether the running code may exceed the limits on timers and holds. Only the replay of old
+    # logs uses this reserve, for code that cannot be refused (machine/replay_only/shared_limits.py).
+    # The subclass for transactions turns it off.
     _has_reserve: bool = attrs.field(
         default=_by_rule("shared_limits_refused", True, False), repr=False
     )
@@ -302,14 +323,20 @@ class Context:
     _encode_reply: Callable[[object], bytes] | None = attrs.field(
         default=None, init=False, repr=False
     )
+    # A function that says, for a message class, how datetimes outside of UTC are encoded.
     _form_of: FormOf = attrs.field(default=usual_form, init=False, repr=False)
     _own_timer_ids: bool = attrs.field(
         default=_by_rule("timer_ids_per_command", True, False), repr=False
     )
     # The caller of the running query, or None if the query is part of a command.
     _asking: str | None = attrs.field(default="", repr=False)
-    # The cause of the running handler: a timer, a job's steps, a result or an imported message. For
-    # a client's command it is None, unless the command names a caller other than the session's.
+    # The cause of the running handler. Its class says what kind of cause it is:
+    #
+    # - None: a client's command, from the caller of its session.
+    # - `str` or `OnBehalf`: a client's command that names another caller. A `str` is that name.
+    # - `Timer`: the timer that has fired.
+    # - `JobSteps`: some steps of a job.
+    # - Anything else identifies an effect's result or an imported message.
     _cause: object = attrs.field(default=None, repr=False)
     # How many effects this command has started, by actor and class. An effect's key depends on this
     # count alone, so new code can add events or timers without changing any key.
@@ -443,6 +470,8 @@ class Context:
         repeat. In `Folded`, UUIDs follow from the log position."""
         if self._mode == "query":
             self._check_handler("rng")
+        # This is the fallback for tests and old logs, whose state has no secret key for UUIDs. The
+        # override in machine/transaction_context.py uses that key wherever there is one.
         return UUID(int=self._public_rng().getrandbits(128), version=4)
 
     def send(self, key: Key, message: object) -> None:
@@ -526,7 +555,8 @@ class Context:
     def job(self) -> Job:
         """The totals of the job that just ended. Available in its final method (`then=`)."""
         self._check_jobs("job")
-        if type(steps := self._cause) is not JobSteps or not steps.is_final:
+        steps = self._cause
+        if type(steps) is not JobSteps or not steps.is_final:
             raise ContextMisuse("context.job is for the method that for_each names in `then`")
         steps.has_read_counts = True
         return steps.job.progress()
@@ -573,38 +603,51 @@ class Context:
 
     def _emit_to(self, event: object, output: Emit, to: Iterable[str | None] | None) -> None:
         """Emit an event that only some callers may receive: those in `to`, or else those whom the
-        actor's class names as its audience."""
+        actor's class names as its audience. `output` is the event, already encoded."""
         actor = self._actor
         assert actor is not None
-        rule = actor.audience_of(output[2])
-        # A *marked* audience records that the class has named it, and not the handler.
-        is_marked = to is None and self._rules.class_audiences_marked
-        if is_marked and rule.is_current:
+        _, _, event_id, body = output
+        rule = actor.audience_of(event_id)
+        # An audience that the class has named, and not the handler, is marked as such. Whoever
+        # fetches the event later must then still be in the class's audience.
+        is_from_class = to is None and self._rules.class_audiences_marked
+        if is_from_class and rule.is_current:
             self._put(self._to_current_audience(actor.id, output))
             return
+
+        # Find the callers, and encode them. The rule's own queries are not checked against guards.
         if to is None and rule.callers is not None:
-            checks_queries, self._checks_queries = self._checks_queries, False
+            checked_queries_before = self._checks_queries
+            self._checks_queries = False
             try:
                 to = rule.callers(self._state.actors[actor.id], self._key, self)
             finally:
-                self._checks_queries = checks_queries
-        audience, remedy = encode_audience(to), AUDIENCE_REMEDY
-        if is_marked:
+                self._checks_queries = checked_queries_before
+        audience = encode_audience(to)
+        if is_from_class:
             audience = FROM_CLASS + audience
-        # Suggest audience="current" only where it can be used: for a class whose rule is a
-        # function.
-        if is_marked and (rule is actor.audience or actor.audience.is_function):
+
+        # Check the size. The `remedy` is the advice in the error or the warning. It suggests
+        # audience="current" only where that can be used: for a class whose rule is a function.
+        if is_from_class and (rule is actor.audience or actor.audience.is_function):
             remedy = CLASS_AUDIENCE_REMEDY
+        else:
+            remedy = AUDIENCE_REMEDY
         if len(audience) > AUDIENCE_BYTES_MAX:
             problem = f"an audience has at most {AUDIENCE_BYTES_MAX} bytes"
             raise LimitExceeded(self._with_remedy(problem, remedy))
         if not self._has_one_size_limit():
-            remedy = remedy if len(audience) > len(output[3]) else BYTES_REMEDY
-            self._check_size(event, output[3] + audience, remedy=remedy)
+            # The audience counts toward the event's own limit, so blame the larger of the two.
+            if len(audience) <= len(body):
+                remedy = BYTES_REMEDY
+            self._check_size(event, body + audience, remedy=remedy)
         elif len(audience) > AUDIENCE_BYTES_MAX // 2:
-            remedy += CLASS_AUDIENCE_RISK if remedy == CLASS_AUDIENCE_REMEDY else ""
+            if remedy == CLASS_AUDIENCE_REMEDY:
+                remedy += CLASS_AUDIENCE_RISK
             near_limit("bytes in an audience", len(audience), AUDIENCE_BYTES_MAX, remedy)
-        if is_marked and rule.has_sender and self._rules.senders_stored:
+
+        # A rule may depend on who has sent the command, so the later check needs that sender.
+        if is_from_class and rule.has_sender and self._rules.senders_stored:
             audience = with_sender(audience, self.caller)
         self._put(EmitTo(output, audience))
 
@@ -653,10 +696,13 @@ class Context:
             raise ContextMisuse(WRONG_TIME)
         deadline_ns = min(max(deadline_ns, 0), NEVER_NS)  # Log time ends in the year 2262.
         id = self._put_timer(deadline_ns, route, route.message_id, message)
+        # The new timer is now the last output, and is adjusted there. One that is set for a point
+        # in time inherits the handler's cause, since a restored cluster would set the same timer.
         if after_ns is None and self._is_repeated_by_restore() and self._rules.timer_causes_kept:
             self._pass_on_cause(cast(SetTimer, self._outputs[-1]))
-        if type(running := self._cause) is Timer and self._rules.timers_ordered:
-            self._follow_timer(running, cast(SetTimer, self._outputs[-1]), after_ns)
+        cause = self._cause
+        if type(cause) is Timer and self._rules.timers_ordered:
+            self._follow_timer(cause, cast(SetTimer, self._outputs[-1]), after_ns)
         if self._on_timer_set is not None:
             self._on_timer_set(id, at)
         return id
@@ -693,12 +739,17 @@ class Context:
         delay_ns = self.time_ns - timer.deadline_ns
         timer.deadline_ns = self.time_ns
         cause = cause_of(timer.as_timer())
+        # Both kinds of delay keep the keys. They differ in what the timer's method sees as
+        # `context.due`: the requested time with `turn_delay_ns`, and the new deadline with
+        # `delay_ns`, as under older rules.
         if self._rules.due_times_kept and delay_ns:
             timer.cause = cause._replace(turn_delay_ns=delay_ns).encode()
         elif timer.cause is not UNSET:
             timer.cause = cause._replace(delay_ns=delay_ns).encode()
 
     def _timer_route(self, message: object) -> Route:
+        """Return the route to the running actor's timer method that takes this message, or
+        raise."""
         self._check_handler("set_timer")
         actor = self._actor
         assert actor is not None
@@ -777,11 +828,13 @@ class Context:
         """
         self._check_handler("start")
         route, body = self._encode_outgoing(effect, "on_result")
-        key, span_ns = self._key_of_effect(route, key), patience_ns(route.message)
-        end_ns = NEVER_NS if span_ns is None else self.time_ns + span_ns
+        key = self._key_of_effect(route, key)
+        # The effect is stored as a timer, which is due when the effect is to be given up.
+        give_up_after_ns = patience_ns(route.message)
+        give_up_ns = NEVER_NS if give_up_after_ns is None else self.time_ns + give_up_after_ns
         version = route.versions.current
-        pending = PendingEffect(key, route.message_id, version, body, self.time_ns, end_ns)
-        self._put_timer(end_ns, route, EFFECT, pending)
+        pending = PendingEffect(key, route.message_id, version, body, self.time_ns, give_up_ns)
+        self._put_timer(give_up_ns, route, EFFECT, pending)
         return key
 
     def _key_of_effect(self, route: Route, name: object) -> str:
@@ -855,10 +908,14 @@ class Context:
         # positions. Their effects must get the same keys as before, so their identity has no
         # position. A client's command is identified by its position. After a restore, new commands
         # reuse the positions of lost ones, so the time is added to give their effects other keys.
-        cause = self._cause or (*position, self.time_ns)
-        if type(self._cause) is str:
-            cause = OnBehalf.of_call(self._cause, position, self.time_ns)
+        cause = self._cause
+        cause_identity: object
+        if type(cause) is str:  # A client's command that names its caller.
+            cause_identity = OnBehalf.of_call(cause, position, self.time_ns)
+        elif not cause:  # An ordinary command of a client.
+            cause_identity = (*position, self.time_ns)
         elif type(cause) is Timer:
+            # A timer is identified as it was first set, whatever has changed it since.
             original = cause_of(cause)
             actor_type, key, message_id = origin
             # A migration may have moved the timer to this actor, so use the actor that first had
@@ -866,20 +923,25 @@ class Context:
             if (actor_type, key) == cause.owner:
                 origin = original.actor_type, original.key, message_id
             original_due_ns = cause.deadline_ns - original.turn_delay_ns - original.delay_ns
-            cause = original.id, original_due_ns, original.body
+            cause_identity = original.id, original_due_ns, original.body
         elif type(cause) is JobSteps:
+            # The starts of a job's final method are counted in the job, and not in this command.
             if cause.is_final and self._rules.jobs_accounted:
                 starts = cause.job.final_starts
-            cause = cause.identity(self._position[1])
-        return self._seed, cause, origin, self._count_start(starts, origin)
+            cause_identity = cause.identity(self._position[1])
+        else:  # Any other cause is its own identity.
+            cause_identity = cause
+        return self._seed, cause_identity, origin, self._count_start(starts, origin)
 
     def _count_start(self, starts: dict[Origin, int], origin: Origin) -> int:
+        """Count one more start from this origin, and return its number, beginning with 1."""
         starts[origin] = count = starts.get(origin, 0) + 1
         return count
 
     def _encode_outgoing(self, message: object, kind: str) -> tuple[Route, bytes]:
         """Encode an effect or a post. Return the route to the method that will receive its outcome,
-        and its body."""
+        and its body. `kind` is that method's decorator: "on_result" for an effect, and
+        "on_returned" for a post."""
         actor, name = self._actor, type(message).__qualname__
         assert actor is not None
         route = self._app.result_route(actor.id, self._app.id_of(type(message)) or 0, self._rules)
@@ -889,17 +951,19 @@ class Context:
                 raise ContextMisuse(f"`start` takes an instance of an @effect class, not {name}")
             raise ContextMisuse(f"{actor.name} has no @{kind} method that takes {name}")
         self._check_constraints(message)
-        is_exact = self._rules.mistaken_values_refused and self._is_exact(message)
-        exact_body = (
-            encode_zoneless(message)
-            if is_exact
-            else encoded_in_c(message, self._form_of, converts=self._rules.outgoing_values_declared)
-        )
-        body = exact_body or self._encode_body(message)
+        # The receiver must be able to decode the body. Two fast ways guarantee that: the message
+        # fits its shape, or C encodes it, which gives None for anything doubtful.
+        if self._rules.mistaken_values_refused and self._is_exact(message):
+            trusted_body = encode_zoneless(message)
+        else:
+            converts = self._rules.outgoing_values_declared
+            trusted_body = encoded_in_c(message, self._form_of, converts=converts)
+        body = trusted_body or self._encode_body(message)
         bytes_max = outside_bytes_max(self._rules)
         self._check_size(message, body, bytes_max)
-        if exact_body:
+        if trusted_body:
             return route, body
+        # Any other body is tested by decoding it, and is then stored as it was decoded.
         try:
             decoded = route.decode(body)
         except ValueError as error:
@@ -918,7 +982,7 @@ class Context:
         """Add the output that sets a timer, and return the timer's id. An effect is stored as a
         timer too, with a `PendingEffect` as its message."""
         timers = self._state.timers
-        # Code with the reserve may go on to twice the limit.
+        # In the replay of an old log, code that `_has_reserve` may go on to twice the limit.
         timers_max = self._limits.timers_max * (2 if self._has_reserve else 1)
         if len(timers.by_id) >= timers_max and not self._replaces_timer():
             raise self._no_timers_left(f"more than {self._limits.timers_max} timers")
@@ -927,6 +991,7 @@ class Context:
             body = self._encode_readable(message, message_id)
         else:  # Our own record needs none of the conversions and checks of the app's messages.
             body = encode_64_bits(effect)
+        # `_encode_outgoing` has checked the effect's own size, and its envelope does not count.
         is_exempt = effect is not None and self._has_one_size_limit()
         if len(body) > self._limits.message_bytes_max // 2 and not is_exempt:
             self._check_size(message, body)
@@ -942,25 +1007,33 @@ class Context:
     def _replaces_timer(self) -> bool:
         """Return whether this command has cancelled a timer and not yet set another in its place.
         It may then set one even at the limit."""
-        # Going back from the last output, count this actor's cancelled timers less the new ones.
+        if not self._rules.limits_adjustable:
+            return False
+        # Going back from the last output, count the cancelled timers less the new ones. A
+        # cancellation counts only if the timer exists, is no effect, and belongs to the actor that
+        # has cancelled it.
         surplus = 0
-        for output in reversed(self._outputs) if self._rules.limits_adjustable else ():
+        for output in reversed(self._outputs):
             if isinstance(output, Timer | SetTimer):
                 surplus -= 1
             elif type(output) is CancelTimer and type(output.id) is int:
                 timer = self._state.timers.by_id.get(output.id)
                 if timer is not None and timer.message_id != EFFECT:
-                    surplus += (timer.actor_type, timer.key) == (output.actor_type, output.key)
+                    is_own = (timer.actor_type, timer.key) == (output.actor_type, output.key)
+                    if is_own:
+                        surplus += 1
             if surplus > 0:
                 return True
         return False
 
     def _check_handler(self, operation: str) -> None:
+        """Refuse this operation in a query, since it would change the state."""
         if self._mode == "query":
             raise ContextMisuse(wordings.WRITE_IN_QUERY.text(self._rules, operation=operation))
 
     def _check_key(self, encoded: bytes) -> bytes:
-        if len(encoded) > (limit := self._limits.key_bytes_max) // 2:
+        limit = self._limits.key_bytes_max
+        if len(encoded) > limit // 2:
             if len(encoded) > limit:
                 problem = f"a key has at most {limit} bytes"
                 raise LimitExceeded(self._with_remedy(problem, KEY_REMEDY))
@@ -996,16 +1069,24 @@ class Context:
         """
         if not self._checks_outgoing:
             return self._encode_body(message)
-        converts = failure is Undecodable and self._rules.outgoing_values_declared
+        is_reply = failure is not Undecodable  # Only the caller for replies passes `failure`.
+        # To *convert* is to store the message as its receiver would decode it.
+        converts = not is_reply and self._rules.outgoing_values_declared
+        # 1. The class's own codec in C, which encodes only values that fit their types.
         codec = codec_for(type(message))
-        if codec and (body := (codec.encode_declared if converts else codec.encode)(message)):
-            return body  # C encodes only values that fit their types.
+        if codec:
+            body = codec.encode_declared(message) if converts else codec.encode(message)
+            if body:
+                return body
+        # 2. msgspec without further checks, if the message fits its shape.
         shape = self._message_shapes.get(type(message))
-        may_hold_more = converts and may_hold_open_records(type(message))
-        if shape is not None and not may_hold_more and shape.fits(message):
+        may_have_extra_attributes = converts and may_hold_open_records(type(message))
+        if shape is not None and not may_have_extra_attributes and shape.fits(message):
             return encode_zoneless(message)
+        # 3. The extended codec in C, which also takes models, `Any` and local datetimes.
         if body := encoded_in_c(message, self._form_of, converts=converts):
             return body
+        # 4. The general encoder, whose result is tested by decoding it.
         body = self._encode_body(message)
         try:
             decoded = self._app._decoders[id](body)  # pyright: ignore[reportPrivateUsage]
@@ -1018,16 +1099,16 @@ class Context:
     def _encode_decoded(self, message: object) -> bytes:
         """Encode a message that has just been decoded. Decoding has run its hooks, which may have
         added fields or other attributes."""
-        is_open = may_hold_open_records(type(message))
+        may_have_extra_attributes = may_hold_open_records(type(message))
         shape = self._message_shapes.get(type(message))
-        if shape is not None and not is_open and not shape.deviations(message):
+        if shape is not None and not may_have_extra_attributes and not shape.deviations(message):
             return encode_zoneless(message)
         try:
             message = as_declared(message, type(message))
         except (TypeError, AttributeError) as error:
             name = type(message).__qualname__
             raise Undecodable(f"{name} has a wrong value from a hook or a default") from error
-        if is_open:
+        if may_have_extra_attributes:
             return encode_only_fields(message, self._form_of)
         return self._encode_body(message)
 
@@ -1039,6 +1120,8 @@ class Context:
     def _check_size(
         self, message: object, body: bytes, limit: int = 0, remedy: str = BYTES_REMEDY
     ) -> None:
+        """Raise if a body exceeds the limit, and warn if it exceeds half of it. A `limit` of 0
+        stands for the app's limit on messages."""
         limit = limit or self._limits.message_bytes_max
         if len(body) > limit // 2:
             name = type(message).__qualname__
@@ -1060,7 +1143,8 @@ class Context:
         return f"{problem}: {remedy}" if self._rules.limits_adjustable else problem
 
     def _check_send_depth(self, depth: int) -> None:
-        if depth >= (limit := self._limits.send_depth_max):
+        limit = self._limits.send_depth_max
+        if depth >= limit:
             problem = f"sends are nested deeper than {limit}"
             raise LimitExceeded(self._with_remedy(problem, DEPTH_REMEDY))
         if depth >= limit // 2:
@@ -1095,13 +1179,14 @@ def hash_of(identity: object) -> bytes:
     return hasher.digest()
 
 
-def effect_key(state: State, origin: object) -> str:
+def effect_key(state: State, identity: object) -> str:
     """Return a key for an effect with this identity that no pending effect uses. It is a UUID,
     since some services accept no other idempotency keys.
 
     If the key is taken, it is hashed again until one is free.
     """
     while True:
-        origin = key = _native.uuid4_text(hash_of(origin))
+        key = _native.uuid4_text(hash_of(identity))
         if key not in state.timers.effects.by_key:
             return key
+        identity = key

@@ -11,6 +11,9 @@
  * A *head* is the first byte of a msgpack value. A short map has the head 0x80 plus its number of entries, and a
  * short string 0xa0 plus its length. A field's `holds` has a bit for each kind of scalar that it takes, `lists`
  * says in how many lists its values are nested, and `form` is not 0 if they are more than scalars (typed_values.c).
+ *
+ * The file has four parts: reading, writing, checking an actor's fields, and the Python class `MessageCodec`. Other C
+ * calls the `codec_` functions directly. The methods of the class wrap them, and return None to decline.
  */
 #include "message_codec.h"
 
@@ -51,17 +54,20 @@ static inline PyObject *read_value(struct reader *reader, unsigned int holds)
 static PyObject *read_nested(const struct message_codec *codec, const struct codec_field *field, struct reader *reader,
                              unsigned int lists)
 {
-    if (!lists && field->form && reader->at < reader->end && *reader->at != 0xc0)
-        return read_typed(reader, field->form, &codec->typed[field - codec->fields]);
-    if (!lists)
+    if (!lists) {
+        /* None (0xc0) is a scalar, even in a field that has a form. */
+        if (field->form && reader->at < reader->end && *reader->at != 0xc0)
+            return read_typed(reader, field->form, &codec->typed[field - codec->fields]);
         return read_value(reader, field->holds);
+    }
     const uint8_t *head = next(reader, 1);
     uint64_t count;
     if (!head || !next_array(reader, *head, &count))
         return NULL;
     PyObject *list = PyList_New((Py_ssize_t)count);
+    int has_scalar_items = lists == 1 && !field->form;
     for (uint64_t at = 0; list && at < count; at++) {
-        PyObject *item = lists == 1 && !field->form ? read_value(reader, field->holds) : read_nested(codec, field, reader, lists - 1);
+        PyObject *item = has_scalar_items ? read_value(reader, field->holds) : read_nested(codec, field, reader, lists - 1);
         if (item)
             PyList_SET_ITEM(list, (Py_ssize_t)at, item);
         else
@@ -75,8 +81,9 @@ PyObject *read_field(const struct message_codec *codec, const struct codec_field
     return read_nested(codec, field, reader, field->lists);
 }
 
-/* Like `read_name`, for a name with the mark of an argument that holds its default (default_marks.h). A renamed
- * field is left to Python, since the rules decide whether its former name is found with a mark. */
+/* Like `read_name`, for a name that carries a mark. A sender marks an argument that holds its default
+ * (default_marks.h). A renamed field is left to Python, since it depends on the cluster version whether a former name
+ * is recognized when it has a mark. */
 static const struct codec_field *read_marked_name(const struct message_codec *codec, struct reader *reader, size_t expected)
 {
     uint64_t length;
@@ -90,7 +97,7 @@ static const struct codec_field *read_marked_name(const struct message_codec *co
 }
 
 /* Read a field's name, and return that field, or NULL if the class has none of that name. The search begins at the
- * field `expected`. */
+ * field with the index `expected`, and wraps around. */
 static const struct codec_field *read_name(const struct message_codec *codec, struct reader *reader, size_t expected)
 {
     if (reader->at < reader->end && *reader->at == MARKED_NAME_HEAD)
@@ -117,14 +124,23 @@ static int read_fields(const struct message_codec *codec, struct reader *reader,
     size_t present = *head & 0x0f;
     for (size_t at = 0; at < present; at++) {
         const struct codec_field *field = read_name(codec, reader, at);
-        if (!field || *field_address(message, field) ||
-            !(*field_address(message, field) = field->form || field->lists ? read_field(codec, field, reader)
-                                                                          : read_value(reader, field->holds)))
+        if (!field)
+            return 0;
+        PyObject **slot = field_address(message, field);
+        if (*slot) /* the field is repeated */
+            return 0;
+        int is_scalar = !field->form && !field->lists;
+        *slot = is_scalar ? read_value(reader, field->holds) : read_field(codec, field, reader);
+        if (!*slot)
             return 0;
     }
-    for (size_t at = 0; present < codec->count && at < codec->count; at++) {
+    if (present == codec->count)
+        return 1;
+    for (size_t at = 0; at < codec->count; at++) {
         PyObject **slot = field_address(message, &codec->fields[at]);
-        if (!*slot && !(*slot = Py_XNewRef(codec->fields[at].default_value)))
+        if (!*slot)
+            *slot = Py_XNewRef(codec->fields[at].default_value);
+        if (!*slot) /* the field has no default */
             return 0;
     }
     return 1;
@@ -148,18 +164,21 @@ PyObject *codec_decode(const struct message_codec *codec, const uint8_t *body, s
     return read_message(codec, &(struct reader){body, body + length}, 1);
 }
 
+/* Step over a name, marked or not, on the assumption that it is this field's. */
 static int skip_name(struct reader *reader, const struct codec_field *field)
 {
     uint64_t length;
     return next_marked_name(reader, &length) || next(reader, field->name_bytes);
 }
 
+/* Hash those values of a body that could be keys of the type `kind`, without decoding the message. This assumes that
+ * the fields come in the codec's order, and stops at the first value that is no scalar. */
 size_t codec_hashes(const struct message_codec *codec, const uint8_t *body, size_t length, unsigned int kind,
                     unsigned int key_kind, uint64_t hashes[CODEC_FIELDS_MAX])
 {
     struct reader reader = {body, body + length};
     size_t count = 0;
-    next(&reader, 1);
+    next(&reader, 1); /* skip the head of the map */
     for (size_t at = 0; at < codec->count && skip_name(&reader, &codec->fields[at]) && next(&reader, 1); at++) {
         uint8_t head = reader.at[-1];
         uint64_t number, size = sizeof number;
@@ -204,7 +223,8 @@ size_t codec_encode_within(const struct message_codec *codec, PyObject *message,
 
 /* Checking */
 
-/* Check one field of an actor, for `codec_check`. */
+/* Check that one field of an actor holds a value of its declared type, or return 0 with an exception. An integer in a
+ * field for floats is replaced by a float, as a snapshot would replace it. */
 static int check_field(const struct codec_field *field, PyObject **slot)
 {
     const char *name = (const char *)field->name + 1;
@@ -219,13 +239,15 @@ static int check_field(const struct codec_field *field, PyObject **slot)
         Py_DECREF(value);
         return 1;
     }
-    if (!value)
+    if (!value) {
         PyErr_Format(PyExc_AttributeError, "%s is missing, and a snapshot needs it", name);
-    else if (!(kind & field->holds))
+        return 0;
+    }
+    if (!(kind & field->holds)) {
         PyErr_Format(PyExc_TypeError, "%s holds a value of %R, which is not of its declared type", name, Py_TYPE(value));
-    else
-        return 1;
-    return 0;
+        return 0;
+    }
+    return 1;
 }
 
 int codec_check(const struct message_codec *codec, PyObject *actor)
@@ -243,18 +265,31 @@ static int is_table_and_function(PyObject *pair)
     return PyTuple_Check(pair) && PyTuple_GET_SIZE(pair) == 2 && PyDict_Check(PyTuple_GET_ITEM(pair, 0));
 }
 
-/* Record how a field that is not a scalar is read and written. `description` is a `Typed` of message_codec.py. */
+/* Return whether a field's `read` and `write` are the kinds of objects that its form needs. */
+static int fits_form(uint8_t form, const struct typed_field *field)
+{
+    if (form == FORM_PLAIN || form > FORM_LIST)
+        return 0;
+    if (form == FORM_ENUM) /* the members, by their values */
+        return PyDict_Check(field->read);
+    if (form == FORM_ANY)
+        return is_table_and_function(field->read) && is_table_and_function(field->write);
+    if (form == FORM_MODEL && !PyLong_Check(field->write)) /* a bit for each field that has a default */
+        return 0;
+    if (form >= FORM_RECORD) /* a codec for the field's class */
+        return Py_TYPE(field->read) == message_codec_type && ((struct message_codec *)field->read)->type == field->type;
+    return 1;
+}
+
+/* Record how a field that is not a scalar is read and written. `description` is a `Typed` of message_codec.py: the
+ * tuple (form, class, what reads it, what writes it). */
 static int set_form(struct message_codec *codec, size_t at, PyObject *description)
 {
     struct typed_field *field = &codec->typed[at];
     uint8_t form;
     if (!PyArg_Parse(description, "(bO!OO)", &form, &PyType_Type, &field->type, &field->read, &field->write))
         return 0;
-    if (!PyTuple_Check(description) || !form || form > FORM_LIST || (form == FORM_ENUM && !PyDict_Check(field->read)) ||
-        (form == FORM_ANY && !(is_table_and_function(field->read) && is_table_and_function(field->write))) ||
-        (form == FORM_MODEL && !PyLong_Check(field->write)) ||
-        (form >= FORM_RECORD &&
-         (Py_TYPE(field->read) != message_codec_type || ((struct message_codec *)field->read)->type != field->type))) {
+    if (!PyTuple_Check(description) || !fits_form(form, field)) {
         PyErr_SetString(PyExc_TypeError, "a form is its number, its class, what reads it and what writes it");
         return 0;
     }
@@ -264,16 +299,17 @@ static int set_form(struct message_codec *codec, size_t at, PyObject *descriptio
     return 1;
 }
 
-/* Add a field to a codec. `pair` is (name, HOLDS_ bits[, depth of lists[, default]]). The dicts `forms` and
- * `written_names` are keyed by the field's name, and may be NULL. */
-static int add_field(struct message_codec *codec, PyObject *pair, PyObject *forms, PyObject *written_names)
+/* Add a field to a codec. `layout` is (name, HOLDS_ bits[, depth of lists[, default]]). The dicts `forms` and
+ * `written_names` are keyed by the field's name, and may be NULL. A renamed field has an entry in `written_names`,
+ * since messages keep its oldest name. */
+static int add_field(struct message_codec *codec, PyObject *layout, PyObject *forms, PyObject *written_names)
 {
     const char *name;
     struct codec_field *field = &codec->fields[codec->count];
-    if (!PyArg_ParseTuple(pair, "sI|IO", &name, &field->holds, &field->lists, &field->default_value))
+    if (!PyArg_ParseTuple(layout, "sI|IO", &name, &field->holds, &field->lists, &field->default_value))
         return 0;
-    PyObject *other_name = written_names ? PyDict_GetItemString(written_names, name) : NULL;
-    const char *written = other_name ? PyUnicode_AsUTF8AndSize(other_name, NULL) : name;
+    PyObject *oldest_name = written_names ? PyDict_GetItemString(written_names, name) : NULL;
+    const char *written = oldest_name ? PyUnicode_AsUTF8AndSize(oldest_name, NULL) : name;
     if (!written)
         return 0;
     size_t length = strlen(written);
@@ -284,20 +320,24 @@ static int add_field(struct message_codec *codec, PyObject *pair, PyObject *form
     field->name[0] = (uint8_t)(0xa0 | length);
     memcpy(field->name + 1, written, length);
     field->name_bytes = 1 + length;
-    field->is_renamed = other_name != NULL;
+    field->is_renamed = oldest_name != NULL;
     Py_XINCREF(field->default_value);
     codec->has_forms |= field->lists != 0;
     size_t at = codec->count++;
-    if (!codec->is_in_dict && !(field->offset = slot_offset(codec->type, name)))
-        return 0;
-    if (!(codec->typed[at].name = PyUnicode_InternFromString(name)))
+    if (!codec->is_in_dict) {
+        field->offset = slot_offset(codec->type, name);
+        if (!field->offset)
+            return 0;
+    }
+    codec->typed[at].name = PyUnicode_InternFromString(name);
+    if (!codec->typed[at].name)
         return 0;
     PyObject *description = forms ? PyDict_GetItem(forms, codec->typed[at].name) : NULL;
     return !description || set_form(codec, at, description);
 }
 
 /* Construct a MessageCodec. `Py_tp_doc` below lists the arguments. */
-static PyObject *plain_new(PyTypeObject *type, PyObject *arguments, PyObject *names)
+static PyObject *codec_new(PyTypeObject *type, PyObject *arguments, PyObject *names)
 {
     (void)names;
     PyObject *class, *fields, *forms = NULL, *written_names = NULL;
@@ -317,8 +357,8 @@ static PyObject *plain_new(PyTypeObject *type, PyObject *arguments, PyObject *na
     codec->class = message_class_of(codec->type);
     codec->is_in_dict = is_in_dict;
     for (Py_ssize_t at = 0; at < PyTuple_Size(fields); at++) {
-        PyObject *pair = PyTuple_GetItem(fields, at);
-        if (!PyTuple_Check(pair) || !add_field(codec, pair, forms, written_names)) {
+        PyObject *layout = PyTuple_GetItem(fields, at);
+        if (!PyTuple_Check(layout) || !add_field(codec, layout, forms, written_names)) {
             if (!PyErr_Occurred())
                 PyErr_SetString(PyExc_TypeError, "a field is a name and what it holds");
             Py_DECREF((PyObject *)codec);
@@ -329,7 +369,7 @@ static PyObject *plain_new(PyTypeObject *type, PyObject *arguments, PyObject *na
 }
 
 /* Return 1 if the codec's class keeps its fields in slots, and otherwise 0 with an exception. */
-static int has_slots(PyObject *self)
+static int require_slots(PyObject *self)
 {
     if (((struct message_codec *)self)->is_in_dict)
         PyErr_SetString(PyExc_TypeError, "a class without slots can only be a field of a message");
@@ -339,15 +379,16 @@ static int has_slots(PyObject *self)
 static PyObject *decode(PyObject *self, PyObject *body)
 {
     Py_ssize_t length;
-    const uint8_t *bytes = has_slots(self) ? bytes_of(body, &length) : NULL;
+    const uint8_t *bytes = require_slots(self) ? bytes_of(body, &length) : NULL;
     PyObject *message = bytes ? codec_decode((struct message_codec *)self, bytes, (size_t)length) : NULL;
     return message || PyErr_Occurred() ? message : Py_NewRef(Py_None);
 }
 
+/* Decode a msgpack array of messages into a list. An empty array is declined. */
 static PyObject *decode_all(PyObject *self, PyObject *payload)
 {
     Py_buffer view;
-    if (!has_slots(self) || PyObject_GetBuffer(payload, &view, PyBUF_SIMPLE) < 0)
+    if (!require_slots(self) || PyObject_GetBuffer(payload, &view, PyBUF_SIMPLE) < 0)
         return NULL;
     struct reader reader = {view.buf, (const uint8_t *)view.buf + view.len};
     const uint8_t *head = next(&reader, 1);
@@ -355,8 +396,9 @@ static PyObject *decode_all(PyObject *self, PyObject *payload)
     /* Accept a short array, or one with a count of 16 bits. */
     int is_array = head && (*head >> 4 == 9 || (*head == 0xdc && next_number(&reader, 2, &count)));
     PyObject *list = is_array && count ? PyList_New(0) : NULL;
-    while (list && count--) {
-        PyObject *message = read_message((struct message_codec *)self, &reader, !count);
+    for (uint64_t at = 0; list && at < count; at++) {
+        int is_last = at + 1 == count;
+        PyObject *message = read_message((struct message_codec *)self, &reader, is_last);
         if (!message || PyList_Append(list, message) < 0)
             Py_CLEAR(list);
         Py_XDECREF(message);
@@ -365,7 +407,9 @@ static PyObject *decode_all(PyObject *self, PyObject *payload)
     return list || PyErr_Occurred() ? list : Py_NewRef(Py_None);
 }
 
-static PyObject *body_of(PyObject *self, PyObject *message, enum integers integers)
+/* Return the body of a message, or None to decline it. `integers` says whether an integer in a field for a float or a
+ * Decimal is written as it was given, or as the declared type. */
+static PyObject *encode_in_slots(PyObject *self, PyObject *message, enum integers integers)
 {
     struct message_codec *codec = (struct message_codec *)self;
     uint8_t text[CODEC_REPLY_BYTES];
@@ -373,7 +417,7 @@ static PyObject *body_of(PyObject *self, PyObject *message, enum integers intege
         PyErr_SetString(PyExc_TypeError, "a message of another class");
         return NULL;
     }
-    if (!has_slots(self))
+    if (!require_slots(self))
         return NULL;
     size_t length = codec_encode_within(codec, message, text, sizeof text, integers);
     return length ? bytes_from(text, length) : Py_NewRef(Py_None);
@@ -381,12 +425,12 @@ static PyObject *body_of(PyObject *self, PyObject *message, enum integers intege
 
 static PyObject *encode(PyObject *self, PyObject *message)
 {
-    return body_of(self, message, AS_GIVEN);
+    return encode_in_slots(self, message, AS_GIVEN);
 }
 
 static PyObject *encode_declared(PyObject *self, PyObject *message)
 {
-    return body_of(self, message, AS_DECLARED);
+    return encode_in_slots(self, message, AS_DECLARED);
 }
 
 /* Return None to decline a call from Python. An error about a value is cleared, since Python raises it again with
@@ -406,9 +450,13 @@ static size_t write_whole(const struct message_codec *codec, PyObject *message, 
     if (!codec->is_in_dict)
         return Py_TYPE(message) == codec->type ? codec_encode_within(codec, message, text, capacity, integers) : 0;
     uint8_t *at = text;
-    return codec->count == 1 && write_field_value(&at, text + capacity, codec, 0, message, integers) ? (size_t)(at - text) : 0;
+    int is_written = codec->count == 1 && write_field_value(&at, text + capacity, codec, 0, message, integers);
+    return is_written ? (size_t)(at - text) : 0;
 }
 
+/* encode_with(message, function, as_declared): like `encode`, but also for a model, a large message and datetimes
+ * outside of UTC. The function converts those datetimes. It reaches extension_values.c through the global
+ * `local_time_function`, which is set for the length of this call. */
 static PyObject *encode_with(PyObject *self, PyObject *const *arguments, Py_ssize_t count)
 {
     enum { LARGE_BYTES = 1 << 20 }; /* only the pages that are written cost anything */
@@ -420,14 +468,19 @@ static PyObject *encode_with(PyObject *self, PyObject *const *arguments, Py_ssiz
     local_time_function = arguments[1] == Py_None ? NULL : arguments[1];
     uint8_t small[CODEC_REPLY_BYTES], *large = NULL;
     size_t length = write_whole(codec, arguments[0], small, sizeof small, integers);
-    if (!length && !PyErr_Occurred() && (large = PyMem_Malloc(LARGE_BYTES)))
-        length = write_whole(codec, arguments[0], large, LARGE_BYTES, integers);
+    if (!length && !PyErr_Occurred()) {
+        /* A writer does not say why it has declined, so try again in case the buffer was too small. */
+        large = PyMem_Malloc(LARGE_BYTES);
+        if (large)
+            length = write_whole(codec, arguments[0], large, LARGE_BYTES, integers);
+    }
     local_time_function = former_function;
     PyObject *body = length ? bytes_from(large ? large : small, length) : declined();
     PyMem_Free(large);
     return body;
 }
 
+/* Read a message that takes up all of the reader's bytes. As in `write_whole`, it may be a model. */
 static PyObject *read_whole(const struct message_codec *codec, struct reader *reader)
 {
     if (!codec->is_in_dict)
@@ -438,6 +491,7 @@ static PyObject *read_whole(const struct message_codec *codec, struct reader *re
     return message;
 }
 
+/* decode_with(body, function): the counterpart of `encode_with`. */
 static PyObject *decode_with(PyObject *self, PyObject *const *arguments, Py_ssize_t count)
 {
     if (count != 2)
@@ -460,9 +514,10 @@ static PyObject *check(PyObject *self, PyObject *actor)
         PyErr_SetString(PyExc_TypeError, "an actor of another class");
         return NULL;
     }
-    return has_slots(self) && codec_check(codec, actor) ? Py_NewRef(Py_None) : NULL;
+    return require_slots(self) && codec_check(codec, actor) ? Py_NewRef(Py_None) : NULL;
 }
 
+/* Return whether a message may hold a container, at any depth. `Any` and models count as containers. */
 static int has_containers(const struct message_codec *codec)
 {
     for (size_t at = 0; at < codec->count; at++) {
@@ -530,7 +585,7 @@ static PyGetSetDef attributes[] = {
 static PyType_Slot parts[] = {
     {Py_tp_doc, "(class, ((field, what it holds[, lists[, default]]), ...) in the map's order[, {field: form}[, whether "
                 "the fields are in a __dict__[, {field: its name in the map}]]]): reads and writes its messages."},
-    {Py_tp_new, plain_new},
+    {Py_tp_new, codec_new},
     {Py_tp_dealloc, end},
     {Py_tp_traverse, traverse},
     {Py_tp_clear, clear},

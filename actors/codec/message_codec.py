@@ -9,10 +9,15 @@ taken from what it writes, and it gets every message that is unusual in any way.
 A *plain* value is an int, a bool, a float, a str, bytes or None. A *form* tells C how to handle any
 other value.
 
-`codec_for` is the way in. `_codec` describes a class, `_places` its fields, and `_form_of` the type
-of a field that is not plain, which leads back to them for a record or a container. Each returns
-None if C cannot do it, and then the whole message is left to msgspec. `outer` is the chain of
-classes that leads to a type, so `outer[0]` is the message.
+`codec_for` is the way in. `_codec` describes a class, `_describe_fields` its fields, and `_form_of`
+the type of a field that is not plain, which leads back to them for a record or a container. Each
+returns None if C cannot do it, and then the whole message is left to msgspec. `outer` is the chain
+of classes that leads to a type, so `outer[0]` is the message. A *record* is an attrs class or a
+dataclass, a *model* is a pydantic model, and a *hint* is an evaluated annotation.
+
+The second half of the file, from `record_codec` on, serves other code in C that reads slots
+directly. It makes the codecs for leftfold's own records, for *rows* (objects in the state that have
+only plain fields), and for checking an actor's plain fields. `table_paths` finds an actor's Tables.
 """
 
 from decimal import Decimal
@@ -45,11 +50,12 @@ from .records import (
 KINDS: Final[dict[type, int]] = {NoneType: 1, bool: 2, int: 4, float: 8, str: 16, bytes: 32}
 """The `HOLDS_` bit of each plain type, as in message_codec.h."""
 TABLE_DEPTH_MAX = 3
+"""The most fields on the path from an actor to a Table that `table_paths` finds."""
 # The most entries of a map, and bytes of a string, whose msgpack header is a single byte.
 FIELDS_MAX = 15
 NAME_BYTES_MAX = 31
 HOOKS = ("__attrs_pre_init__", "__attrs_post_init__")
-OWN = ("__new__", "__setattr__", "__getattribute__")
+INSTANCE_METHODS = ("__new__", "__setattr__", "__getattribute__")
 """The methods that a class must not override if C is to create and fill its instances."""
 CONSTRAINTS_KEY = "constraints"
 """The key of the constraints in the `extra` of a `msgspec.Meta`, which carries them into msgspec's
@@ -58,7 +64,9 @@ CONSTRAINT_LIBRARIES = ("annotated_types", "pydantic")
 MOMENT: Any = BY_NAME["datetime"].cls  # freezegun replaces the name `datetime`.
 MOMENTS = (MOMENT, Annotated[MOMENT, msgspec.Meta(tz=True)])
 LEAVES: tuple[Any, ...] = (*MOMENTS, *(BY_NAME[name].cls for name in ("date", "timedelta", "UUID")))
+"""The types whose bytes C only finds, and then passes to msgspec."""
 LIBRARY_HASHES = (Enum.__hash__, BY_NAME["UUID"].cls.__hash__)
+"""The `__hash__` methods that are written in Python, but are no code of the app."""
 UNTYPED: tuple[Any, ...] = (Any, dict, list)
 UNTYPED_TEXTS = {name: cls for cls, name in TYPED_KINDS.items() if cls in (*LEAVES, Decimal)}
 """The classes that C takes under `Any`, besides those of JSON, by their names in a `Typed`."""
@@ -66,9 +74,10 @@ UNTYPED_TEXTS = {name: cls for cls, name in TYPED_KINDS.items() if cls in (*LEAV
 Form = IntEnum("Form", "DECIMAL ENUM TEXT MOMENT ANY RECORD MODEL DICT TUPLE SEQUENCE LIST")
 Typed = tuple[int, type, object, object]
 """A form, and the rest of a `struct typed_field`: the class, what reads it and what writes it."""
-Places = tuple[dict[str, tuple[Any, ...]], dict[str, Typed]]
-"""Two dicts by the name of a field or a part: what each holds, as in `_described`, and the form of
-each that has one."""
+FieldDescriptions = tuple[dict[str, tuple[Any, ...]], dict[str, Typed]]
+"""Two dicts, by the name of a field or of a container's part. The first has each field's *layout*:
+the `HOLDS_` bits of the plain values that it takes, the number of lists in which its values are
+nested, and optionally its default. The second has the form of each field that is not plain."""
 
 
 @lru_cache(CLASSES_MAX)
@@ -85,8 +94,10 @@ def model_codec(cls: type) -> _native.MessageCodec | None:
     as the only item of a tuple. A model has no slots, so the loops in C cannot use the codec, and
     only `encode_with` and `decode_with` work."""
     form = _container_form(tuple, (cls,), (cls,))
-    # What reads a container is its codec.
-    return cast(Any, form and form[2])
+    if form is None:
+        return None
+    _, _, codec, _ = form  # What reads a container is its codec.
+    return cast(Any, codec)
 
 
 def _codec(
@@ -94,53 +105,70 @@ def _codec(
 ) -> _native.MessageCodec | None:
     """Make a class's codec, or return None. `outer` has the classes in which this one is nested.
     `is_row` says that the instances are state, which is written with the newest names."""
-    names, is_in_dict = field_names(cls), cls.__dictoffset__ != 0
+    names = field_names(cls)
+    is_in_dict = cls.__dictoffset__ != 0
+    # C fills in defaults only for the message itself. A nested record must have all of its fields.
     defaults = {} if outer else {field.name: field.default for field in attrs.fields(cls)}
     hints = {name: _without_constraints(hints[name]) for name in names}
-    places = _places(hints, defaults, (*outer, cls))
-    if places is None:
+    descriptions = _describe_fields(hints, defaults, (*outer, cls))
+    if descriptions is None:
         return None
-    holds, forms = places
-    is_stored = _is_dict_entry if is_in_dict else _has_own_slot
+    layouts, forms = descriptions
+    is_stored_directly = _is_dict_entry if is_in_dict else _has_own_slot
+    # `__union_fields__` marks a class whose fields lead to a union of classes. The members of such
+    # a union need a tag (unions.py), which C does not write.
     if len(names) > FIELDS_MAX or (forms and vars(cls).get("__union_fields__")):
         return None
     written = {} if is_row else _oldest_names(cls)
     if any(len(written.get(name, name).encode()) > NAME_BYTES_MAX for name in names):
         return None
-    if not all(is_stored(cls, name) for name in names):
+    if not all(is_stored_directly(cls, name) for name in names):
         return None
     # Let msgspec encode a sample, to learn the order in which it writes the fields.
-    empty = cast(Any, object).__new__(cls)
+    blank = cast(Any, object).__new__(cls)
     for name in names:
-        object.__setattr__(empty, name, None)
-    body = msgspec.msgpack.encode(empty)
+        object.__setattr__(blank, name, None)
+    body = msgspec.msgpack.encode(blank)
     order = cast(dict[str, Any], msgspec.msgpack.decode(body))
     if set(order) != set(names) or body != msgspec.msgpack.encode(order):
         return None
-    fields = tuple((name, *holds[name]) for name in order)
+    fields = tuple((name, *layouts[name]) for name in order)
     return _native.MessageCodec(cls, fields, forms, is_in_dict, written)
 
 
-def _places(
+def _describe_fields(
     hints: dict[str, Any], defaults: dict[str, object], outer: tuple[type, ...]
-) -> Places | None:
+) -> FieldDescriptions | None:
     """Describe the fields or parts with these types, or return None if any is left to msgspec."""
-    holds = {name: _described(defaults.get(name, attrs.NOTHING), hints[name]) for name in hints}
+    layouts = {
+        name: _plain_layout(defaults.get(name, attrs.NOTHING), hints[name]) for name in hints
+    }
     forms: dict[str, Typed] = {}
-    for name in [name for name in hints if not holds[name]]:
-        item, lists = _without_lists(hints[name])
+    for name, field_hint in hints.items():
+        if layouts[name]:
+            continue  # The field is plain, and needs no form.
+        item, lists = _without_lists(field_hint)
         hint, is_optional = _without_none(item)
-        is_optional |= hint is Any
         try:
             form = _form_of(hint, outer)
         except Exception:  # noqa: BLE001 (such as a type that is not defined yet; C is optional)
             return None
         if form is None:
             return None
-        default = [None] if is_optional and name in defaults and defaults[name] is None else []
-        kinds = sum(KINDS.values()) if hint is Any else KINDS[NoneType] * is_optional
-        forms[name], holds[name] = form, (kinds, lists, *default)
-    return holds, forms
+        # Find the plain values that the field takes besides those of its form.
+        if hint is Any:
+            kinds = sum(KINDS.values())
+        elif is_optional:
+            kinds = KINDS[NoneType]
+        else:
+            kinds = 0
+        forms[name] = form
+        layouts[name] = (kinds, lists)
+        # None is the only default that C fills in for a field with a form.
+        takes_none = is_optional or hint is Any
+        if takes_none and name in defaults and defaults[name] is None:
+            layouts[name] = (kinds, lists, None)
+    return layouts, forms
 
 
 def _without_constraints(hint: Any) -> Any:
@@ -154,7 +182,8 @@ def _without_constraints(hint: Any) -> Any:
     else:
         kept = parts
     bare = tuple(map(_without_constraints, kept))
-    if len(bare) == len(parts) and all(map(is_, bare, parts)):
+    is_unchanged = len(bare) == len(parts) and all(map(is_, bare, parts))
+    if is_unchanged:
         return hint
     if origin is Annotated and len(bare) == 1:
         return bare[0]
@@ -162,6 +191,9 @@ def _without_constraints(hint: Any) -> Any:
 
 
 def _is_constraint(note: Any) -> bool:
+    """Return whether an item of `Annotated` metadata is only a constraint: an object of a
+    constraint library, or a `msgspec.Meta` with nothing but the constraints that
+    fields/constraints.py has gathered. Their key may be followed by a space and a number."""
     if isinstance(note, msgspec.Meta):
         keys = [str(key).partition(" ")[0] for key in note.extra or ()]
         return keys == [CONSTRAINTS_KEY] and note == msgspec.Meta(extra=note.extra)
@@ -169,6 +201,7 @@ def _is_constraint(note: Any) -> bool:
 
 
 def _oldest_names(cls: type) -> dict[str, str]:
+    """Map each renamed field to its oldest name, under which messages are written."""
     return {name: former[-1] for name, former in former_names_of(cls).items()}
 
 
@@ -183,8 +216,8 @@ def _without_lists(hint: Any) -> tuple[Any, int]:
 def _without_none(hint: Any) -> tuple[Any, bool]:
     """Return a type without None, and whether it was optional: X and True for `X | None`."""
     parts = get_args(hint) if get_origin(hint) in (Union, UnionType) else ()
-    others = [part for part in parts if part is not NoneType]
-    return (others[0], True) if len(others) == 1 else (hint, False)
+    besides_none = [part for part in parts if part is not NoneType]
+    return (besides_none[0], True) if len(besides_none) == 1 else (hint, False)
 
 
 def _form_of(hint: Any, outer: tuple[type, ...]) -> Typed | None:
@@ -194,12 +227,14 @@ def _form_of(hint: Any, outer: tuple[type, ...]) -> Typed | None:
     if hint in UNTYPED and holds_any(outer[0]):
         return _untyped_form(hint, outer)
     if is_model(hint):
-        is_taken = holds_models(outer[0]) and hint not in outer[1:]
-        return _model_form(hint, outer) if is_taken else None
+        # A model that holds itself is left to msgspec, since its description would never end.
+        is_supported = holds_models(outer[0]) and hint not in outer[1:]
+        return _model_form(hint, outer) if is_supported else None
     if hint in LEAVES:
         form, cls = (Form.MOMENT, MOMENT) if hint in MOMENTS else (Form.TEXT, hint)
         return form, cls, msgspec.msgpack.Decoder(hint).decode, msgspec.msgpack.Encoder().encode
     if get_origin(hint) is Literal:
+        # A literal is treated as an enum whose members are its values.
         values = get_args(hint)
         if set(map(type, values)) in ({str}, {int}):
             return Form.ENUM, values[0].__class__, {value: value for value in values}, None
@@ -236,17 +271,19 @@ def _model_form(cls: Any, outer: tuple[type, ...]) -> Typed | None:
     if any(len(written.get(name, name).encode()) > NAME_BYTES_MAX for name in names):
         return None
     hints = get_type_hints(cls, include_extras=True)
-    places = _places({name: _without_constraints(hints[name]) for name in names}, {}, (*outer, cls))
-    if places is None or not all(_is_dict_entry(cls, name) for name in names):
-        return None
-    holds, forms = places
-    codec = _native.MessageCodec(
-        cls, tuple((name, *holds[name]) for name in names), forms, True, written
+    descriptions = _describe_fields(
+        {name: _without_constraints(hints[name]) for name in names}, {}, (*outer, cls)
     )
-    described = enumerate(cls.model_fields.values())
-    # One bit for each field that has a default.
-    optional = sum(1 << number for number, field in described if not field.is_required())
-    return Form.MODEL, cls, codec, optional
+    if descriptions is None or not all(_is_dict_entry(cls, name) for name in names):
+        return None
+    layouts, forms = descriptions
+    codec = _native.MessageCodec(
+        cls, tuple((name, *layouts[name]) for name in names), forms, True, written
+    )
+    # A model needs no function to write it, so the last item has a bit for each field with a default.
+    numbered_fields = enumerate(cls.model_fields.values())
+    default_bits = sum(1 << number for number, field in numbered_fields if not field.is_required())
+    return Form.MODEL, cls, codec, default_bits
 
 
 def _container_form(cls: Any, parts: tuple[Any, ...], outer: tuple[type, ...]) -> Typed | None:
@@ -262,11 +299,13 @@ def _container_form(cls: Any, parts: tuple[Any, ...], outer: tuple[type, ...]) -
         form = Form.LIST
     else:
         return None
-    places = _places({str(number): part for number, part in enumerate(parts)}, {}, outer)
-    if places is None:
+    descriptions = _describe_fields(
+        {str(number): part for number, part in enumerate(parts)}, {}, outer
+    )
+    if descriptions is None:
         return None
-    holds, forms = places
-    fields = tuple((name, *held) for name, held in holds.items())
+    layouts, forms = descriptions
+    fields = tuple((name, *layout) for name, layout in layouts.items())
     return form, cls, _native.MessageCodec(cls, fields, forms, True), None
 
 
@@ -275,10 +314,14 @@ def _is_simple_key(hint: Any, outer: tuple[type, ...]) -> bool:
     of them have the same bytes."""
     if hint in (str, int, bytes):
         return True
-    form = _form_of(hint, outer)
-    if form is None or form[0] not in (Form.ENUM, Form.TEXT):
+    typed = _form_of(hint, outer)
+    if typed is None:
         return False
-    return not isinstance(form[1].__hash__, FunctionType) or form[1].__hash__ in LIBRARY_HASHES
+    form, cls, _, _ = typed
+    if form not in (Form.ENUM, Form.TEXT):
+        return False
+    is_hashed_in_python = isinstance(cls.__hash__, FunctionType)
+    return not is_hashed_in_python or cls.__hash__ in LIBRARY_HASHES
 
 
 def _is_passive_record(cls: Any) -> bool:
@@ -335,14 +378,15 @@ def _has_own_slot(cls: type, name: str) -> bool:
     return isinstance(slot, MemberDescriptorType) and slot.__objclass__ is cls
 
 
-def _described(default: object, hint: Any) -> tuple[Any, ...]:
+def _plain_layout(default: object, hint: Any) -> tuple[Any, ...]:
     """Return the kinds that a field holds, its list nesting depth, and its default if that is a
     plain value. Return an empty tuple unless the field holds only plain values, or lists of
     them."""
     hint, lists = _without_lists(hint)
     kinds = kinds_of(hint)
-    known = [default] if type(default) in KINDS else []
-    return (kinds, lists, *known) if kinds else ()
+    if not kinds:
+        return ()
+    return (kinds, lists, default) if type(default) in KINDS else (kinds, lists)
 
 
 def state_codec(cls: type) -> _native.MessageCodec | None:
@@ -375,7 +419,8 @@ slot, and the field's name."""
 
 
 def table_paths(cls: type, before: FieldPath = ()) -> list[FieldPath]:
-    """Return the fields that lead from an actor class to each Table in it, shortest paths first."""
+    """Return the fields that lead from an actor class to each Table in it, shortest paths first.
+    `before` is the path that has led to `cls`."""
     if len(before) == TABLE_DEPTH_MAX:
         return []
     paths: list[FieldPath] = []
@@ -406,14 +451,13 @@ def is_bare(cls: type) -> bool:
     """Return whether an instance is nothing but its fields, and no code runs when one is set."""
     fields = attrs.fields(cls)
     # An ActorBase's key is not state, and neither are the omissions that Arguments notes.
-    base = next(
-        each for each in (_native.ActorBase, _native.Arguments, object) if each in cls.__mro__
-    )
+    possible_bases = _native.ActorBase, _native.Arguments, object
+    base = next(candidate for candidate in possible_bases if candidate in cls.__mro__)
     word = object().__sizeof__() // 2  # An object's header has two words.
     return (
         cls.__basicsize__ == base.__basicsize__ + word * len(fields)
         and cls.__dictoffset__ == 0
-        and all(getattr(cls, name) is getattr(object, name) for name in OWN)
+        and all(getattr(cls, name) is getattr(object, name) for name in INSTANCE_METHODS)
         and not any(hasattr(cls, hook) for hook in HOOKS)
         and not any(field.validator is not None for field in fields)
     )
@@ -427,6 +471,7 @@ def kinds_of(hint: Any) -> int:
 
 
 def _set_of_kinds(hint: Any) -> int:
+    """Return the `HOLDS_` bits of a plain type or of a union of them, or 0 for any other type."""
     parts = get_args(hint) if get_origin(hint) in (Union, UnionType) else (hint,)
     kinds = 0
     for part in parts:

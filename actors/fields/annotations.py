@@ -13,6 +13,16 @@ A *hint* is an evaluated annotation, and a *note* is an item of its `Annotated` 
 undeclared type is also called *open*: a value there is stored with its own class. Besides
 rewriting, `prepare_annotations` records what it has found in attributes of the root class, such as
 `__holds_sets__`, which the codecs read.
+
+`prepare_annotations` visits the classes, `_prepare` the fields of one class, and `_rewrite` the
+parts of one hint. The functions after `_rewrite` handle its cases. They pass these arguments along:
+
+    where      the field, as `Class.field`, for errors
+    contents   the field's `Contents`, which collects what its type mentions
+    aliases    the `type` aliases that are being expanded, to detect recursion
+    sample     a function that gives the field's default, or the part of it that the hint describes
+
+Invariant: a hint that needs no change is returned as the same object, so callers compare with `is`.
 """
 
 import builtins
@@ -105,7 +115,7 @@ class Contents:
     """Whether a datetime in the field may lack a time zone."""
     may_be_open: bool = False
     """Whether the field is a part of the state, in a build that can store undeclared values."""
-    has_open_place: bool = False
+    has_undeclared_part: bool = False
     """Whether some part of the field's type is undeclared."""
     has_tuple_enum: bool = False
     is_sent: bool = False
@@ -150,37 +160,56 @@ def prepare_annotations(root: type, *, may_be_open: bool = False) -> None:
                 store_defaults_in_instances(cls)
                 encode_private_fields(cls)
             waiting += (inner for field in fields[cls].values() for inner in field.classes)
+    _summarize_in_root(root, fields, may_be_open)
+    _mark_union_fields(fields)
+
+
+def _summarize_in_root(
+    root: type, fields: dict[type, dict[str, Contents]], may_be_open: bool
+) -> None:
+    """Record in attributes of the root what its classes hold, so that the codecs can skip the work
+    that it does not need. `fields` has the contents of each field, by class and by name."""
     all_fields = [field for by_name in fields.values() for field in by_name.values()]
     if any(field.has_tuple_enum for field in all_fields):
         forget_decoders(fields)
     if records := frozenset(cls for cls in fields if cls is not root and is_record(cls)):
         cast(Any, root).__record_types__ = records
-    if divert_hooks((root, *records)):
+    # A *computed* field has `init=False`, and gets its value from a hook such as `__post_init__`.
+    has_computed_fields = divert_hooks((root, *records))
+    if has_computed_fields:
         cast(Any, root).__has_computed__ = True
+    # Here, *open* has the sense of codec/records.py: an instance may have attributes besides its
+    # fields. That must also be assumed of the classes that were not visited.
     if any(map(is_open, fields)) or any(field.hides_classes for field in all_fields):
         cast(Any, root).__may_be_open__ = True
     if any(map(former_names_of, fields)):
         cast(Any, root).__has_former_names__ = True
     if any(field.has_deque for field in all_fields):
         cast(Any, root).__holds_deques__ = True
-    if may_be_open and any(field.has_open_place for field in all_fields):
+    if may_be_open and any(field.has_undeclared_part for field in all_fields):
         cast(Any, root).__holds_undeclared__ = True
-    if any(field.has_set or (may_be_open and field.has_open_place) for field in all_fields):
+    # An undeclared value may be a set.
+    if any(field.has_set or (may_be_open and field.has_undeclared_part) for field in all_fields):
         cast(Any, root).__holds_sets__ = True
         cast(Any, root).__shows_sets__ = _shows_set(root, set())
         set_order.install()
-    # Find the fields of each class that lead to a union of classes, since an encoder must add tags
-    # there. Classes may refer to each other, so repeat until nothing changes.
+
+
+def _mark_union_fields(fields: dict[type, dict[str, Contents]]) -> None:
+    """Record on each class which of its fields lead to a union of classes, since an encoder must
+    add tags there."""
+    # `holders` has the names of those fields, for each class that is known to have any. Classes
+    # may refer to each other, so repeat until nothing changes.
     holders: dict[type, frozenset[str]] = {}
     while True:
-        reaching = {
-            cls: frozenset(names)
-            for cls, held in fields.items()
-            if (names := [name for name, contents in held.items() if _reaches(contents, holders)])
-        }
-        if reaching == holders:
+        found: dict[type, frozenset[str]] = {}
+        for cls, by_name in fields.items():
+            leading = [name for name, field in by_name.items() if _leads_to_union(field, holders)]
+            if leading:
+                found[cls] = frozenset(leading)
+        if found == holders:
             break
-        holders = reaching
+        holders = found
     for cls, names in holders.items():
         cast(Any, cls).__union_fields__ = names
 
@@ -195,7 +224,10 @@ def _shows_set(hint: Any, seen: set[Any]) -> bool:
         parts = hint.alternatives
     elif isinstance(hint, type) and is_record(hint):
         fields = () if hint in seen else _hints(hint)
-        parts = [vars(owner).get("__written__", {}).get(name, now) for name, owner, now in fields]
+        # `__written__` has the original form of each annotation that was rewritten.
+        parts = [
+            vars(owner).get("__written__", {}).get(name, current) for name, owner, current in fields
+        ]
         seen.add(hint)
     else:
         parts = get_args(hint)
@@ -203,7 +235,7 @@ def _shows_set(hint: Any, seen: set[Any]) -> bool:
     return is_set or any(_shows_set(part, seen) for part in parts)
 
 
-def _reaches(field: Contents, holders: dict[type, frozenset[str]]) -> bool:
+def _leads_to_union(field: Contents, holders: dict[type, frozenset[str]]) -> bool:
     return field.has_union or any(cls in holders for cls in field.classes)
 
 
@@ -216,8 +248,11 @@ def _prepare(cls: type, may_be_open: bool, is_sent: bool) -> dict[str, Contents]
         )
         contents.may_be_naive = _may_be_naive(owner)
         contents.has_union = "__is_parametrized__" in vars(cls)  # A type argument may be a union.
-        where, sample = f"{cls.__qualname__}.{name}", partial(default_of, cls, name)
+        where = f"{cls.__qualname__}.{name}"
+        sample = partial(default_of, cls, name)
         rewritten = _without_was(owner, name, hint)
+        # A default may have behavior that decoding it as the declared type would lose, such as a
+        # defaultdict in a field of the type `dict`. The field then counts as undeclared.
         if may_be_open and has_behavior_of_its_own(cls, name, rewritten, sample):
             rewritten = open_hint(rewritten)
         rewritten = _rewrite(rewritten, where, contents, (), sample)
@@ -243,7 +278,10 @@ def _replace(owner: type, name: str, hint: Any, rewritten: Any) -> None:
 
 
 def _rewrite_fields(cls: Any, rewrite: Callable[[Any], Any]) -> None:
-    for name, owner, hint in _hints(cls) if _has_fields(cls) else ():
+    """Replace each annotation of a class by what `rewrite` makes of it."""
+    if not _has_fields(cls):
+        return
+    for name, owner, hint in _hints(cls):
         if (rewritten := rewrite(hint)) is not hint:
             _replace(owner, name, hint, rewritten)
 
@@ -258,7 +296,7 @@ def _without_was(owner: type, name: str, hint: Any) -> Any:
     former = tuple(name for note in renames for name in note.names)
     if not former:
         return hint
-    if "__boxed__" in vars(owner):
+    if "__boxed__" in vars(owner):  # leftfold has generated this class, to wrap a value.
         raise DefinitionError(
             f"{owner.__qualname__}: Was cannot rename a return value, or a field of a rejection; "
             "remove it from this type"
@@ -266,10 +304,10 @@ def _without_was(owner: type, name: str, hint: Any) -> Any:
     known: dict[str, tuple[str, ...]] = vars(owner).get("__former_names__", {})
     cast(Any, owner).__former_names__ = known | {name: former}
     Renamer.is_needed = True
-    others = [note for note in notes if not isinstance(note, Was | _RecordedWas)]
+    kept_notes = [note for note in notes if not isinstance(note, Was | _RecordedWas)]
     if is_typed_dict(owner):
-        others.append(_RecordedWas(former))
-    return cast(Any, Annotated)[(inner, *others)] if others else inner
+        kept_notes.append(_RecordedWas(former))
+    return cast(Any, Annotated)[(inner, *kept_notes)] if kept_notes else inner
 
 
 def _wrapped_by(hint: Any) -> Any:
@@ -298,6 +336,8 @@ def _leads_to_was(hint: Any, seen: set[int]) -> bool:
 
 
 def _check_former_names(cls: type, taken: set[str]) -> None:
+    """Refuse a former name that is also another field's name, now or formerly. `taken` begins with
+    the current names, and is extended here."""
     for name, former_names in former_names_of(cls).items():
         for former in former_names:
             if former in taken:
@@ -311,11 +351,15 @@ def _check_former_names(cls: type, taken: set[str]) -> None:
 def _hints(cls: type) -> Iterator[tuple[str, type, Any]]:
     """Yield each field's name, the class that annotates it, and its type. field_rules.py refuses a
     field without an annotation."""
-    annotated = {base: own_annotations(base) for base in cls.__mro__}
-    for name in field_names(cls) if is_record(cls) else getattr(cls, "_fields", annotated[cls]):
-        owner = next((base for base, names in annotated.items() if name in names), None)
+    annotations_by_base = {base: own_annotations(base) for base in cls.__mro__}
+    # A NamedTuple lists its fields in `_fields`, and a TypedDict has only its annotations.
+    fields = (
+        field_names(cls) if is_record(cls) else getattr(cls, "_fields", annotations_by_base[cls])
+    )
+    for name in fields:
+        owner = next((base for base, names in annotations_by_base.items() if name in names), None)
         if owner is not None:
-            yield name, owner, _evaluated(owner, name, annotated[owner][name])
+            yield name, owner, _evaluated(owner, name, annotations_by_base[owner][name])
 
 
 def hints_of(cls: type) -> Iterator[Any]:
@@ -328,7 +372,8 @@ def _evaluated(owner: type, name: str, written: Any) -> Any:
     result replaces the annotation, since msgspec and `get_type_hints` would evaluate it wrongly."""
     if written in PLAIN:
         return written
-    hint, hiding = written, set[str]()
+    hint = written
+    hiding = set[str]()  # The names of the class's members that hide a name outside of it.
     if not _is_evaluated(written):
         module = getattr(sys.modules.get(owner.__module__), "__dict__", {})
         hiding = hiding_members(vars(owner), module)
@@ -359,6 +404,17 @@ def _mistakes_for_builtin(hint: Any, name: str) -> bool:
     return any(_mistakes_for_builtin(part, name) for part in get_args(hint))
 
 
+# `_rewrite` takes the first of these cases that applies:
+#
+# 1. A type whose values are undeclared is replaced (`_untyped`).
+# 2. An alias is expanded. A NewType stays, unless it hides a `Was`.
+# 3. A datetime, a time or an `Annotated` type gets its notes.
+# 4. A deque, a defaultdict or a Counter becomes a `Collection`.
+# 5. A class with fields is only listed in `contents`; `prepare_annotations` gets to it later.
+# 6. A union or another container has its arguments rewritten.
+#
+# A class may be prepared again, so a `TaggedUnion` or a `Collection` may be there already. Its
+# parts are then visited only to fill `contents`.
 def _rewrite(
     hint: Any,
     where: str,
@@ -367,31 +423,18 @@ def _rewrite(
     sample: Sample = lambda: None,
     notes: tuple[Any, ...] = (),
 ) -> Any:
-    """Rewrite one hint, and return the same object if nothing changes. `aliases` are the aliases
-    being expanded, `sample` gives the default for this part of the field, and `notes` are the
-    metadata around the hint.
-
-    It takes the first of these cases that applies:
-
-    1. A type whose values are undeclared is replaced (`_untyped`).
-    2. An alias is expanded. A NewType stays, unless it hides a `Was`.
-    3. A datetime, a time or an `Annotated` type gets its notes.
-    4. A deque, a defaultdict or a Counter becomes a `Collection`.
-    5. A class with fields is only listed in `contents`; `prepare_annotations` gets to it later.
-    6. A union or another container has its arguments rewritten.
-
-    A class may be prepared again, so a `TaggedUnion` or a `Collection` may be there already. Its
-    parts are then visited only to fill `contents`.
-    """
+    """Rewrite one hint, and return the same object if nothing changes. `notes` are the `Annotated`
+    metadata around the hint. The opening of this file explains the other arguments."""
     if hint in PLAIN:
         return hint
     if contents.is_sent and is_model(hint):
         adapt_model(hint)
-    if (opened := _untyped(hint, contents, aliases)) is not None:
-        contents.has_open_place = True
-        return opened
+    replacement = _untyped(hint, contents, aliases)
+    if replacement is not None:
+        contents.has_undeclared_part = True
+        return replacement
     origin, arguments = get_origin(hint), get_args(hint)
-    contents.has_open_place |= hint in BARE
+    contents.has_undeclared_part |= hint in BARE  # Such as `list`, without a type for its items.
     if (alias := alias_in(hint)) is not None:
         if alias in aliases:
             raise DefinitionError(f"{where}: recursive aliases such as {alias} {RECURSIVE}")
@@ -426,33 +469,38 @@ def _rewrite(
         return Annotated[hint, NAIVE]
     if origin is Annotated:
         rewritten = _rewrite_annotated(hint, where, contents, aliases, sample)
-        note = note_for(arguments[1:])
-        if note is None:
-            return rewritten
-        inner, *kept = get_args(rewritten) if get_origin(rewritten) is Annotated else (rewritten,)
-        return annotated(inner, [*kept, *shadowed_notes(kept, arguments[1:]), note])
+        return _with_constraints_note(rewritten, arguments[1:])
     contents.has_deque |= (hint.cls if is_collection(hint) else origin or hint) is deque
     if is_collection(hint):
         _rewrite(hint.plain, where, contents, aliases)
         return hint
     if (origin or hint) in COLLECTIONS:
-        inner = partial(item_of, sample)
-        parts = _rewrite_parts(hint, where, contents, aliases, inner)
+        parts = _rewrite_parts(hint, where, contents, aliases, partial(item_of, sample))
         return collection_hint(origin or hint, parts, notes, sample(), contents.is_state)
     if is_generic_dataclass(hint):
         return _rewrite_generic(hint, where, contents, aliases)
     if _has_fields(origin or hint):
-        contents.classes += [] if origin else [hint]
+        if not origin:
+            contents.classes.append(hint)
         contents.hides_classes |= origin is not None
         return hint
     contents.has_set |= (origin or hint) in (set, frozenset)
     if origin is None or origin is Literal:
         return hint
-    is_union = origin in (Union, UnionType)
-    inner = sample if is_union else partial(item_of, sample)
-    if is_union:
-        return _rewrite_union(hint, where, contents, aliases, inner)
-    return _with_parts(hint, _rewrite_parts(hint, where, contents, aliases, inner))
+    if origin in (Union, UnionType):
+        return _rewrite_union(hint, where, contents, aliases, sample)
+    parts = _rewrite_parts(hint, where, contents, aliases, partial(item_of, sample))
+    return _with_parts(hint, parts)
+
+
+def _with_constraints_note(hint: Any, written_notes: tuple[Any, ...]) -> Any:
+    """Add to a rewritten hint the note that gathers the constraints among its original notes, if
+    there are any (constraints.py)."""
+    note = note_for(written_notes)
+    if note is None:
+        return hint
+    inner, *kept = get_args(hint) if get_origin(hint) is Annotated else (hint,)
+    return annotated(inner, [*kept, *shadowed_notes(kept, written_notes), note])
 
 
 def _untyped(hint: Any, contents: Contents, aliases: tuple[Any, ...]) -> Any:
@@ -463,16 +511,17 @@ def _untyped(hint: Any, contents: Contents, aliases: tuple[Any, ...]) -> Any:
     if contents.is_sent and (enum := tuple_enum_hint(hint)) is not None:
         contents.has_tuple_enum = True
         return enum
-    return _opened(hint, aliases) if contents.may_be_open else None
+    return _undeclared_replacement(hint, aliases) if contents.may_be_open else None
 
 
-def _opened(hint: Any, aliases: tuple[Any, ...]) -> Any:
+def _undeclared_replacement(hint: Any, aliases: tuple[Any, ...]) -> Any:
     """Return the replacement for a hint in the state that leaves its values undeclared, or None."""
     if is_any(hint):
         return hint
     wrapped = getattr(hint, "__supertype__", None)
     if wrapped is not None:
-        return _opened(wrapped, aliases)
+        return _undeclared_replacement(wrapped, aliases)
+    # Either of these is a recursive alias, which msgspec cannot follow.
     if isinstance(hint, typing.ForwardRef) or (
         alias_in(hint) is not None and alias_in(hint) in aliases
     ):
@@ -483,6 +532,7 @@ def _opened(hint: Any, aliases: tuple[Any, ...]) -> Any:
 def _rewrite_parts(
     hint: Any, where: str, contents: Contents, aliases: tuple[Any, ...], sample: Sample
 ) -> tuple[Any, ...]:
+    """Return the rewritten type arguments of a container or a union."""
     arguments = get_args(hint)
     is_mapping = get_origin(hint) in (dict, defaultdict, Counter)
     if contents.may_be_open and is_mapping and is_open_key(arguments[0]):
@@ -491,6 +541,7 @@ def _rewrite_parts(
 
 
 def _with_parts(hint: Any, parts: tuple[Any, ...]) -> Any:
+    """Return the hint with these type arguments, or the hint itself if they are its own."""
     is_same = all(part is argument for part, argument in zip(parts, get_args(hint), strict=True))
     return hint if is_same else subscripted(get_origin(hint), parts)
 
@@ -500,22 +551,23 @@ def _rewrite_union(
 ) -> Any:
     """Rewrite a union. In the state, a union becomes undeclared if its members could not be told
     apart by their bytes."""
-    count = len(contents.classes)
+    classes_before = len(contents.classes)
     parts = _rewrite_parts(hint, where, contents, aliases, sample)
     if any(map(_is_fixed_tuple, parts)):
         # msgspec 0.23 would mistake a limit for the type of an item, and crash the process.
         parts = tuple(map(with_limits_as_constraints, parts))
-    has_classes = sum(map(_count_classes, parts)) > 1
+    needs_tags = sum(map(_count_classes, parts)) > 1
     if not contents.may_be_open or _can_be_declared(parts):
-        contents.has_union |= has_classes
-        return _union(parts, where) if has_classes else _with_parts(hint, parts)
+        contents.has_union |= needs_tags
+        return _union(parts, where) if needs_tags else _with_parts(hint, parts)
     # The union is undeclared as a whole, so its classes need not be prepared.
-    del contents.classes[count:]
-    contents.has_open_place = True
+    del contents.classes[classes_before:]
+    contents.has_undeclared_part = True
     return open_hint(*parts)
 
 
 def _is_fixed_tuple(hint: Any) -> bool:
+    """Return whether a hint is a tuple of a fixed length, such as `tuple[int, str]`."""
     if get_origin(hint) is Annotated:
         return _is_fixed_tuple(get_args(hint)[0])
     return get_origin(hint) is tuple and get_args(hint)[-1:] not in ((), (...,))
@@ -526,20 +578,20 @@ def _can_be_declared(parts: tuple[Any, ...]) -> bool:
     their classes."""
     if any(map(is_any, parts)):
         return False
-    others = [part for part in parts if not _count_classes(part) and part is not NoneType]
-    if not others or (len(others) == 1 and len(parts) == 2 and NoneType in parts):
+    non_classes = [part for part in parts if not _count_classes(part) and part is not NoneType]
+    if not non_classes:
+        return True
+    if len(non_classes) == 1 and len(parts) == 2 and NoneType in parts:  # It is just `X | None`.
         return True
     # msgspec's verdict on a class depends on annotations that are yet to be rewritten, so ask it
     # only about the outlines of the members.
     outlines = tuple(_outline(part) for part in parts)
-    return (
-        not any(map(is_collection, others))
-        and not is_refused_by_msgspec(cast(Any, Union)[outlines])
-        and not (
-            sum(outline is dict for outline in outlines) > 1
-            and any(_outline(part) is dict for part in others)
-        )
-    )
+    if any(map(is_collection, non_classes)) or is_refused_by_msgspec(cast(Any, Union)[outlines]):
+        return False
+    # All members that are encoded as maps have the outline `dict`, so msgspec has seen only one.
+    # Several maps can be told apart only if all of them are classes, which get tags.
+    maps_count = sum(outline is dict for outline in outlines)
+    return maps_count <= 1 or all(_outline(part) is not dict for part in non_classes)
 
 
 def _outline(hint: Any) -> Any:
@@ -575,6 +627,7 @@ def _rewrite_generic(hint: Any, where: str, contents: Contents, aliases: tuple[A
 def _rewrite_annotated(
     hint: Any, where: str, contents: Contents, aliases: tuple[Any, ...], sample: Sample
 ) -> Any:
+    """Rewrite the type inside an `Annotated`, and put the notes that still apply around it."""
     inner, *notes = get_args(hint)
     if any(isinstance(note, Was) for note in notes):
         raise DefinitionError(
@@ -584,13 +637,15 @@ def _rewrite_annotated(
     if (inner in DATETIME and AWARE in notes) or (inner is time and NAIVE in notes):
         return hint
     rewritten = _rewrite(inner, where, contents, aliases, sample, tuple(notes))
+    # A Table is itself an `Annotated` type, whose note describes its keys and values. Within a
+    # generic alias, that note may be out of date, and the Table is then made anew.
     if rewritten is inner and aliases and get_origin(inner) is Table:
         table = cast(Any, Table)[get_args(inner)]
         if get_args(table)[1] not in notes:  # Its note still has the alias's parameters.
             return table
     if rewritten is inner:
         return hint
-    if dict_hint(inner) and get_origin(rewritten) is Annotated:
+    if dict_hint(inner) and get_origin(rewritten) is Annotated:  # A new Table, with its own note.
         return rewritten
     # The Collection has taken over the limits, which msgspec would refuse here.
     if is_collection(rewritten):
@@ -622,6 +677,8 @@ def _count_classes(hint: Any) -> int:
 
 
 def _union(parts: tuple[Any, ...], where: str) -> type[TaggedUnion]:
+    """Return the `TaggedUnion` for these members, or refuse them if tags could not tell them apart.
+    A member that is itself such a union is flattened."""
     flat = [member for part in parts for member in getattr(part, "alternatives", (part,))]
     classes = list(dict.fromkeys(filter(_count_classes, flat)))
     if len({cls.__name__ for cls in classes}) < len(classes):
@@ -630,7 +687,10 @@ def _union(parts: tuple[Any, ...], where: str) -> type[TaggedUnion]:
         raise DefinitionError(
             f"{where}: only None can be an alternative to a deque, a defaultdict or a Counter"
         )
-    if any(dict_hint(m) or is_typed_dict(m) or (get_origin(m) or m) is dict for m in flat):
+    if any(
+        dict_hint(member) or is_typed_dict(member) or (get_origin(member) or member) is dict
+        for member in flat
+    ):
         raise DefinitionError(
             f"{where}: a union cannot hold classes and a dict; put the dict in a class of its own"
         )
@@ -639,6 +699,7 @@ def _union(parts: tuple[Any, ...], where: str) -> type[TaggedUnion]:
 
 @cache
 def _tagged_union(alternatives: tuple[Any, ...]) -> type[TaggedUnion]:
+    """Make the class that stands for a union, and give each class in it its name as a tag."""
     classes = {member.__name__: member for member in alternatives if _count_classes(member)}
     others = tuple(member for member in alternatives if not _count_classes(member))
     for tag, cls in classes.items():

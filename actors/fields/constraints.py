@@ -5,8 +5,9 @@ Neither library is imported: their objects are recognized by the names of their 
 sees these constraints, so stored data that violates one still decodes, and only new values are
 checked: arguments and outgoing messages by `checker`, and writes to the state by `StateCheck`.
 
-A *nested* constraint is one that older cluster versions overlook (`nested_constraints_checked`),
-such as one inside a NewType. It is kept apart so that their logs replay with the same outcomes.
+Older cluster versions overlook some constraints, such as those inside a NewType. This file calls
+them *nested*, after the rule `nested_constraints_checked`; the word does not mean the constraints
+of an inner field. They are kept apart so that old logs replay with the same outcomes.
 
 In this file, a *note* is an item of `Annotated` metadata. The constraints of an annotation are
 gathered in one `msgspec.Meta` note, which carries them into msgspec's description of the type.
@@ -25,7 +26,7 @@ from collections.abc import Callable, Generator, Iterable, Iterator, Sized
 from contextlib import contextmanager
 from decimal import Decimal
 from functools import lru_cache
-from itertools import count, repeat, starmap
+from itertools import count, repeat
 from typing import Annotated, Any, ClassVar, NamedTuple, cast, get_args, get_origin
 
 import attrs
@@ -144,13 +145,16 @@ class Constraints:
 def note_for(notes: tuple[Any, ...]) -> msgspec.Meta | None:
     """Make the note that holds the constraints among these notes. Returns None if they have no
     constraints, or have that note already."""
-    start, before = 0, Constraints((), ())
-    # msgspec keeps only the last note, so it must hold all constraints.
-    for at, note in enumerate(notes, 1):
+    # msgspec keeps only the last note with our key, so the new note must hold all constraints. If
+    # there is a note already, it has gathered those before it, and only the later ones are added.
+    first_ungathered = 0
+    gathered = Constraints((), ())
+    for at, note in enumerate(notes):
         for constraints in constraints_in(note).values():
-            start, before = at, constraints
-    options = list(_options(notes[start:]))
-    tests, ignored = list(before.tests), list(before.ignored)
+            first_ungathered = at + 1
+            gathered = constraints
+    options = list(_options(notes[first_ungathered:]))
+    tests, ignored = list(gathered.tests), list(gathered.ignored)
     for name, bound in options:
         if name in TESTS:
             tests.append(Constraint(name, bound))
@@ -159,22 +163,32 @@ def note_for(notes: tuple[Any, ...]) -> msgspec.Meta | None:
     found = Constraints(tuple(tests), tuple(ignored))
     # A class may be met inside a NewType first, where its constraints were noted as nested. If it
     # is then met outside, it needs an ordinary note too.
-    is_new = bool(options) or before.is_nested
+    is_new = bool(options) or gathered.is_nested
     return msgspec.Meta(extra={KEY: found}) if is_new and (tests or ignored) else None
 
 
 def nested_note_for(notes: tuple[Any, ...]) -> msgspec.Meta | None:
     """Make a note as `note_for` does, but of nested constraints, for metadata inside a wrapper."""
-    noted = (at for at, note in enumerate(notes, 1) if constraints_in(note))
-    note = note_for(notes[max(noted, default=0) :])
-    return note and _nested(constraints_in(note)[KEY])
+    # Leave out everything up to the last note of ours, which has been gathered already.
+    ends_of_gathered = (at + 1 for at, note in enumerate(notes) if constraints_in(note))
+    first_ungathered = max(ends_of_gathered, default=0)
+    new_note = note_for(notes[first_ungathered:])
+    if new_note is None:
+        return None
+    return _nested(constraints_in(new_note)[KEY])
 
 
 def shadowed_notes(notes: list[Any], outer: tuple[Any, ...]) -> list[msgspec.Meta]:
     """Copy the notes of constraints from inside an alias, as nested ones. The note for the `outer`
     metadata has the same key, and so would replace them."""
-    inner = (constraints_in(note) for note in notes if not any(note is each for each in outer))
-    return [_nested(found[KEY]) for found in inner if KEY in found]
+    copies: list[msgspec.Meta] = []
+    for note in notes:
+        if any(note is outer_note for outer_note in outer):
+            continue
+        by_key = constraints_in(note)
+        if KEY in by_key:
+            copies.append(_nested(by_key[KEY]))
+    return copies
 
 
 def with_limits_as_constraints(hint: Any) -> Any:
@@ -184,8 +198,8 @@ def with_limits_as_constraints(hint: Any) -> Any:
     tests = tuple(test for note in notes for test in _limits_in(note))
     if not tests:
         return hint
-    others = [note for note in notes if not _limits_in(note)]
-    return annotated(get_args(hint)[0], [*others, _nested(Constraints(tests, ()))])
+    kept_notes = [note for note in notes if not _limits_in(note)]
+    return annotated(get_args(hint)[0], [*kept_notes, _nested(Constraints(tests, ()))])
 
 
 def _limits_in(note: object) -> list[Constraint]:
@@ -193,7 +207,9 @@ def _limits_in(note: object) -> list[Constraint]:
 
 
 def _limits(limited: object) -> list[Constraint]:
-    return [*starmap(Constraint, limits_of(limited).items())]
+    """Return the limits of a `msgspec.Meta`, or of msgspec's description of a type, as
+    constraints."""
+    return [Constraint(name, bound) for name, bound in limits_of(limited).items()]
 
 
 def _nested(constraints: Constraints) -> msgspec.Meta:
@@ -228,27 +244,33 @@ def _options(notes: Iterable[Any]) -> Iterator[tuple[str, Any]]:
     """Yield the name and the bound of each option that the two libraries have put in these
     notes."""
     for note in notes:
-        name, library = note.__class__.__name__, note.__class__.__module__.partition(".")[0]
+        name = note.__class__.__name__
+        library = note.__class__.__module__.partition(".")[0]
+        # A group, such as `Interval`, iterates over the constraints that it stands for.
         if getattr(note, "__is_annotated_types_grouped_metadata__", False) is True:
             yield from _options(note)
         elif library not in CONSTRAINT_LIBRARIES or (name == "Timezone" and note.tz is ...):
             continue
-        elif name == "FieldInfo":
+        elif name == "FieldInfo":  # pydantic's `Field(...)`.
             yield from _options(note.metadata)
         elif name == "Predicate":
             yield "predicate", note.func
         elif name == "_PydanticGeneralMetadata":
-            yield from (
-                item for item in cast(dict[str, Any], note.__dict__).items() if item[1] is not None
-            )
+            # This holds pydantic's own options, such as `pattern`, as attributes.
+            for option, bound in cast(dict[str, Any], note.__dict__).items():
+                if bound is not None:
+                    yield option, bound
         else:
-            known = (each for each in (*TESTS, *HARMLESS) if hasattr(note, each))
+            # A simple constraint keeps its bound under the option's name, as in `Gt(0).gt`. An
+            # unknown one is reported by the name of its class.
+            known = (option for option in (*TESTS, *HARMLESS) if hasattr(note, option))
             option = next(known, name)
             yield option, getattr(note, option, None)
 
 
 class Member(NamedTuple):
-    """One alternative of a type."""
+    """One alternative of a union, or a type that is no union, with the constraints that apply to it.
+    `info` is msgspec's description of the type."""
 
     info: inspect.Type
     constraints: tuple[Constraints, ...]
@@ -260,8 +282,8 @@ def extra_of(info: inspect.Type | msgspec.Meta) -> dict[str, Any]:
 
 
 def members(info: inspect.Type, outer: tuple[Constraints, ...] = ()) -> list[Member]:
-    """Return the alternatives of a union, or else just the type. None is exempt from
-    constraints."""
+    """Return the alternatives of a union, or else just the type. `outer` has the constraints that
+    were written around the type, which apply to each alternative except None."""
     if isinstance(info, inspect.Metadata):
         outer = (*outer, *constraints_in(info).values())
     info = expanded(info)
@@ -285,7 +307,8 @@ def all_members(
 
 
 def _tests(member: Member, with_limits: bool, with_nested: bool) -> list[Constraint]:
-    counted = (each for each in member.constraints if with_nested or not each.is_nested)
+    """Return the constraints of one member that are to be checked."""
+    counted = (group for group in member.constraints if with_nested or not group.is_nested)
     tests = [test for constraints in counted for test in constraints.tests]
     return tests + _limits(member.info) if with_limits else tests
 
@@ -293,7 +316,9 @@ def _tests(member: Member, with_limits: bool, with_nested: bool) -> list[Constra
 def _all_of(constraints: list[Constraint], check_parts: Check | None = None) -> Check:
     """Make a check that runs the tests in turn, and then `check_parts` on the value. None always
     passes."""
-    tests = [(TESTS[each.name][0], each.bound, each) for each in constraints]
+    tests = [
+        (TESTS[constraint.name][0], constraint.bound, constraint) for constraint in constraints
+    ]
 
     def check(value: Any) -> str | None:
         if value is None:
@@ -314,17 +339,23 @@ def _by_member(choices: list[Member], checks: list[Check | None]) -> Check:
     """Make a check for a union, which runs the check of the alternative that a value belongs to, or
     will be converted to.
 
-    The alternative is the first of these that fits: a Literal with that value, the value's class or
-    its nearest base, the class that a dict names by its tag, and the alternative that is encoded as
-    a map or an array, if the value is one. `_by_first_class` decides the rest.
+    `checks` has the check of each of the `choices`, or None where there is nothing to check. The
+    alternative is the first of these that fits:
+
+    1. A Literal with that value.
+    2. The value's class, or its nearest base.
+    3. The class that a dict names by its tag (codec/unions.py).
+    4. The alternative that is encoded as a map, or as an array, if the value is one.
+    5. Whatever `_by_first_class` chooses.
     """
     by_first_class = _by_first_class(choices, checks)
-    if sum(not isinstance(member.info, inspect.NoneType) for member in choices) == 1:
+    besides_none = [member for member in choices if not isinstance(member.info, inspect.NoneType)]
+    if len(besides_none) == 1:
         return by_first_class
     literals: list[tuple[tuple[Any, ...], Check | None]] = []
     by_class: dict[type, Check | None] = {}
     by_tag: dict[object, Check | None] = {}
-    by_group: dict[object, Check | None] = {}
+    by_group: dict[object, Check | None] = {}  # By the kind of encoding, such as "map" or "array".
     for (info, _), check in zip(choices, checks, strict=True):
         if isinstance(info, inspect.LiteralType):
             literals.append((info.values, check))
@@ -337,7 +368,7 @@ def _by_member(choices: list[Member], checks: list[Check | None]) -> Check:
     def check_member(value: Any) -> str | None:
         cls: type = value.__class__
         for constants, check in literals:
-            if any(each.__class__ is cls and each == value for each in constants):
+            if any(constant.__class__ is cls and constant == value for constant in constants):
                 return check and check(value)
         base = cls if cls in by_class else _nearest_base(cls, by_class)
         if base is not None:
@@ -346,8 +377,10 @@ def _by_member(choices: list[Member], checks: list[Check | None]) -> Check:
             check = by_tag[tag]
         elif issubclass(cls, MAPPINGS) or is_record(value.__class__):
             check = by_group.get("map")
+        elif issubclass(cls, ARRAYS):
+            check = by_group.get("array")
         else:
-            check = by_group.get("array") if issubclass(cls, ARRAYS) else by_first_class
+            check = by_first_class
         return check and check(value)
 
     return check_member
@@ -367,9 +400,11 @@ def _by_first_class(choices: list[Member], checks: list[Check | None]) -> Check:
         if not isinstance(member.info, inspect.NoneType)
     ]
 
-    if len(pairs) == 1 and (only := pairs[0][1]):
-        return only
-    numeric = next((check for cls, check in pairs if cls in (float, Decimal)), None)
+    if len(pairs) == 1:
+        _, only_check = pairs[0]
+        if only_check:
+            return only_check
+    numeric_check = next((check for cls, check in pairs if cls in (float, Decimal)), None)
 
     def check_member(value: Any) -> str | None:
         if value is None:
@@ -377,7 +412,7 @@ def _by_first_class(choices: list[Member], checks: list[Check | None]) -> Check:
         for cls, check in pairs:
             if isinstance(value, cls):
                 return check and check(value)
-        return numeric and numeric(value)
+        return numeric_check and numeric_check(value)
 
     return check_member
 
@@ -418,24 +453,32 @@ class _Compiler:
     _fields: dict[type, FieldChecks] = attrs.Factory(dict[type, FieldChecks])
 
     def check(self, info: inspect.Type) -> Check | None:
+        """Return the check of a type, or None if it has no constraints at any depth."""
         if not any(
             _tests(member, self.with_limits, self.with_nested) for member in all_members(info)
         ):
             return None
         choices = members(info)
-        others = [member for member in choices if not isinstance(member.info, inspect.NoneType)]
-        if len(others) == 1:
-            return self._member(others[0])
+        besides_none = [
+            choice for choice in choices if not isinstance(choice.info, inspect.NoneType)
+        ]
+        if len(besides_none) == 1:
+            return self._member(besides_none[0])
+        # Older cluster versions choose the alternative of a union in the simpler way.
         choose = _by_member if self.with_nested else _by_first_class
         return choose(choices, [self._member(member) for member in choices])
 
     def _member(self, member: Member) -> Check | None:
+        """Return the check of one alternative: its own constraints, and then those of its items or
+        fields."""
         info, tests = member.info, _tests(member, self.with_limits, self.with_nested)
         if not isinstance(info, inspect.DataclassType):
             inner = [self.check(part) for part in parts_of(info)]
             return _all_of(tests, _for_items(info, inner) if any(inner) else None)
         if (fields := self._fields.get(info.cls)) is None:
-            fields = self._fields[info.cls] = []  # The class may hold itself.
+            # Register the list before filling it. If the class holds itself, the inner check then
+            # shares this list, and the recursion ends.
+            fields = self._fields[info.cls] = []
             checks = [(field.name, self.check(field.type)) for field in info.fields]
             fields += [(name, check) for name, check in checks if check]
         return _all_of(tests, _for_fields(fields, self._dict_test(info)))
@@ -449,6 +492,9 @@ class _Compiler:
 
 
 def _for_fields(fields: FieldChecks, dict_test: Callable[[object], bool] | None) -> Check:
+    """Make the check of a record's fields. If `dict_test` is true of a value, a dict stands for the
+    record, and the fields are read as its items."""
+
     def check_fields(record: Any) -> str | None:
         is_dict = dict_test and dict_test(record)
         for name, check in fields:
@@ -465,18 +511,20 @@ def _for_items(info: inspect.Type, checks: list[Check | None]) -> Check:
     # `checks` has one for each position of a fixed tuple, for the key and the value of a mapping,
     # or else a single one for all items.
     check_key, check_value = checks[0], checks[-1]
-    in_turn = checks if isinstance(info, inspect.TupleType) else repeat(checks[0])
+    item_checks = checks if isinstance(info, inspect.TupleType) else repeat(checks[0])
 
     def check_items(container: Any) -> str | None:
         if issubclass(container.__class__, MAPPINGS):
             for key, item in [*container.items()]:
                 problem = check_key and check_key(key)
                 if problem and RUNNING_ENTRY.rules.access_offered:
-                    return f"[a key]{problem}"
-                if problem := problem or (check_value and check_value(item)):
+                    return f"[a key]{problem}"  # A wrong value is not quoted, as it may be secret.
+                if not problem and check_value:
+                    problem = check_value(item)
+                if problem:
                     return f"[{shown(key)}]{problem}"
         elif hasattr(container, "__len__"):
-            for number, item, check in zip(range(len(container)), container, in_turn):  # noqa: B905 - A keyword is slow.
+            for number, item, check in zip(range(len(container)), container, item_checks):  # noqa: B905 - A keyword is slow.
                 if check and (problem := check(item)):
                     return f"[{shown(number)}]{problem}"
         return None
@@ -488,9 +536,10 @@ class StateCheck:
     """The constraints on one field or item in the state, which check_value.c calls for each value
     written.
 
-    After a wrong write, the whole actor is checked again, to find the path to the value. The actor
-    may also hold older values that violate some constraint, so such a check applies only the
-    constraints that `searching` selects.
+    A failed check knows the value, but not where in the actor it is. So after a wrong write, the
+    whole actor is checked again, to find the path for the error. The actor may also hold older
+    values that violate some other constraint, which must not be blamed. That search therefore
+    applies only the constraints that `searching` selects.
     """
 
     violated: ClassVar[StateCheck | None] = None
@@ -502,7 +551,7 @@ class StateCheck:
     def __init__(self, choices: list[Member]) -> None:
         def checks(with_nested: bool) -> list[Check | None]:
             tests = (_tests(member, False, with_nested) for member in choices)
-            return [_all_of(each) if each else None for each in tests]
+            return [_all_of(of_member) if of_member else None for of_member in tests]
 
         self._check = _by_member(choices, checks(with_nested=True))
         self._former_check = _by_first_class(choices, checks(with_nested=False))
@@ -516,8 +565,10 @@ class StateCheck:
             check = self._former_check
         else:
             return
-        if is_whole and not (StateCheck._sought and StateCheck._sought(self)):
-            return
+        if is_whole:
+            is_sought = StateCheck._sought and StateCheck._sought(self)
+            if not is_sought:
+                return
         if problem := check(value):
             StateCheck.violated = self
             StateCheck.culprits = [value] if is_whole else []
