@@ -90,6 +90,7 @@ static int append_write(struct module_watch *watch, struct module_write write)
     Py_XINCREF(write.key);
     Py_XINCREF(write.code);
     watch->writes[watch->count++] = write;
+    watch->has_chores = 1;
     watch->has_unlisted |= !write.is_listed;
     watch->has_passed &= write.is_listed;
     return 1;

@@ -206,8 +206,10 @@ int commit_changes(struct undo_log *log)
         }
     }
     copies_constants = log->keeps_values;
-    done = adopt_changes(log, FIRST_TURN, counts[FIRST_TURN], done);
-    done = adopt_changes(log, LAST_TURN, counts[LAST_TURN], done);
+    if (counts[FIRST_TURN])
+        done = adopt_changes(log, FIRST_TURN, counts[FIRST_TURN], done);
+    if (counts[LAST_TURN])
+        done = adopt_changes(log, LAST_TURN, counts[LAST_TURN], done);
     copies_constants = 0;
     reset(log);
     return done;
