@@ -15,6 +15,8 @@ happens.
 watch.py       the watch of one App, and the error for a change
 walk.py        finds the objects that the modules hold, and which of them are listed; with walk.c
 changes.py     tells a change from a write that was taken back, and restores objects without a barrier
+imports.py     follows a handler's imports, so that a cycle of modules is watched as one
+inputs.py      tells whether a cached function may read a listed object
 barriers.py    prepares the process for the barriers
 barriers.c     sees each write before it happens; start at module_watch.h
 caches.c       lets the results of `functools` outlast a section, unnoticed by any handler

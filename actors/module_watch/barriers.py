@@ -15,8 +15,12 @@ from typing import Any
 
 from .. import _native
 from ..declared.shapes import prepare_process
-from ..determinism.caching import FUNCTOOLS_CACHE
+from ..determinism.caching import FUNCTOOLS_CACHE, run_property
 from ..determinism.stack_frames import EXEMPT
+
+LISTED, CACHED, NAMESPACE, CACHE, IGNORED = 1, 2, 4, 8, 16
+ORIGIN_SHIFT = 8
+"""These six constants repeat `watch_flags` in module_watch.h."""
 
 OWN = __name__.partition(".")[0]
 OBSERVERS = EXEMPT - {"weakref"}
@@ -62,11 +66,21 @@ def prepare_barriers() -> None:
     _native.prepare_barriers(
         OBSERVERS, BOOKKEEPERS, standard, MACHINE, OWN, READERS, LazyImportType
     )
-    _native.intercept_caches(FUNCTOOLS_CACHE, cached_property)
+    _native.intercept_caches(FUNCTOOLS_CACHE, cached_property, run_property)
     importer: Any = vars(_bootstrap)
     importer["_load_unlocked"] = partial(_native.load_module, importer["_load_unlocked"])
+    importer["_lock_unlock_module"] = partial(_await_module, importer["_lock_unlock_module"])
     for base in MUTATORS:
         _complete(_native.new_watched_class(base), base)
+
+
+def _await_module(wait: Callable[[str], None], name: str) -> None:
+    """Tell the watch about a circular import. Python calls the wrapped function whenever it is asked
+    for a module whose import has not ended."""
+    watch = _native.current_watch()
+    if watch is not None and watch.is_open:
+        watch.call_quietly("note_cycle", name)
+    wait(name)
 
 
 def _complete(watched: Any, base: Any) -> None:

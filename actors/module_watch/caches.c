@@ -8,6 +8,7 @@
  * - A result is watched like the rest of the modules.
  * - The result of a function that has written to the modules is *fleeting*: it is forgotten when that write is undone.
  *   The function runs again in the next section, as it would on a replica that has restarted.
+ * - So is the result of a function that may read a listed object, which a handler may have changed (inputs.py).
  * - The result of a property stays out of its object's __dict__, from where a copy of the object would take it along.
  *
  * The file has three parts. "Results" watches what a cache stores, and decides what is fleeting. "Cached functions"
@@ -21,7 +22,7 @@
 #include "type_object.h"
 
 static ternaryfunc original_cache_call;
-static PyObject *original_property_get;
+static PyObject *original_property_get, *run_property;
 
 /* Results */
 
@@ -98,13 +99,27 @@ static int watch_cache_entry(struct module_watch *watch, PyObject *key, PyObject
     return is_lasting > 0 ? watch_cached(watch, result, number | IS_CACHED) : is_lasting == 0;
 }
 
+/* Return whether a call may have read an object that App(scratch=...) lists, or -1 with an exception. */
+static int may_read_listed(struct module_watch *watch, const struct cached_call *call)
+{
+    if (!watch->lists_objects)
+        return 0;
+    PyObject *new_arguments = PyTuple_Pack(3, call->function, call->arguments, call->names ? call->names : Py_None);
+    PyObject *new_answer = ask_watch(watch, "may_read_listed", new_arguments);
+    int answer = new_answer ? new_answer == Py_True : -1;
+    Py_XDECREF(new_answer);
+    return answer;
+}
+
 int note_result(struct module_watch *watch, PyObject *dict, PyObject *key, PyObject *entry, size_t number)
 {
     /* A result is fleeting if anything has changed since its function was called. So are all later results of the
      * section: their functions may have used the fleeting result, and would have made its write if it had not been
      * cached. */
-    watch->has_fleeting |= watch->changes_count > watch->changes_at_call || has_changed_compared(watch, 1);
-    return save_result(watch, dict, key, watch->has_fleeting) && watch_cache_entry(watch, key, entry, number);
+    const struct cached_call *call = watch->call; /* outside of any call, only a sweep adds results, and those are old */
+    watch->has_fleeting |= (call && watch->changes_count > call->changes_count) || has_changed_compared(watch, 1);
+    int is_fleeting = watch->has_fleeting || !call ? watch->has_fleeting : may_read_listed(watch, call);
+    return is_fleeting >= 0 && save_result(watch, dict, key, is_fleeting) && watch_cache_entry(watch, key, entry, number);
 }
 
 int watch_results(struct module_watch *watch, PyObject *dict)
@@ -119,18 +134,18 @@ int watch_results(struct module_watch *watch, PyObject *dict)
 
 /* Cached functions */
 
-/* Replace the `tp_call` of all cached functions, to note the count of changes when a call begins. The watcher of a
- * cache's dict sees only the end of a call. */
+/* Replace the `tp_call` of all cached functions, to note the arguments and the count of changes when a call begins.
+ * The watcher of a cache's dict sees only the end of a call. */
 static PyObject *call_cache(PyObject *cache, PyObject *arguments, PyObject *names)
 {
     struct module_watch *watch = attentive_watch();
     if (!watch)
         return original_cache_call(cache, arguments, names);
-    size_t changes_at_outer_call = watch->changes_at_call;
-    watch->changes_at_call = watch->changes_count;
+    const struct cached_call *outer_call = watch->call, call = {cache, arguments, names, watch->changes_count};
+    watch->call = &call;
     Py_INCREF(watch);
     PyObject *new_result = original_cache_call(cache, arguments, names);
-    watch->changes_at_call = changes_at_outer_call;
+    watch->call = outer_call;
     Py_DECREF(watch);
     return new_result;
 }
@@ -193,20 +208,16 @@ static int is_constant(const struct module_watch *watch, PyObject *object)
     return attributes && !(attributes->number & IS_LISTED) && !attributes->value;
 }
 
-/* Run a property, and move its result from the object's __dict__ to `results`. */
+/* Run a property, and add its result to `results`. The result never passes through the object's __dict__, since that
+ * would disturb a loop over `vars(object)`, and only on a replica that lacks the result. */
 static PyObject *compute_property(struct module_watch *watch, PyObject *property, PyObject *object, PyObject *results, PyObject *key)
 {
-    size_t changes_at_outer_call = watch->changes_at_call;
-    watch->changes_at_call = watch->changes_count;
-    PyObject *new_result = PyObject_CallFunctionObjArgs(original_property_get, property, object, NULL);
-    PyObject *new_name = new_result ? PyObject_GetAttrString(property, "attrname") : NULL;
-    watch->is_busy++;
-    int done = new_name && PyDict_Pop(attributes_of(object), new_name, NULL) >= 0;
-    watch->is_busy--;
-    if (!done || PyDict_SetItem(results, key, new_result) < 0)
+    const struct cached_call *outer_call = watch->call, call = {property, object, NULL, watch->changes_count};
+    watch->call = &call;
+    PyObject *new_result = PyObject_CallFunctionObjArgs(run_property, property, object, NULL);
+    if (new_result && PyDict_SetItem(results, key, new_result) < 0)
         Py_CLEAR(new_result);
-    watch->changes_at_call = changes_at_outer_call;
-    Py_XDECREF(new_name);
+    watch->call = outer_call;
     return new_result;
 }
 
@@ -233,8 +244,9 @@ static PyObject *intercept_caches(PyObject *Py_UNUSED(module), PyObject *argumen
     static PyMethodDef definition = {"__get__", (PyCFunction)(void (*)(void))get_property, METH_FASTCALL | METH_KEYWORDS, NULL};
     PyTypeObject *cache_class;
     PyObject *property_class;
-    if (!PyArg_ParseTuple(arguments, "O!O!", &PyType_Type, &cache_class, &PyType_Type, &property_class))
+    if (!PyArg_ParseTuple(arguments, "O!O!O", &PyType_Type, &cache_class, &PyType_Type, &property_class, &run_property))
         return NULL;
+    Py_INCREF(run_property);
     if (!(original_property_get = PyObject_GetAttrString(property_class, "__get__")))
         return NULL;
     PyObject *new_function = PyCFunction_New(&definition, NULL);
@@ -252,7 +264,7 @@ static PyObject *intercept_caches(PyObject *Py_UNUSED(module), PyObject *argumen
 int add_cache_hooks(PyObject *module)
 {
     static PyMethodDef functions[] = {
-        {"intercept_caches", intercept_caches, METH_VARARGS, "(class of cached functions, cached_property): call it once."},
+        {"intercept_caches", intercept_caches, METH_VARARGS, "(class of cached functions, cached_property, function that runs one): call it once."},
         {NULL, NULL, 0, NULL},
     };
     return PyModule_AddFunctions(module, functions) == 0;

@@ -54,6 +54,13 @@ struct compared {
     int was_changed; /* it already differed when the running `unchecked` block began */
 };
 
+/* A running call of a cached function or property. The references are borrowed. */
+struct cached_call {
+    PyObject *function, *arguments; /* `arguments` is a tuple, or the object of a property */
+    PyObject *names;                /* the dict of the keyword arguments, or NULL */
+    size_t changes_count;           /* that of the watch when the call began */
+};
+
 /* The watch over the modules of one build. */
 struct module_watch {
     PyObject_HEAD
@@ -73,14 +80,15 @@ struct module_watch {
     PyObject *arrays;   /* a list of NumPy's arrays, which are read-only during a section */
     const void *thread; /* the address of `active_log` in the thread that runs the machine */
     int is_open;        /* a section is running */
-    int is_busy; /* the watch itself is writing, so the barriers ignore writes */
     int pauses; /* how many `unchecked` blocks are running, whose writes stay */
-    int has_chores;     /* even a section without writes needs the slow steps */
+    int is_busy; /* the watch itself is writing, so the barriers ignore writes */
+    int has_chores;     /* a section needs the slow steps: the log has writes, or there are compared objects or arrays */
     int has_unlisted;   /* one of the writes is not listed */
     int has_passed; /* the last check has found no change, and no unlisted write has followed it */
     size_t changes_count; /* the number of all writes so far, apart from the fills of barriers.c */
-    size_t changes_at_call; /* that count when the innermost cached function was called */
-    int has_fleeting;       /* the section has cached a fleeting result */
+    const struct cached_call *call; /* the innermost one, or NULL */
+    int has_fleeting;       /* the section has cached the result of a function that has written */
+    int lists_objects;      /* App(scratch=...) is not empty */
     int marks_constants; /* the state may hold undeclared objects, so the walk marks those that it may store only by name */
 };
 
@@ -100,23 +108,23 @@ static inline int open_section(struct module_watch *watch)
     if (!watch)
         return 1;
     watch->thread = &active_log;
-    if (watch != current_watch || watch->count || watch->has_chores)
+    if (watch != current_watch || watch->has_chores)
         return open_slowly(watch);
     watch->is_open = 1;
     return 1;
 }
 
 /* Fail if the section leaves a change that is not listed. */
-static inline int check_section(struct module_watch *watch) { return !watch || !(watch->count || watch->has_chores) || check_slowly(watch); }
+static inline int check_section(struct module_watch *watch) { return !watch || !watch->has_chores || check_slowly(watch); }
 
 /* Undo the section's changes. A raised exception stays set. */
 static inline void close_section(struct module_watch *watch)
 {
     if (!watch)
         return;
-    if (watch->count || watch->has_chores)
+    if (watch->has_chores)
         close_slowly(watch);
-    watch->is_open = watch->pauses = watch->has_passed = 0;
+    watch->is_open = watch->pauses = 0;
 }
 
 /* Call a method that watch.py defines, outside of the handler's checks and unseen by the barriers. Steals `new_arguments`,

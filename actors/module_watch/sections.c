@@ -213,13 +213,18 @@ static int make_current(struct module_watch *watch)
     return watch->is_open || undo_writes(watch);
 }
 
+static void update_chores(struct module_watch *watch)
+{
+    watch->has_chores = watch->count || watch->compared_count || Py_SIZE(watch->arrays) || watch->cached.count > watch->cached_max;
+}
+
 int open_slowly(struct module_watch *watch)
 {
     if (!make_current(watch) || !accept_changes(watch))
         return 0;
     if (watch->cached.count > watch->cached_max && !renew_cached(watch))
         return 0;
-    watch->has_chores = watch->compared_count || Py_SIZE(watch->arrays);
+    update_chores(watch);
     allow_array_writes(watch, 0);
     watch->is_open = 1;
     return 1;
@@ -290,6 +295,8 @@ void close_slowly(struct module_watch *watch)
     watch->has_unlisted |= watch->count && has_changed_compared(watch, 0); /* see `save_result` */
     allow_array_writes(watch, 1);
     end_restoring(watch, undo_writes(watch) && restore_compared(watch, watch->compared, watch->compared_count));
+    watch->has_passed = 0;
+    update_chores(watch);
     PyErr_SetRaisedException(new_raised);
 }
 
@@ -326,8 +333,8 @@ static PyObject *import_and_undo(struct module_watch *watch, PyObject *load, PyO
     return new_module;
 }
 
-/* load_module(load, spec): wrap the function with which Python loads each new module, and watch a module that a section
- * has imported. */
+/* load_module(load, spec): wrap the function with which Python loads each new module, and tell the watch when the import of a
+ * section begins and ends (imports.py). */
 static PyObject *load_module(PyObject *Py_UNUSED(module), PyObject *arguments)
 {
     PyObject *load, *spec, *new_module = NULL;
@@ -340,13 +347,19 @@ static PyObject *load_module(PyObject *Py_UNUSED(module), PyObject *arguments)
     struct compared *copies = calloc(watch->compared_count + 1, sizeof *copies);
     if (!copies)
         return PyErr_NoMemory();
-    if (copy_listed_compared(watch, copies, &copies_count))
+    int has_begun = copy_listed_compared(watch, copies, &copies_count) && tell_watch(watch, "begin_import", PyTuple_Pack(1, spec));
+    if (has_begun)
         new_module = import_and_undo(watch, load, spec, copies, copies_count);
     while (copies_count)
         release_compared(&copies[--copies_count]);
     free(copies);
-    if (new_module && PyModule_Check(new_module) && !tell_watch(watch, "add_import", PyTuple_Pack(1, new_module)))
-        Py_CLEAR(new_module);
+    PyObject *new_raised = PyErr_GetRaisedException();
+    if (has_begun && !tell_watch(watch, "end_import", PyTuple_Pack(1, new_module ? new_module : Py_None))) {
+        Py_XDECREF(new_raised);
+        Py_XDECREF(new_module);
+        return NULL;
+    }
+    PyErr_SetRaisedException(new_raised);
     return new_module;
 }
 
@@ -547,7 +560,6 @@ static PyObject *watch_new(PyTypeObject *class, PyObject *Py_UNUSED(arguments), 
     if (!self)
         return NULL;
     self->cached_max = CACHED_SLACK;
-    self->changes_at_call = SIZE_MAX; /* outside of any call, only a sweep adds results, and those are old */
     if (!(self->arrays = PyList_New(0)))
         Py_CLEAR(self);
     return (PyObject *)self;
@@ -644,6 +656,7 @@ int add_module_watch(PyObject *module)
     };
     static PyMemberDef members[] = {
         {"marks_constants", Py_T_INT, offsetof(struct module_watch, marks_constants), 0, "Whether the state may hold undeclared objects."},
+        {"lists_objects", Py_T_INT, offsetof(struct module_watch, lists_objects), 0, "Whether App(scratch=...) lists anything."},
         {"is_open", Py_T_INT, offsetof(struct module_watch, is_open), Py_READONLY, "Whether a section is running."},
         {NULL, 0, 0, 0, NULL},
     };

@@ -26,14 +26,13 @@ import sys
 import threading
 from array import array
 from collections import OrderedDict, deque
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable
 from dis import opmap
 from enum import Enum, IntEnum
 from functools import partial
 from types import (
     BuiltinFunctionType,
     CellType,
-    CodeType,
     FunctionType,
     MappingProxyType,
     MethodType,
@@ -48,11 +47,18 @@ from ..determinism.caching import CACHE_PACKAGES
 from ..undeclared.naming.paths import field_defaults_in, is_actor_class, is_from_attrs, is_plain
 from ..undeclared.storable import kinds
 from ..undeclared.storable.leaves import leaf_of
-from .barriers import MUTATORS, OBSERVERS, OWN
-
-LISTED, CACHED, NAMESPACE, CACHE, IGNORED = 1, 2, 4, 8, 16
-ORIGIN_SHIFT = 8
-"""These six constants repeat `watch_flags` in module_watch.h."""
+from .barriers import (
+    CACHE,
+    CACHED,
+    IGNORED,
+    LISTED,
+    MUTATORS,
+    NAMESPACE,
+    OBSERVERS,
+    ORIGIN_SHIFT,
+    OWN,
+)
+from .inputs import Inputs, class_dict, codes_in
 
 SKIPPED_PACKAGES = OBSERVERS | {
     *(OWN, "typing", "typing_extensions", "dataclasses", "attr", "pydantic", "pydantic_core"),
@@ -100,7 +106,8 @@ class Walk:
         self._prefixes = tuple(f"{name}." for name in listed)
         self._is_watched = is_watched
         self._declared = declared
-        self._origins: list[str] = []
+        self._origins: list[Member] = []
+        self.inputs = Inputs(watch, self._origins)
         self._namespaces = set[int]()
         self._libraries = set[str]()
         self._caches: list[object] = []
@@ -116,6 +123,7 @@ class Walk:
 
     def add_modules(self, namespaces: Iterable[dict[str, Any]]) -> None:
         """Watch the modules that have these globals, and all that they lead to."""
+        self.inputs.forget_answers()
         for namespace in namespaces:
             self._enter_globals(namespace)
         self._take_members()
@@ -134,15 +142,15 @@ class Walk:
         """Name a watched object as `App(scratch=...)` takes it. `key` is the one that was written."""
         number = self._watch.number_of(subject)
         assert number is not None
-        origin = self._origins[number >> ORIGIN_SHIFT]
+        origin, _ = self._origins[number >> ORIGIN_SHIFT]
         is_scope = id(subject) in self._namespaces and type(key) is str
         return f"{origin}.{key}" if is_scope else origin
 
     # Modules and classes
 
-    def _new_number(self, origin: str) -> int:
+    def _new_number(self, origin: str, value: object) -> int:
         """Register an origin, and return the number for the objects that it leads to."""
-        self._origins.append(origin)
+        self._origins.append((origin, value))
         flags = LISTED if self._is_listed(origin) else 0
         return (len(self._origins) - 1) << ORIGIN_SHIFT | flags
 
@@ -153,10 +161,13 @@ class Walk:
         """Walk all queued members, and whatever they lead to."""
         while queue := self._scopes or self._listed_members or self._data or self._code:
             name, value = queue.popleft()
-            number = self._new_number(name)
+            number = self._new_number(name, value)
             self._enter_all(self._watch.add_values([value], number), number)
         while self._listed_keys:
-            self._watch.list_key(*self._listed_keys.pop())
+            attributes, key = self._listed_keys.pop()
+            self._watch.list_key(attributes, key)
+            if self._watch.number_of(attributes) is not None:
+                self.inputs.listed_keys[id(attributes)].add(key)
 
     def _enter_globals(self, namespace: dict[str, Any]) -> None:
         """Watch a module's globals, unless a handler is still importing it. A circular import leads
@@ -168,8 +179,7 @@ class Walk:
             self._enter_namespace(name, namespace)
 
     def _enter_class(self, cls: type) -> None:
-        # Get the class's real dict, which `vars` hides behind a proxy.
-        (namespace,) = gc.get_referents(type.__dict__["__dict__"].__get__(cls))
+        namespace = class_dict(cls)
         module = namespace.get("__module__")
         if type(module) is str and self._is_watched(module):
             name = f"{module}.{cls.__qualname__}"
@@ -183,7 +193,7 @@ class Walk:
         if id(namespace) in self._namespaces:
             return
         self._namespaces.add(id(namespace))
-        self._watch.add_alone(namespace, self._new_number(prefix) | NAMESPACE, *cls)
+        self._watch.add_alone(namespace, self._new_number(prefix, namespace) | NAMESPACE, *cls)
         for name in self._listed:
             if name.startswith(f"{prefix}."):
                 self._list_path(name, namespace, name.removeprefix(f"{prefix}."))
@@ -235,7 +245,7 @@ class Walk:
         if not is_own:
             self._ignore_globals_of(module)
         _watch_slots(cls)
-        if issubclass(cls, WITHOUT_BARRIER):
+        if issubclass(cls, WITHOUT_BARRIER) or _is_recurrence(cls):
             return Plan.ASK_PYTHON
         is_stored = is_own and cls not in self._declared and not is_actor_class(cls)
         is_unique = is_stored and cls.__eq__ is object.__eq__ and is_plain(cls)
@@ -276,6 +286,9 @@ class Walk:
             return [threading.local.__getattribute__(value, "__dict__")]
         elif _is_array(cls):
             self._enter_array(value, number)
+        elif _is_recurrence(cls):
+            _stop_caching(value)
+            return cls, _native.attributes_of(value)
         else:
             return self._enter_without_barrier(value, number)
         return ()
@@ -292,7 +305,7 @@ class Walk:
         if is_from_attrs(function):  # Its globals and its defaults are found elsewhere.
             return ()
         self._enter_globals(function.__globals__)
-        for inner in _codes_in(code):
+        for inner in codes_in(code):
             # Every second byte is an opcode. STORE_DEREF assigns to a cell, which has no barrier.
             instructions = inner.co_code[::2]
             if cells and STORE_DEREF in instructions:
@@ -357,6 +370,20 @@ def _is_array(cls: type) -> bool:
     return any(each.__name__ == "ndarray" and each.__module__ == "numpy" for each in cls.__mro__)
 
 
+def _is_recurrence(cls: type) -> bool:
+    names = ((each.__module__, each.__name__) for each in cls.__mro__)
+    return ("dateutil.rrule", "rrulebase") in names
+
+
+def _stop_caching(rule: object) -> None:
+    """Make a rule of dateutil behave as with `cache=False`, unless its cache is complete. The rule
+    fills its cache from a generator, which cannot be set back. Its dates stay the same, and the cache
+    could not have outlasted a handler anyway."""
+    attributes = _native.attributes_of(rule)
+    if attributes.get("_cache_gen") is not None:
+        attributes.update(_cache=None, _cache_gen=None)
+
+
 def _is_iterator(cls: type) -> bool:
     """Return whether a class is a compiled iterator. A file does not count, since logging writes to
     one."""
@@ -369,13 +396,6 @@ def _compared_size(value: Any) -> int:
         return 0
     base = next(filter(kinds.is_compiled, type(value).__mro__))
     return value.__sizeof__() if base.__itemsize__ else base.__basicsize__
-
-
-def _codes_in(code: CodeType) -> Iterator[CodeType]:
-    yield code
-    for constant in code.co_consts:
-        if type(constant) is CodeType:
-            yield from _codes_in(constant)
 
 
 def _slots_of(value: object) -> dict[str, object]:

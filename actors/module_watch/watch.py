@@ -8,6 +8,7 @@ or which ran last. The garbage collector frees it with its build.
 
 import sys
 from collections.abc import Callable, Iterable
+from importlib.machinery import ModuleSpec
 from types import ModuleType
 from typing import Any
 
@@ -18,9 +19,10 @@ from ..protocol.file_paths import file_name
 from ..undeclared.hashing.own_code import mark_libraries
 from ..undeclared.naming.names import Names
 from . import changes
-from .barriers import OWN, prepare_barriers
+from .barriers import LISTED, OWN, prepare_barriers
 from .changes import Write, has_changed, lasting_writes
-from .walk import LISTED, Walk
+from .imports import RunningImports, references_to
+from .walk import Walk
 
 NAMES_SHOWN_MAX = 20
 
@@ -47,6 +49,8 @@ class ModuleWatch(_native.WatchedObjects):
         """The packages of the build that are left alone, as any library is."""
         self._are_watched: dict[str, bool] = {}
         self._walk: Walk | None = None
+        self._imports = RunningImports(self.is_watched)
+        self.lists_objects = not self._libraries.issuperset(self._scratch)
         self.noted: dict[str, str] | None = None
         """None, unless a check wants a list of all changes. Changes then fail no handler, and this
         maps the name of each changed object to the first line that changed it."""
@@ -94,7 +98,9 @@ class ModuleWatch(_native.WatchedObjects):
         }
         return [*named.values(), *(others[name] for name in sorted(others.keys() - named.keys()))]
 
-    def _error_for(self, found: dict[str, str], *, is_of_import: bool) -> ModuleChanged:
+    def _error_for(
+        self, found: dict[str, str], *, is_of_import: bool, has_iterator: bool
+    ) -> ModuleChanged:
         names = [*found][:NAMES_SHOWN_MAX]
         places = ", ".join(f"{name} (at {found[name]})" if found[name] else name for name in names)
         text = (
@@ -109,6 +115,8 @@ class ModuleWatch(_native.WatchedObjects):
             )
         if is_of_import:
             text += ". A module that changes others has to be imported at the top, not in a handler"
+        if has_iterator:
+            text += ". An iterator cannot be set back, even if it is listed: make it in the handler"
         return ModuleChanged(text)
 
     # What C calls
@@ -146,6 +154,7 @@ class ModuleWatch(_native.WatchedObjects):
         for write in lasting:
             line = f"{file_name(write.code.co_filename)}:{write.line}" if write.code else ""
             found.setdefault(name_of(write.subject, write.key), line)
+        has_iterator = any(content is None for _, content in compared)
         for subject, content in compared:
             # A change is allowed if `App(scratch=...)` lists the object and its content can be put
             # back.
@@ -155,19 +164,34 @@ class ModuleWatch(_native.WatchedObjects):
         if self.noted is not None:
             self.noted = found | self.noted
         elif found:
-            raise self._error_for(found, is_of_import=any(write.is_of_import for write in lasting))
+            is_of_import = any(write.is_of_import for write in lasting)
+            raise self._error_for(found, is_of_import=is_of_import, has_iterator=has_iterator)
 
-    def add_import(self, module: ModuleType) -> None:
-        """Watch a module that a handler has just imported. If the handler leaves a change, the
-        import may be its cause. The module is then removed from `sys.modules`, so that the import
-        runs again, as it would on a replica that has restarted."""
-        if not self.is_watched(module.__name__):
-            return
-        self.add_modules([vars(module)])
-        package, _, last = module.__name__.rpartition(".")
-        self.forget_if_changed(sys.modules, module.__name__)
-        if package in sys.modules:
-            self.forget_if_changed(vars(sys.modules[package]), last)
+    def may_read_listed(self, cache: object, arguments: object, named: object) -> bool:
+        """See `Inputs.may_be_listed`."""
+        return self._started_walk.inputs.may_be_listed(cache, arguments, named)
+
+    def begin_import(self, spec: ModuleSpec) -> None:
+        """See `RunningImports.begin`."""
+        self._imports.begin(spec)
+
+    def note_cycle(self, name: str) -> None:
+        """See `RunningImports.note_cycle`."""
+        self._imports.note_cycle(name)
+
+    def end_import(self, module: object) -> None:
+        """Watch the modules that a handler has just imported; `module` is None if the import has
+        failed. If the handler leaves a change, the import may be its cause. The modules are then
+        removed from `sys.modules`, so that they run again, as they would on a replica that has
+        restarted."""
+        finished = {
+            name: each for name, each in self._imports.end(module).items() if self.is_watched(name)
+        }
+        if finished:
+            self.add_modules([*map(vars, finished.values())])
+        for name in finished:
+            for entries, key in references_to(name):
+                self.forget_if_changed(entries, key)
 
 
 def scratch_option(names: Iterable[str]) -> str:

@@ -6,6 +6,11 @@ from samples.watched_apps import opened
 
 from leftfold import ActorFailed
 
+RULE = """
+from datetime import datetime
+from dateutil.rrule import DAILY, rrule, rruleset
+X = rrule(DAILY, datetime(2020, 1, 1), count=30, cache=True)
+"""
 READS = {
     "a compiled class with read-only members": ("import json\nX = json.JSONDecoder()", "X.decode('[1]')"),
     "an attribute that was None": ("import difflib\nX = difflib.SequenceMatcher(None, 'ab', 'ac')", "X.get_opcodes()"),
@@ -15,6 +20,10 @@ READS = {
     "an index": ("from sortedcontainers import SortedList\nX = SortedList(range(3000))", "X[1500]"),
     "a cached hash": ("import attrs\n@attrs.frozen(cache_hash=True)\nclass K: a: int\nX = K(1)", "{X: 2}[K(1)]"),
     "a path": ("from pathlib import Path\nX = Path('/a/b.txt')", "X.suffix, str(X / 'c')"),
+    "a recurrence rule with a cache": (RULE, "X[n], X.after(X[15]), X.count()"),
+    "one that the import has begun to use": (f"{RULE}\nFIRST = X[0]", "X[25], len([*X])"),
+    "a set of such rules": (f"{RULE}\nS = rruleset(cache=True)\nS.rrule(X)", "S[25], S.count()"),
+    "one that a function has cached": (f"{RULE}\n@functools.cache\ndef f(): return X.replace()", "f()[25]"),
     "a model that refers to a later one": (
         "from pydantic import BaseModel\nclass M(BaseModel): a: 'N'\nclass N(BaseModel): b: int",
         "M(a={'b': 2})",
@@ -59,3 +68,23 @@ def test_a_fill_is_undone_and_any_other_change_fails(tmp_path, monkeypatch, chan
     with pytest.raises(ActorFailed, match=r"has changed \w+\.X"):
         shop.step(1)
     assert vars(module.X) == {"count": 0, "label": None, "_scale": None}
+
+
+@pytest.mark.parametrize("scratch", [[], [".S"]])
+def test_a_change_to_a_set_of_cached_rules_does_not_last(tmp_path, scratch):
+    top = f"{RULE}\nS = rruleset(cache=True)\nS.rrule(X)"
+    body = "if n: S.exdate(X[0])\nreturn len([*S])"
+    _, shop = opened(watched_apps.define(tmp_path, top, body, scratch=scratch))
+    if scratch:
+        assert shop.step(1) == "29"
+    else:
+        with pytest.raises(ActorFailed, match=r"has changed \w+\.S"):
+            shop.step(1)
+    assert shop.step(0) == "30"
+
+
+def test_the_error_for_a_listed_generator_says_that_listing_does_not_help(tmp_path):
+    top = "X = (n for n in range(9))"
+    _, shop = opened(watched_apps.define(tmp_path, top, "next(X)", scratch=[".X"]))
+    with pytest.raises(ActorFailed, match="iterator cannot be set back, even if it is listed"):
+        shop.step(0)

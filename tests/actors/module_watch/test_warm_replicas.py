@@ -103,6 +103,54 @@ def test_a_function_that_is_called_by_its_special_method_runs_in_each_handler_to
     assert [shop.step(0), shop.step(0)] == ["[1]"] * 2
 
 
+LIST = "X = []\n", "X.append(1)", ".X"
+CACHE = "@functools.cache\ndef "
+READERS = {
+    "global": (*LIST, f"{CACHE}f(): return len(X)", "f()"),
+    "helper": (*LIST, f"def g(): return len(X)\n{CACHE}f(): return g()", "f()"),
+    "inner cache": (*LIST, f"{CACHE}g(): return len(X)\n{CACHE}f(): return g()", "(g(), f())[1]"),
+    "table": (*LIST, f"T = {{1: (X,)}}\n{CACHE}f(): return len(T[1][0])", "f()"),
+    "default": (*LIST, f"{CACHE}f(x=X): return len(x)", "f()"),
+    "closure": (*LIST, "f = (lambda x: functools.lru_cache(2)(lambda: len(x)))(X)", "f()"),
+    "method": (*LIST, f"class K:\n def g(self): return len(X)\n{CACHE}f(): return K().g()", "f()"),
+    "special method": (*LIST, f"class K:\n def __len__(self): return len(X)\n{CACHE}f(): return len(K())", "f()"),
+    "computed name": (*LIST, f"class K: x = X\n{CACHE}f(a): return len(getattr(K, a))", "f('x')"),
+    "argument": (*LIST, f"def g(): return len(X)\n{CACHE}f(h): return h()", "f(h=g)"),
+    "constant": (*LIST, f"class K: pass\nC = K()\nC.x = X\n{CACHE}f(c): return len(c.x)", "f(C)"),
+    "import": (*LIST, f"{CACHE}f():\n import host\n return len(host.X)", "f()"),
+    "property": (*LIST, "class K:\n @functools.cached_property\n def p(self): return len(X)\nC = K()", "C.p"),
+    "number": ("X = 0\n", "globals()['X'] = 1", ".X", f"{CACHE}f(): return X", "f()"),
+    "whole module": ("X = 0\n", "globals()['X'] = 1", "host", f"{CACHE}f(): return X", "f()"),
+    "attribute": ("class K: pass\nX = K()\nX.n = 0\n", "X.n = 1", ".X.n", f"{CACHE}f(): return X.n", "f()"),
+    "class attribute": ("class K: n = 0\n", "K.n = 1", ".K.n", f"{CACHE}f(): return K().n", "f()"),
+    "OrderedDict": ("X = OrderedDict()\n", "X[1] = 1", ".X", f"{CACHE}f(): return len(X)", "f()"),
+}  # fmt: skip
+
+
+@pytest.mark.parametrize("reader", READERS)
+def test_no_result_that_depends_on_a_listed_object_outlasts_its_handler(define, reader):
+    memo, write, listed, function, call = READERS[reader]
+    body = f"if n: {write}\nreturn {call}"
+    _, shop = opened(define(memo + function, body, name="host", scratch=[listed]), strict=False)
+    assert [shop.look(1), shop.step(0), shop.step(1)] == ["1", "0", "1"]
+
+
+@pytest.mark.parametrize("scratch", [[".X"], [".X", ".rows"], ["host"]])
+def test_a_result_stays_cached_if_only_unused_methods_read_a_listed_object(define, scratch):
+    top = """
+        X = []
+        class Row:
+            def __init__(self, n): self.n = n
+            def size(self): return len(X)
+        @functools.cache
+        def rows(n): return [Row(n), *rows(n - 1)] if n else []
+    """
+    module = define(top, "X.append(n)\nreturn rows(1)[0].size()", name="host", scratch=scratch)
+    _, shop = opened(module, strict=False)
+    assert [shop.step(0), shop.step(0)] == ["1"] * 2
+    assert module.rows.cache_info().misses == 2
+
+
 def test_a_result_stays_cached_if_only_its_caller_has_written(define):
     top = "X = []\n@functools.cache\ndef rate(n): return [n]"
     module = define(top, "X.append(n)\nrate(1)\nX.append(n)", scratch=[".X"])
@@ -156,6 +204,57 @@ def test_a_circular_import_passes_at_once_and_is_watched_afterwards(define, way_
         shop.step(1)
 
 
+CYCLES = {
+    "one fills its own table": {
+        "one": "TABLE = {}\nimport two\nTABLE[1] = 2",
+        "two": "from one import TABLE",
+    },
+    "one fills the table of the other": {
+        "one": "TABLE = {}\nimport two",
+        "two": "import one\none.TABLE[1] = 2",
+    },
+    "a third joins them": {
+        "one": "TABLE = {}\nimport two, three\nTABLE[1] = 2",
+        "two": "import one",
+        "three": "import two",
+    },
+}
+
+
+@pytest.mark.parametrize("first", [0, 1])
+@pytest.mark.parametrize("cycle", CYCLES)
+def test_the_modules_of_a_cycle_complete_each_other_in_any_order(define, cycle, first):
+    body = "if n == 1: import two\nimport one\nif n == 2: one.TABLE.clear()\nreturn one.TABLE"
+    _, shop = opened(define("", body, files=CYCLES[cycle]), strict=False)
+    assert [shop.look(first), shop.step(0), shop.step(1)] == ["{1: 2}"] * 3
+    with pytest.raises(ActorFailed, match="TABLE"):
+        shop.step(2)
+    assert not sys.modules["two"].__spec__._initializing
+
+
+@pytest.mark.parametrize(
+    ("last_line", "error"), [("host.SEEN.append(1)", "SEEN"), ("1 / 0", "ZeroDivisionError")]
+)
+def test_no_module_of_a_cycle_stays_imported_if_another_fails(define, last_line, error):
+    files = {"one": f"import host, two\n{last_line}", "two": "import one"}
+    body = "if n: import one\nimport two"
+    _, shop = opened(define("SEEN = []", body, name="host", files=files), strict=False)
+    for n in 1, 0, 0:
+        with pytest.raises(ActorFailed, match=error):
+            shop.step(n)
+
+
+def test_no_submodule_stays_imported_if_its_package_changes_a_module(define, tmp_path, monkeypatch):
+    (tmp_path / "plans").mkdir()
+    (tmp_path / "plans/__init__.py").write_text("import host, plans.gold\nhost.SEEN.append(1)")
+    (tmp_path / "plans/gold.py").write_text("PRICE = 1")
+    monkeypatch.syspath_prepend(tmp_path)
+    _, shop = opened(define("SEEN = []", "from plans.gold import PRICE", name="host"), strict=False)
+    for call in shop.look, shop.step:
+        with pytest.raises(ActorFailed, match="SEEN"):
+            call(0)
+
+
 def test_a_module_stays_imported_after_a_harmless_write(define):
     body = "SCORES[n]\nimport late\nshop.kept = shop.kept or late.Plan()\nreturn type(shop.kept) is late.Plan"
     _, shop = opened(define("SCORES = defaultdict(int)", body, files={"late": "class Plan: pass"}))
@@ -192,6 +291,23 @@ def test_a_copy_of_a_constant_lacks_the_results_of_its_properties(define, copied
     fold, shop = opened(define(TEMPLATE, body))
     assert [shop.step(0), shop.look(1), shop.step(0)] == ["2", "1", "2"]
     fold.check_replay()
+
+
+def test_a_loop_over_the_attributes_of_a_constant_may_read_its_properties(define):
+    _, shop = opened(define(TEMPLATE, "return [(name, X.count) for name in vars(X)]"), strict=False)
+    assert [shop.step(0), shop.step(0)] == ["[('size', 1)]"] * 2
+
+
+def test_the_property_of_a_constant_in_a_table_passes_alike_when_cold_and_warm(define):
+    top = """
+        class Plan:
+            @functools.cached_property
+            def is_timed(self): return getattr(time, "perf_" + "counter")() > 0
+        PLANS = [Plan()]
+    """
+    _, shop = opened(define(top, "return PLANS[0].is_timed"), strict=False)
+    with pytest.warns(match="W401"):
+        assert [shop.step(0), shop.step(0)] == ["True"] * 2
 
 
 def test_the_property_of_a_constant_runs_once_and_its_result_is_watched(define):
