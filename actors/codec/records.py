@@ -90,7 +90,7 @@ def copy_as(cls: Any, original: object, fields: dict[str, Any]) -> Any:
         object.__setattr__(record, name, item)
     if hasattr(cls, GIVEN):
         object.__setattr__(record, GIVEN, getattr(original, GIVEN, None))
-        cls.__post_init__(record)
+        cls.__post_init__(record)  # For a model, this hook is leftfold's own (fields/models.py).
     return record
 
 
@@ -148,11 +148,15 @@ def store_defaults_in_instances(cls: type) -> None:
     Such a class keeps its defaults as class attributes. msgspec finds an omitted field there and
     does not set it, whereas the undo log looks only at the instance.
     """
-    for field in () if attrs.has(cls) else dataclasses.fields(cast(Any, cls)):
+    if attrs.has(cls):
+        return
+    for field in dataclasses.fields(cast(Any, cls)):
         if _has_pydantic_default(cls, field):
             known = vars(cls).get("__pydantic_defaults__", {})
             cast(Any, cls).__pydantic_defaults__ = known | {field.name: getattr(cls, field.name)}
-        if getattr_static(cls, field.name, _ABSENT) is (default := default_in(cls, field)):
+        on_class = getattr_static(cls, field.name, _ABSENT)
+        default = default_in(cls, field)
+        if on_class is default:
             setattr(cls, field.name, _InstanceDefault(field.name, default))
 
 

@@ -67,7 +67,7 @@ def in_order(members: list[Any]) -> list[Any]:
 def strictly_in_order(members: list[Any]) -> list[Any]:
     """Sort a set's members. Raises TypeError if they have no order."""
     kinds = {*map(type, members)}
-    if len(kinds) <= 1 and kinds <= SELF_ORDERED:
+    if len(kinds) <= 1 and kinds <= SELF_ORDERED:  # Python's `<` already gives the right order.
         return sorted(members)
     return sorted(members, key=sort_key)
 
@@ -88,7 +88,8 @@ def sort_key(value: Any) -> tuple[Any, ...]:
         return cls.__name__, *(sort_key(getattr(value, name)) for name in field_names(cls))
     if isinstance(value, MOMENTS) and RUNNING_ENTRY.rules.zones_kept:
         return rank_in_set(value)
-    return "datetime" if isinstance(value, datetime) else cls.__name__, value
+    type_name = "datetime" if isinstance(value, datetime) else cls.__name__
+    return type_name, value
 
 
 def convert_sorted(convert: Callable[[Any], Any], value: Any) -> Any:
@@ -126,7 +127,9 @@ def iterate(self: set[Any]) -> Iterator[Any]:
     """Implement `__iter__` for the sets in the state, in any mode. An undeclared set keeps its
     order of insertion."""
     order = _native.known_order(self)
-    if order is None and id(self) in _native.LOCAL_ORDERS:  # This command has stored it.
+    # LOCAL_ORDERS has the orders of the sets that a handler has used outside of the state, by `id`.
+    # A stored set is there only if the running command has just stored it.
+    if order is None and id(self) in _native.LOCAL_ORDERS:
         order = _native.sorted_members(self)
     elif order is None:
         order = in_order(list(_iterate_unsorted(self)))
@@ -156,7 +159,8 @@ def _pop(original: Any) -> Any:
     method."""
     if not original.__self__:
         return original()
-    original.__self__.discard(first := least(original.__self__))
+    first = least(original.__self__)
+    original.__self__.discard(first)
     return first
 
 

@@ -46,9 +46,9 @@ def text_of_leaf(value: Any) -> str | None:
     if isinstance(value, datetime | time):
         base: Any = datetime if isinstance(value, datetime) else time
         zone = getattr(value.tzinfo, "key", None)
-        return (
-            base.isoformat(value) + (f"[{zone}]" if zone else "") + (SECOND if value.fold else "")
-        )
+        zone_suffix = f"[{zone}]" if zone else ""
+        fold_suffix = SECOND if value.fold else ""
+        return base.isoformat(value) + zone_suffix + fold_suffix
     if is_secret(value):
         return MASK
     if is_url(value.__class__):
@@ -61,6 +61,7 @@ def text_of_leaf(value: Any) -> str | None:
         return msgspec.to_builtins(timedelta(value.days, value.seconds, value.microseconds))
     if isinstance(value, tuple | frozenset | list | dict | set | deque):
         return None
+    # Use the text of the nearest base from the standard library, other than `object`.
     bases = (
         base for base in type(value).__mro__[:-1] if base.__module__.partition(".")[0] in WITH_TEXT
     )

@@ -22,20 +22,23 @@ from .unfolding import unfolded
 
 def to_state(value: object, info: inspect.Type) -> Any:
     """Convert a value of this declared type to the format STATE (json_values.py)."""
-    if (tree := unfolded(value, info)) is not value:
+    # A value with shared or undeclared objects is first copied into a tree, which has its own forms
+    # for dicts (unfolding.py). Any other value comes back as it is.
+    tree = unfolded(value, info)
+    if tree is not value:
         return to_plain(tree, STATE)
-    misread = frozenset(
-        id(items)
-        for items, mapping in _possible_pairs(value, info, 0)
-        if not all(is_read_back(to_plain(key, STATE), mapping.key_type) for key in items)
+    misread_ids = frozenset(
+        id(mapping)
+        for mapping, dict_type in _possible_pairs(value, info, 0)
+        if not all(is_read_back(to_plain(key, STATE), dict_type.key_type) for key in mapping)
     )
-    return to_plain(value, evolve(STATE, as_pairs=misread, names_zones=True))
+    return to_plain(value, evolve(STATE, as_pairs=misread_ids, names_zones=True))
 
 
 def to_argument(value: object, info: inspect.Type) -> Any:
     """Convert a value of this declared type to the format MESSAGES. Each dict that may need pairs
     is written as pairs."""
-    as_pairs = frozenset(id(items) for items, _ in _possible_pairs(value, info, 0))
+    as_pairs = frozenset(id(mapping) for mapping, _ in _possible_pairs(value, info, 0))
     return to_plain(value, evolve(MESSAGES, as_pairs=as_pairs))
 
 
@@ -46,9 +49,9 @@ def _possible_pairs(
     since a quarantined actor need not fit its types and may hold a cycle."""
     if depth == DEPTH_MAX:
         return
-    mapping = _dict_type(value, info)
-    if mapping is not None and may_be_pairs(mapping):
-        yield value, mapping
+    dict_type = _dict_type(value, info)
+    if dict_type is not None and may_be_pairs(dict_type):
+        yield value, dict_type
     for part, part_info in _parts(value, info):
         if not isinstance(part, str | int | float):
             yield from _possible_pairs(part, part_info, depth + 1)
@@ -64,9 +67,9 @@ def _dict_type(value: object, info: inspect.Type) -> inspect.DictType | None:
 
 def _parts(value: Any, info: inspect.Type) -> Iterator[tuple[object, inspect.Type]]:
     """Yield the parts of a value that may hold a dict, each with its type."""
-    if mapping := _dict_type(value, info):
+    if dict_type := _dict_type(value, info):
         for item in value.values():
-            yield item, mapping.value_type
+            yield item, dict_type.value_type
     elif issubclass(value.__class__, list | tuple | deque):
         yield from zip(value, item_types(alternatives(info)) or (), strict=False)
     else:

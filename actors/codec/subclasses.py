@@ -3,7 +3,10 @@
 In a reply or an event, that loss is intended, since it keeps the subclass's fields private. But a
 method would get an argument without its fields and its behavior, so such arguments are refused.
 
-A *hook* is a method such as `__post_init__`, which runs when an object is constructed.
+A *record* is an instance of an attrs class or a dataclass. A *hook* is a method such as
+`__post_init__`, which runs when an object is constructed. `members` are the alternatives of a
+declared type. A message class's `__record_types__` has the record classes that its fields declare,
+at any depth (fields/annotations.py).
 """
 
 from collections import deque
@@ -72,12 +75,14 @@ def cut_classes(message: object) -> Iterator[tuple[type, type]]:
 def _base_in(cls: type, members: list[inspect.Type]) -> type | None:
     """Find the declared base of a class that is not declared itself."""
     record = _nearest_record(cls, members)
-    base = record and (get_origin(record.cls) or record.cls)
+    if record is None:
+        return None
+    base = get_origin(record.cls) or record.cls
     return None if base is cls else base
 
 
 def _records_and_dicts(message: object) -> Iterator[tuple[Any, list[inspect.Type]]]:
-    """Yield the records and dicts in a message that can be encoded, each with the types that its
+    """Yield the records and dicts in a message that can be encoded, field with the types that its
     field declares."""
     waiting: list[tuple[Any, inspect.Type]] = [(message, type_info(type(message)))]
     while waiting:
@@ -89,7 +94,7 @@ def _records_and_dicts(message: object) -> Iterator[tuple[Any, list[inspect.Type
             yield value, members
             record = _nearest_record(value.__class__, members)
             fields = record.fields if record else ()  # The receiver's decoder judges any other.
-            waiting += ((getattr(value, each.name, None), each.type) for each in fields)
+            waiting += ((getattr(value, field.name, None), field.type) for field in fields)
         elif isinstance(value, dict):
             yield value, members
             waiting += _typed_entries(cast(dict[Any, Any], value), members)
@@ -118,6 +123,7 @@ def _refuse_unconstructed(
 
 
 def _nearest_record(cls: type, members: list[inspect.Type]) -> inspect.DataclassType | None:
+    """Return the alternative that declares this class, or else its nearest base, or None."""
     records = [member for member in members if isinstance(member, inspect.DataclassType)]
     by_class = {get_origin(record.cls) or record.cls: record for record in records}
     return next((by_class[base] for base in cls.__mro__ if base in by_class), None)

@@ -5,6 +5,9 @@
  * the form. Records and containers have codecs of their own for their parts, so they recurse through
  * message_codec.c. For a date or a UUID, this file only finds the value's bytes, and msgspec converts them.
  *
+ * A value's *head* is its first byte in msgpack. A writer puts its bytes at `*at`, which it advances up to `end`.
+ * `integers` says whether an integer in a field for a float or a Decimal is converted to that type.
+ *
  * Only an instance of exactly the declared class is written, and only the bytes that msgspec writes are read.
  * Anything else is *declined*: a reader returns NULL, and a writer 0. No code of the app runs here, so whatever is
  * declined can go to msgspec afterwards as if nothing had happened.
@@ -51,10 +54,18 @@ static const uint8_t *after_digits(const uint8_t *at, const uint8_t *end)
  * which it drops, nor for tiny numbers, which it writes with an exponent. */
 static int is_canonical(const uint8_t *text, size_t length)
 {
-    const uint8_t *end = text + length, *start = text + (length && *text == '-'), *point = after_digits(start, end);
-    if (point == start || (*start == '0' && point > start + 1) || (end - start >= 8 && memcmp(start, "0.000000", 8) == 0))
+    const uint8_t *end = text + length;
+    const uint8_t *start = length && *text == '-' ? text + 1 : text; /* the first digit */
+    const uint8_t *point = after_digits(start, end);
+    if (point == start)
         return 0;
-    return point == end || (*point == '.' && point + 1 < end && after_digits(point + 1, end) == end);
+    int has_leading_zero = *start == '0' && point > start + 1;
+    int is_tiny = end - start >= 8 && memcmp(start, "0.000000", 8) == 0;
+    if (has_leading_zero || is_tiny)
+        return 0;
+    if (point == end) /* a whole number */
+        return 1;
+    return *point == '.' && point + 1 < end && after_digits(point + 1, end) == end;
 }
 
 /* Put a decimal and its text into the cache, if `write_decimal` would write the same text. */
@@ -119,6 +130,7 @@ static PyObject *read_record(struct reader *reader, uint8_t head, const struct m
     return new_record;
 }
 
+/* Read a dict. The first field of `parts` describes its keys, and the second its values. */
 static PyObject *read_dict(struct reader *reader, uint8_t head, const struct message_codec *parts)
 {
     uint64_t count;
@@ -165,7 +177,10 @@ static PyObject *read_member(struct reader *reader, uint8_t head, PyObject *by_v
     }
     const uint8_t *text = next_str(reader, head, &length);
     PyObject *value, *member;
-    for (Py_ssize_t at = 0, size; text && PyDict_Next(by_value, &at, &value, &member) && PyUnicode_CheckExact(value);) {
+    Py_ssize_t position = 0, size;
+    while (text && PyDict_Next(by_value, &position, &value, &member)) {
+        if (!PyUnicode_CheckExact(value)) /* the enum has integers, so no text can match */
+            return NULL;
         const char *known = PyUnicode_AsUTF8AndSize(value, &size);
         if (!known)
             return NULL;
@@ -173,6 +188,21 @@ static PyObject *read_member(struct reader *reader, uint8_t head, PyObject *by_v
             return Py_NewRef(member);
     }
     return NULL;
+}
+
+/* Return how many bytes follow this head if it begins a msgpack timestamp, or 0 if it cannot begin one. */
+static inline uint64_t timestamp_bytes_after(uint8_t head)
+{
+    switch (head) {
+    case 0xd6: /* the extension's type, and 4 bytes */
+        return 5;
+    case 0xd7: /* the type, and 8 bytes */
+        return 9;
+    case 0xc7: /* a length, which should be 12, the type, and 12 bytes */
+        return 14;
+    default:
+        return 0;
+    }
 }
 
 PyObject *read_typed(struct reader *reader, enum form form, const struct typed_field *field)
@@ -200,17 +230,17 @@ PyObject *read_typed(struct reader *reader, enum form form, const struct typed_f
     case FORM_SEQUENCE:
     case FORM_LIST:
         return read_items(reader, *start, form, (const struct message_codec *)field->read);
-    case FORM_MOMENT: /* a timestamp has 4, 8 or 12 bytes after its type */
-        /* Count the type byte too, and for 12 bytes also the byte with that length. */
-        length = *start == 0xd6 ? 5 : *start == 0xd7 ? 9 : *start == 0xc7 ? 14 : 0;
+    case FORM_MOMENT:
+        length = timestamp_bytes_after(*start);
         /* Anything but an ordinary timestamp may be a local or a naive datetime. */
         if (!length || (*start == 0xc7 && reader->at < reader->end && *reader->at != 12))
             return read_local_time(reader, *start, field);
         text = next(reader, (size_t)length);
         break;
-    default:
+    default: /* FORM_TEXT */
         text = next_str(reader, *start, &length);
     }
+    /* The reader has passed over a timestamp or a text. Let msgspec decode those bytes, with their head. */
     PyObject *new_bytes = text ? bytes_from(start, (size_t)(reader->at - start)) : NULL;
     PyObject *new_value = new_bytes ? PyObject_Vectorcall(field->read, &new_bytes, 1, NULL) : NULL;
     Py_XDECREF(new_bytes);
@@ -219,6 +249,7 @@ PyObject *read_typed(struct reader *reader, enum form form, const struct typed_f
 
 /* Writing */
 
+/* Write a nested record as a map. A field without an offset is in the record's `__dict__`. */
 static int write_record(uint8_t **at, const uint8_t *end, const struct message_codec *codec, PyObject *record,
                         enum integers integers)
 {
@@ -234,6 +265,7 @@ static int write_record(uint8_t **at, const uint8_t *end, const struct message_c
     return done;
 }
 
+/* Write a list of the codec's field with this `number`. Its values are nested in `lists` lists, counting this one. */
 int write_list(uint8_t **at, const uint8_t *end, const struct message_codec *codec, size_t number, PyObject *list,
                unsigned int lists, enum integers integers)
 {
@@ -299,6 +331,7 @@ int write_other(uint8_t **at, const uint8_t *end, const struct message_codec *co
     unsigned int kind = kind_of(value);
     if (field->form == FORM_ANY)
         return write_typed(at, end, FORM_ANY, &codec->typed[number], value, integers);
+    /* A container in the state is *tracked*: it has a subclass that logs its writes. Its shape has the declared class. */
     if (!kind && field->form && is_tracked(value) && shape_of(value)->type == codec->typed[number].type)
         return write_typed(at, end, field->form, &codec->typed[number], value, integers);
     if (kind == HOLDS_INT && (field->holds & HOLDS_FLOAT || field->form == FORM_DECIMAL))
@@ -370,7 +403,7 @@ int write_typed(uint8_t **at, const uint8_t *end, enum form form, const struct t
         done = new_part && PyBytes_CheckExact(new_part) &&
                write_run(at, end, (const uint8_t *)PyBytes_AsString(new_part), (size_t)Py_SIZE(new_part));
     }
-    /* Within `encode_with`, which sets that function, the caller decides what to do with an exception. */
+    /* Only `encode_with` (message_codec.c) sets `local_time_function`, and it decides itself what to do with an exception. */
     if (!done && !local_time_function)
         PyErr_Clear(); /* msgspec raises this error again */
     Py_XDECREF(new_part);

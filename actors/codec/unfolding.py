@@ -2,8 +2,9 @@
 
 An actor's objects may form a *graph*, with shared objects and cycles, on which a recursive reader
 would repeat itself or never end. To *unfold* a value is to copy it into a finite tree of dicts and
-lists. A value is *undeclared*, or *open*, if no annotation gives its exact type. An object has an
-*owner* if it is a part of some actor's graph.
+lists. A value is *undeclared* if no annotation gives its exact type. An object has an *owner* if it
+is a part of some actor's graph. An `info` is msgspec's description of a declared type, and a
+`member` is the alternative of that type to which a value belongs.
 
 Each object is shown once, at the reference nearest to the root. The other forms are:
 
@@ -48,7 +49,7 @@ DEPTH_MAX = 24
 """The deepest nesting that is shown. Each level may take three levels in JSON, whose readers stop
 at a hundred."""
 OPEN = inspect.AnyType()
-"""The type of an undeclared value."""
+"""The `info` that stands for the type of an undeclared value."""
 JSON_SCALARS = frozenset((type(None), bool, int, str))
 DECLARED_SCALARS = frozenset(row.cls for row in SCALARS.values())
 MUTABLE = (list, dict, set, deque, Table)
@@ -88,6 +89,7 @@ class Spot:
             return str(self.step).removeprefix(".")
         if self._path is None:
             step: Any = self.step
+            # A key is wrapped in a list, so that a key of text differs from an attribute's name.
             last = f".{step}" if type(step) is str else f"[{key_text(*step)}]"
             self._path = f"{self.outer.path()}{last}".removeprefix(".")
         return self._path
@@ -103,13 +105,13 @@ def key_text(key: object) -> str:
 def unfolded(value: Any, info: Info = None, unfolding: Unfolding | None = None) -> Any:
     """Return a tree that shows a value, or the value itself if it is already a tree of declared
     types or of JSON's."""
-    is_open = info is not None and isinstance(expanded(info), inspect.AnyType)
-    if type(value) in JSON_SCALARS or not (is_open or may_be_in_graph(value)):
+    is_undeclared = info is not None and isinstance(expanded(info), inspect.AnyType)
+    if type(value) in JSON_SCALARS or not (is_undeclared or may_be_in_graph(value)):
         return value
     unfolding = unfolding or Unfolding()
     result = unfolding.of(value, info)
     # The tree is needed only if it has a `$` form, and the value is undeclared or in a graph.
-    return result if unfolding.has_marks and (is_open or unfolding.has_met_graph) else value
+    return result if unfolding.has_marks and (is_undeclared or unfolding.has_met_graph) else value
 
 
 def glimpsed(value: Any, items_max: int, depth_max: int) -> Any:
@@ -123,12 +125,14 @@ def glimpsed(value: Any, items_max: int, depth_max: int) -> Any:
 def may_be_in_graph(value: object) -> bool:
     """Tell whether a value may be or hold a part of a graph. An immutable value, such as a tuple,
     has no owner, but may hold something that has one."""
-    if not _native.count_owned() or _native.has_owner(value):
-        return _native.has_owner(value)
+    if _native.has_owner(value):
+        return True
+    if not _native.count_owned():  # No object in this process is a part of a graph.
+        return False
     cls = type(value)
-    return issubclass(cls, tuple | frozenset) or (
-        is_record(cls) and "__actor__" not in vars(cls) and is_frozen(cls)
-    )
+    if issubclass(cls, tuple | frozenset):
+        return True
+    return is_record(cls) and "__actor__" not in vars(cls) and is_frozen(cls)
 
 
 def encode_unfolded(value: Any) -> bytes:
@@ -164,6 +168,7 @@ class Unfolding:
     items_max: int | None = None
     """The most items to show of each container, or None for all."""
     depth_max: int | None = None
+    """The depth below which containers and objects are shown as None, or None for no limit."""
     values_max: int | None = None
     """The most attributes and items to show. Beyond that, the walk raises TooManyValues."""
     has_marks: bool = False
@@ -178,12 +183,14 @@ class Unfolding:
     _moved: dict[str, Any] = Factory(dict)
     """The root's `$objects`: the objects that lie too deep to be shown in place."""
     _objects: Spot | None = None
+    """The spot of `$objects` itself, with which the paths of the moved objects begin."""
     _values_count: int = 0
 
     def of(self, root: Any, info: Info) -> Any:
         """Return the tree that shows a value."""
-        top = Spot([None], 0, self.root_path, None, 0)
-        self._objects = Spot(None, None, OBJECTS, top, 0)
+        # The root gets a list of one item as its holder, so that it is filled in like any value.
+        top = Spot(holder=[None], label=0, step=self.root_path, outer=None, depth=0)
+        self._objects = Spot(holder=None, label=None, step=OBJECTS, outer=top, depth=0)
         self._waiting.append((root, info, top))
         while self._waiting:
             value, info, spot = self._waiting.popleft()
@@ -200,10 +207,12 @@ class Unfolding:
         """Return what stands at `spot`: a reference, or the value's own level with its parts
         queued."""
         has_owner = _native.has_owner(value)
+        # Only these values have an identity that matters. Any other is repeated at each reference.
         if has_owner or isinstance(value, MUTABLE):
             self.has_met_graph |= has_owner
             if home := self._homes.get(id(value)):
-                return self._reference(home[0].path())
+                home_spot, _ = home
+                return self._reference(home_spot.path())
             if spot.depth > DEPTH_MAX:
                 return self._move(value, info)
             if has_owner and self.elsewhere and (path := self.elsewhere(value, spot)):
@@ -237,14 +246,16 @@ class Unfolding:
         self, holder: Any, label: Any, step: object, value: Any, info: Info, outer: Spot
     ) -> None:
         """Put a part of a value into `holder[label]`. A scalar or a reference goes there at once,
-        and anything else is queued."""
+        and anything else is queued. `step` is the part's step in a path, as in `Spot`, and `outer`
+        is the spot of the value that holds the part."""
         if self._values_count == self.values_max:
             raise TooManyValues
         self._values_count += 1
         if type(value) in JSON_SCALARS:
             holder[label] = value
         elif home := self._homes.get(id(value)):
-            holder[label] = self._reference(home[0].path())
+            home_spot, _ = home
+            holder[label] = self._reference(home_spot.path())
         else:
             holder[label] = None  # This keeps its position.
             if outer.depth != self.depth_max:
@@ -252,6 +263,7 @@ class Unfolding:
                 self._waiting.append((value, info, spot))
 
     def _items(self, items: Iterable[Any], infos: Iterable[Info], spot: Spot) -> list[Any]:
+        """Show items as a list. `infos` has the declared type of each."""
         shown = list(islice(items, self.items_max))
         for at, (item, info) in enumerate(zip(shown, infos, strict=False)):
             self._put(shown, at, [at], item, info, spot)
@@ -260,6 +272,8 @@ class Unfolding:
     # Declared values
 
     def _declared(self, value: Any, member: Info, spot: Spot) -> Any:
+        """Show one level of a value whose type is declared. It needs a `$` form only if it is not
+        of the declared class, or if msgspec cannot describe that class."""
         cls = value.__class__
         if isinstance(value, MAPPINGS):
             return self._declared_mapping(value, member, spot)
@@ -267,6 +281,7 @@ class Unfolding:
             items: Any = (
                 member_order.ordered(value) if isinstance(value, set | frozenset) else value
             )  # pyright: ignore
+            # A fixed tuple has a type for each item, and any other collection one for all.
             infos = getattr(member, "item_types", None) or repeat(
                 getattr(member, "item_type", None)
             )
@@ -278,25 +293,32 @@ class Unfolding:
         )
         if fields is None:
             return self._undeclared(value, spot)
-        is_named = member is None or (get_origin(member.cls) or member.cls) is cls  # pyright: ignore
-        shown: dict[str, Any] = {TAG: tag} if (tag := tag_of(cls)) and is_named else {}
-        if not is_named:
+        is_declared_class = member is None or (get_origin(member.cls) or member.cls) is cls  # pyright: ignore
+        tag = tag_of(cls)
+        shown: dict[str, Any] = {}
+        if not is_declared_class:
             shown = self._marked(cls, is_object=True)
+        elif tag:  # The class is a member of a union.
+            shown[TAG] = tag
         values = _native.unlogged(_values_of, (value, fields))
         for (name, info), held in zip(fields.items(), values, strict=True):
             self._put(shown, name, name, held, info, spot)
         return shown
 
     def _declared_mapping(self, mapping: Any, member: Info, spot: Spot) -> Any:
+        """Show a declared dict, TypedDict or Table. Its keys stay as they are, unless they are
+        undeclared or are objects of a graph."""
         fields = (
-            {f.name: f.type for f in member.fields} if isinstance(member, TypedDictType) else {}
+            {field.name: field.type for field in member.fields}
+            if isinstance(member, TypedDictType)
+            else {}
         )
-        key_type, value_type = (
-            getattr(member, "key_type", None),
-            getattr(member, "value_type", None),
+        key_type = getattr(member, "key_type", None)
+        value_type = getattr(member, "value_type", None)
+        has_undeclared_keys = key_type is not None and isinstance(
+            expanded(key_type), inspect.AnyType
         )
-        is_open = key_type is not None and isinstance(expanded(key_type), inspect.AnyType)
-        if is_open or any(map(_native.has_owner, islice(mapping, self.items_max))):
+        if has_undeclared_keys or any(map(_native.has_owner, islice(mapping, self.items_max))):
             return self._entries(mapping.items(), value_type, spot)
         shown: dict[Any, Any] = {}
         for key, item in islice(mapping.items(), self.items_max):
@@ -312,6 +334,7 @@ class Unfolding:
         return {CLASS: cls.__qualname__}
 
     def _undeclared(self, value: Any, spot: Spot) -> Any:
+        """Show one level of an undeclared value. Whatever JSON lacks gets a `$` form."""
         cls = value.__class__
         if cls in JSON_SCALARS or (cls is float and isfinite(value)):
             return value
@@ -326,6 +349,7 @@ class Unfolding:
             return {NAME: value.__qualname__}
         if not _native.is_plain_object(value) and (text := text_of_leaf(value)) is not None:
             return self._marked(cls, is_object=isinstance(value, Enum)) | {VALUE: text}
+        # Any other object is shown by its attributes, and by its items if it is a dict or a tuple.
         shown = self._marked(cls, is_object=True)
         for name, attribute in _attributes(value):
             self._put(shown, _escaped(name), name, attribute, OPEN, spot)
@@ -336,13 +360,15 @@ class Unfolding:
         return shown
 
     def _container(self, value: Any, spot: Spot) -> Any:
+        """Show one of the standard library's containers that JSON lacks, with its `maxlen` or its
+        `default_factory`."""
         shown = self._marked(value.__class__)
         if isinstance(value, dict):
             shown[ITEMS] = self._pairs(value.items(), OPEN, spot)  # pyright: ignore
         else:
-            is_sorted = type(value) in (set, frozenset)
+            needs_sorting = type(value) in (set, frozenset)
             shown[ITEMS] = self._items(
-                member_order.ordered(value) if is_sorted else value, repeat(OPEN), spot
+                member_order.ordered(value) if needs_sorting else value, repeat(OPEN), spot
             )
         if getattr(value, "maxlen", None) is not None:
             shown["maxlen"] = value.maxlen  # pyright: ignore
@@ -354,6 +380,8 @@ class Unfolding:
         return shown
 
     def _entries(self, items: Any, info: Info, spot: Spot) -> Any:
+        """Show a dict's items: as a dict if all keys are text, and otherwise as pairs. `info` is
+        the type of the values."""
         items = list(islice(items, self.items_max))
         if not all(type(key) is str for key, _ in items):
             return self._marked(dict) | {ITEMS: self._pairs(items, info, spot)}
@@ -364,12 +392,14 @@ class Unfolding:
         return shown
 
     def _pairs(self, items: Iterable[tuple[Any, Any]], info: Info, spot: Spot) -> list[Any]:
+        """Show a dict's items as a list of [key, value]. A path names a value by its key if the key
+        has a text, and otherwise by its position."""
         items = list(islice(items, self.items_max))
         pairs = [[None, None] for _ in items]
         for at, (pair, (key, item)) in enumerate(zip(pairs, items, strict=True)):
-            is_plain = type(key) in JSON_SCALARS or text_of_leaf(key) is not None
+            key_has_text = type(key) in JSON_SCALARS or text_of_leaf(key) is not None
             self._put(pair, 0, f"$keys[{at}]", key, OPEN, spot)
-            self._put(pair, 1, [key] if is_plain else f"$values[{at}]", item, info, spot)
+            self._put(pair, 1, [key] if key_has_text else f"$values[{at}]", item, info, spot)
         return pairs
 
 
@@ -386,19 +416,18 @@ def member_for(value: Any, info: Info) -> Info:
         return inspect.type_info(hint)
     if not isinstance(info, inspect.UnionType):
         return info
-    members = [member_for(value, each) for each in info.types]
+    members = [member_for(value, alternative) for alternative in info.types]
     if is_record(value.__class__):
-        records = [each for each in members if type(each) is inspect.DataclassType]
-        return next(
-            (each for each in records if each.cls is value.__class__),
-            records[0] if records else None,
-        )
+        records = [member for member in members if type(member) is inspect.DataclassType]
+        # If no alternative has the value's own class, take the first record.
+        fallback = records[0] if records else None
+        return next((record for record in records if record.cls is value.__class__), fallback)
     kinds = (
         (inspect.DictType, TypedDictType)
         if isinstance(value, dict | Table)
         else (inspect.CollectionType, inspect.TupleType)
     )
-    return next((each for each in members if isinstance(each, kinds)), None)
+    return next((member for member in members if isinstance(member, kinds)), None)
 
 
 @lru_cache(1_024)
@@ -432,6 +461,7 @@ def _attributes(value: Any) -> list[tuple[str, object]]:
 
 @lru_cache(1_024)
 def _slots_of(cls: type) -> list[tuple[type, str]]:
+    """List the slots of a class that may hold data, each with the base that defines it."""
     return [
         (base, name)
         for base in reversed(cls.__mro__[:-1])
@@ -442,5 +472,7 @@ def _slots_of(cls: type) -> list[tuple[type, str]]:
 
 
 def _values_of(fields: tuple[object, Iterable[str]]) -> list[object]:
+    """Read the named fields of a record. It takes one pair, since `_native.unlogged` passes a
+    single argument."""
     record, names = fields
     return [getattr(record, name, None) for name in names]

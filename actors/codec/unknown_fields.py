@@ -66,9 +66,14 @@ def unknown_fields(
             continue
         known = [field.name for field in record.fields]
         for name, item in fields.items():
+            # A pydantic model has a hidden field, which lists the fields that were given.
             if name == GIVEN and hasattr(record.cls, GIVEN):
                 continue
-            if name not in known and not (name == TAG and item and item == tag_of(record.cls)):
+            if name in known:
+                continue
+            # A member of a union of classes has its class's name as one more field (unions.py).
+            is_own_tag = name == TAG and item and item == tag_of(record.cls)
+            if not is_own_tag:
                 yield UnknownField(path, name, known, record.cls)
 
 
@@ -87,12 +92,14 @@ def _containers(
         parts = ((field.name, data.get(field.name), field.type) for field in record.fields)
     elif not is_object and (types := item_types(members)):
         parts = zip(count(), data, types, strict=False)
-    elif mapping := next((each for each in members if isinstance(each, inspect.DictType)), None):
+    elif mapping := next(
+        (member for member in members if isinstance(member, inspect.DictType)), None
+    ):
         parts = _entries(data, mapping) if is_object else _pairs(data, mapping)
-    for label, item, inner in parts:
+    for label, item, item_type in parts:
         if isinstance(item, CONTAINERS):
             step = Step(str(label), record is not None)
-            yield from _containers(item, inner, (*path, step), skips_pydantic)
+            yield from _containers(item, item_type, (*path, step), skips_pydantic)
 
 
 def _entries(data: dict[Any, Any], mapping: inspect.DictType) -> Iterator[Part]:

@@ -13,11 +13,15 @@
  * A call arrives at its function's entry point, which leads to `call_simple` or `call_fast`, by its calling
  * convention. Both take the first of these routes that applies:
  *
- * 1. For the clock or randomness in LOGGED_SOURCES, `use_of_source` decides.
+ * 1. The clock and randomness are *sources*. In the mode LOGGED_SOURCES, the log may answer a call of one with a value
+ *    that all replicas share, and `use_of_source` decides whether it does.
  * 2. If the mode does not cover the function, the original runs.
  * 3. `sum` and `breakpoint` have their own functions, and some functions get a list in place of a set.
  * 4. A `math` function keeps the original's result if that is provably the nearest float.
  * 5. The substitute runs.
+ *
+ * After those routes, the file has the entry points and `intercept`, which installs one; then `**`; and last the other
+ * functions for Python. A variable whose name begins with `new_` holds a reference that must be released.
  */
 #include "handler_calls.h"
 #include "logged_sources.h"
@@ -29,11 +33,11 @@
 struct intercepted {
     PyMethodDef *definition, original;
     int mode;
-    PyObject *substitute; /* is called with the original and its arguments */
+    PyObject *substitute; /* is called with the original and its arguments; None: a set argument is just sorted */
     PyObject *only_self;  /* the one object whose method is meant; NULL: any */
-    const struct float_function *float_function;
+    const struct float_function *float_function; /* the proofs for a `math` function (nearest_float.c), or NULL */
     PyObject *answer; /* in LOGGED_SOURCES, it is called with `self` and the arguments; NULL: the log has none */
-    int is_draw;      /* of random numbers, and no reading of the clock */
+    int is_draw;      /* whether `answer` draws random numbers; otherwise it reads the clock */
 };
 
 enum { INTERCEPTED_MAX = 100 };
@@ -79,7 +83,9 @@ PyObject *end_refused(PyObject *new_result)
 {
     PyObject *new_refusal = running.refusal;
     running.refusal = NULL;
-    if (new_result || !(PyErr_ExceptionMatches(PyExc_MemoryError) || PyErr_ExceptionMatches(PyExc_KeyboardInterrupt))) {
+    int has_urgent_error =
+        !new_result && (PyErr_ExceptionMatches(PyExc_MemoryError) || PyErr_ExceptionMatches(PyExc_KeyboardInterrupt));
+    if (!has_urgent_error) {
         Py_XDECREF(new_result);
         PyErr_SetObject((PyObject *)Py_TYPE(new_refusal), new_refusal);
     }
@@ -127,7 +133,8 @@ static PyObject *substitute(struct intercepted *function, PyObject *self, PyObje
 /* Call the original, with a list of the members in place of a set. */
 static PyObject *call_with_members(const struct intercepted *function, PyObject *self, PyObject *items)
 {
-    PyObject *new_items = in_reading_order(items), *new_result = new_items ? function->original.ml_meth(self, new_items) : NULL;
+    PyObject *new_items = in_reading_order(items);
+    PyObject *new_result = new_items ? function->original.ml_meth(self, new_items) : NULL;
     Py_XDECREF(new_items);
     return new_result;
 }
@@ -154,8 +161,9 @@ static PyObject *try_simple_math(const struct intercepted *function, PyObject *s
             arguments[at] = PyTuple_GetItem(argument, at);
     }
     double floats[2];
-    return read_floats(arguments, count, floats) ? if_nearest(function, floats, count, function->original.ml_meth(self, argument))
-                                                 : NULL;
+    if (!read_floats(arguments, count, floats))
+        return NULL;
+    return if_nearest(function, floats, count, function->original.ml_meth(self, argument));
 }
 
 /* The clock and randomness */
@@ -164,6 +172,7 @@ static PyObject *try_simple_math(const struct intercepted *function, PyObject *s
  * substitute runs, or the function's `answer` derives a value from the log. */
 enum source_use { SOURCE_FAILED, SOURCE_ORIGINAL, SOURCE_SUBSTITUTED, SOURCE_ANSWERED };
 
+/* Return whether the log may answer the running handler's calls of this function. */
 static int is_logged(const struct intercepted *function) { return function->answer && running.mode & LOGGED_SOURCES; }
 
 /* Whether a function such as `gmtime` is given a time. It reads the clock only if that argument is missing or None. */
@@ -197,9 +206,11 @@ static enum source_use use_of_source(const struct intercepted *function, PyObjec
     }
     if (function->is_draw && drawing == DRAWS_NOTHING)
         return SOURCE_SUBSTITUTED;
-    int is_own = is_called_by_app();
-    if (is_own)
-        return is_own < 0 ? SOURCE_FAILED : SOURCE_ANSWERED;
+    int is_from_app = is_called_by_app();
+    if (is_from_app < 0)
+        return SOURCE_FAILED;
+    if (is_from_app)
+        return SOURCE_ANSWERED;
     return running.mode & CHECKED_CALLS ? SOURCE_SUBSTITUTED : SOURCE_ORIGINAL;
 }
 
@@ -234,6 +245,7 @@ static PyObject *divert_source(enum source_use use, struct intercepted *function
 /* Handle a call of an intercepted function whose convention is METH_NOARGS, METH_O or METH_VARARGS. */
 __attribute__((noinline)) static PyObject *call_simple(struct intercepted *function, PyObject *self, PyObject *argument)
 {
+    /* With METH_VARARGS, `argument` is the tuple of all arguments. With METH_NOARGS, it is NULL. */
     int is_packed = function->original.ml_flags & METH_VARARGS;
     if (is_logged(function) && !(is_packed && is_given_time(function, argument))) {
         enum source_use use = use_of_source(function, self);
@@ -243,9 +255,11 @@ __attribute__((noinline)) static PyObject *call_simple(struct intercepted *funct
             return divert_source(use, function, self, &PyTuple_GET_ITEM(argument, 0), Py_SIZE(argument), NULL);
         return divert_source(use, function, self, &argument, argument != NULL, NULL);
     }
-    /* The original runs if the mode does not cover the function. It also runs for `list.extend` and `join` if their
-     * argument is no set. They are the only functions of SORTED_SETS that get here with an argument. */
-    if (!applies(function, self) || (function->mode == SORTED_SETS && argument && !PyAnySet_Check(argument)))
+    if (!applies(function, self))
+        return function->original.ml_meth(self, argument);
+    /* `list.extend` and `join` need nothing special unless their argument is a set. They are the only functions of
+     * SORTED_SETS that get here with an argument. */
+    if (function->mode == SORTED_SETS && argument && !PyAnySet_Check(argument))
         return function->original.ml_meth(self, argument);
     PyObject *new_nearest = function->float_function ? try_simple_math(function, self, argument) : NULL;
     if (new_nearest)
@@ -253,8 +267,9 @@ __attribute__((noinline)) static PyObject *call_simple(struct intercepted *funct
     /* Only `join` gets here without a substitute. It just needs a list in place of the set. */
     if (function->substitute == Py_None)
         return call_with_members(function, self, argument);
-    if (!(function->original.ml_flags & METH_VARARGS))
+    if (!is_packed)
         return substitute(function, self, &argument, argument != NULL, NULL);
+    /* The arguments are a tuple already, so just put the original in front of them. */
     PyObject *new_first = Py_BuildValue("(N)", PyCFunction_New(&function->original, self));
     PyObject *new_arguments = new_first ? PySequence_Concat(new_first, argument) : NULL;
     Py_XDECREF(new_first);
@@ -290,8 +305,11 @@ static PyObject *call_sum(const struct intercepted *function, PyObject *self, Py
 {
     Py_ssize_t total = count + (names ? Py_SIZE(names) : 0);
     PyObject *start = total == 2 ? arguments[1] : NULL;
-    if (!count || total > 2 || (total > count && PyUnicode_CompareWithASCIIString(PyTuple_GetItem(names, 0), "start") != 0) ||
-        (start && (PyUnicode_Check(start) || PyBytes_Check(start) || PyByteArray_Check(start))))
+    if (!count || total > 2)
+        return call_original(function, self, arguments, count, names);
+    int has_unknown_keyword = total > count && PyUnicode_CompareWithASCIIString(PyTuple_GetItem(names, 0), "start") != 0;
+    int starts_with_text = start && (PyUnicode_Check(start) || PyBytes_Check(start) || PyByteArray_Check(start));
+    if (has_unknown_keyword || starts_with_text)
         return call_original(function, self, arguments, count, names);
     choose_sum = function->substitute; /* for `choose_sum_version`, a callback that takes no arguments */
     return portable_sum(arguments[0], start, choose_sum_version);
@@ -354,8 +372,8 @@ __attribute__((noinline)) static PyObject *call_fast(struct intercepted *functio
     return new_result;
 }
 
-/* A C function cannot tell which method it was called as, so each of `functions` has its own entry
- * points. */
+/* A C function cannot tell which method it was called as, so each of `functions` has its own entry points, which know
+ * its index. These macros define `simple_0`, `fast_0` and `named_0`, and so on up to 99, and list them in a table. */
 #define TEN(X, n) X(n##0) X(n##1) X(n##2) X(n##3) X(n##4) X(n##5) X(n##6) X(n##7) X(n##8) X(n##9)
 #define HUNDRED(X) TEN(X, ) TEN(X, 1) TEN(X, 2) TEN(X, 3) TEN(X, 4) TEN(X, 5) TEN(X, 6) TEN(X, 7) TEN(X, 8) TEN(X, 9)
 #define DEFINE(n)                                                                                                      \
@@ -437,8 +455,14 @@ static PyObject *intercept(PyObject *module, PyObject *arguments)
         type->hash = hash_as_before;
     }
     const struct float_function *float_function = mode == PORTABLE_FLOATS ? float_function_named(definition->ml_name) : NULL;
-    functions[functions_count++] =
-        (struct intercepted){definition, *definition, mode, Py_NewRef(instead), Py_XNewRef(only_self), float_function, NULL, 0};
+    functions[functions_count++] = (struct intercepted){
+        .definition = definition,
+        .original = *definition,
+        .mode = mode,
+        .substitute = Py_NewRef(instead),
+        .only_self = Py_XNewRef(only_self),
+        .float_function = float_function,
+    };
     definition->ml_meth = entry;
     Py_RETURN_NONE;
 }
@@ -469,14 +493,14 @@ static PyObject *power(PyObject *base, PyObject *exponent, PyObject *modulus)
     if (!(running.mode & PORTABLE_FLOATS) || !new_result || !PyFloat_CheckExact(new_result))
         return new_result;
     double x = PyFloat_AsDouble(base), y = PyFloat_AsDouble(exponent);
-    int is_simple = y == 2 || (y == 0.5 && x > 0);
-    if (!is_simple && !PyErr_Occurred() && is_nearest(FLOAT_POWER, (double[]){x, y}, 2, PyFloat_AsDouble(new_result)))
+    /* The most common powers need no proof, since a product and a square root round identically on all CPUs. */
+    int is_square_or_root = y == 2 || (y == 0.5 && x > 0);
+    if (!is_square_or_root && !PyErr_Occurred() && is_nearest(FLOAT_POWER, (double[]){x, y}, 2, PyFloat_AsDouble(new_result)))
         return new_result;
     Py_DECREF(new_result);
     if (PyErr_Occurred())
         return NULL;
-    /* The most common powers are operations that all CPUs round identically. */
-    if (is_simple)
+    if (is_square_or_root)
         return PyFloat_FromDouble(y == 2 ? x * x : sqrt(x));
     return call_unintercepted(power_substitute, Py_BuildValue("dd", x, y), NULL);
 }

@@ -9,7 +9,12 @@ need an exemption too, since a query may have filled one on a single replica. So
 function that may keep a cache, can read files and the environment. A function that certainly fills
 a cache (caching.py) may call anything, and its author gets a warning.
 
-A *call mode* is a set of flags in C that says which of the diversions are active.
+A *call mode* is a set of flags in C that says which of the diversions are active. A *hazard* is
+something that differs between replicas, with its name and a remedy for the error (advice.py).
+
+The file begins with the lists of what is diverted, and `install`, which patches the interpreter.
+Then come the substitutes that a diverted call reaches. Most of them end in `_check`, which looks at
+the stack, and either lets the call pass or fails the handler.
 
 The failure message has no file or line, because replicas of one build may differ in comments and
 file names. Each machine keeps the line outside its state (`RefusedCall.line`).
@@ -157,9 +162,11 @@ def _intercept_functions() -> None:
     # time-machine patches the same slots, and restores their old contents when it stops.
     travel = getattr(sys.modules.get("time_machine"), "escape_hatch", None)
     is_travelling = travel is not None and travel.is_travelling()
-    for owner, names, source in FUNCTIONS:
-        for name in () if is_travelling and source is CLOCK else names.split():
-            _intercept(owner, name, CHECKED_CALLS, partial(_checked, source))
+    for owner, names, hazard in FUNCTIONS:
+        if is_travelling and hazard is CLOCK:
+            continue
+        for name in names.split():
+            _intercept(owner, name, CHECKED_CALLS, partial(_checked, hazard))
     for name in ("random", "getrandbits"):  # All other methods of a generator use these.
         _intercept(MODULE_GENERATOR, name, CHECKED_CALLS, _draw, MODULE_GENERATOR)
     for name in ("seed", "setstate"):
@@ -179,16 +186,19 @@ def _intercept(
     if not isinstance(function, BuiltinFunctionType) or function.__name__ != name:
         return
     _native.intercept(function, mode, substitute, *only)
+    # Some of these functions can be answered from the log instead (logged_sources.py).
     if answer := READINGS.get(name) or DRAWS.get(name):
         _native.answer_from_log(function, answer, name in DRAWS)
 
 
 @cache
 def _add_hooks() -> None:
+    """Install the diversions that are needed only once in a process: `**`, `sum`, the audit hook,
+    and the two audit events that Python lacks."""
     _native.prepare_sources(role_of, SEEDED)
     _native.intercept_power(partial(_portable, math.pow))
     _native.intercept(sum, _native.ANY_SUM, _version_of_sum)
-    checks = {name: partial(_audited, source) for names, source in EVENTS for name in names.split()}
+    checks = {name: partial(_audited, hazard) for names, hazard in EVENTS for name in names.split()}
     hook = partial(_native.if_checked, checks | {"pdb.Pdb": _refuse_pdb})
     sys.addaudithook(hook)
     environment = vars(os)["_Environ"]
@@ -234,12 +244,13 @@ def _portable_call() -> Callable[[Callable[..., float], tuple[Any, ...]], float]
 
 
 def _checked(
-    source: Hazard, original: Callable[..., Any], /, *arguments: Any, **keywords: Any
+    hazard: Hazard, original: Callable[..., Any], /, *arguments: Any, **keywords: Any
 ) -> Any:
     """Stand in for one of FUNCTIONS: check the call unless it is pure, and then make it."""
     name = original.__name__
-    if len(arguments) != PURE_WITH.get(name) or arguments[-1] is None:
-        _check(source, f"{name}()")
+    is_given_time = len(arguments) == PURE_WITH.get(name) and arguments[-1] is not None
+    if not is_given_time:
+        _check(hazard, f"{name}()")
     return original(*arguments, **keywords)
 
 
@@ -270,8 +281,10 @@ def _seed(original: Any, /, *arguments: Any) -> Any:
     """Stand in for `seed` and `setstate`. Seeding from the system's randomness fails the handler,
     as does changing the generator of the module `random`. Any other generator may be drawn from
     afterwards."""
-    generator, call = original.__self__, f"{original.__name__}()"
-    if call == "seed()" and (len(arguments) != 1 or arguments[0] is None):
+    generator = original.__self__
+    call = f"{original.__name__}()"
+    is_given_value = len(arguments) == 1 and arguments[0] is not None
+    if call == "seed()" and not is_given_value:
         _check(RANDOMNESS, call)
     elif RUNNING_ENTRY.rules.sources_logged and generator is MODULE_GENERATOR:
         _check(SHARED_GENERATOR, call)
@@ -280,7 +293,7 @@ def _seed(original: Any, /, *arguments: Any) -> Any:
     return original(*arguments)
 
 
-def _audited(source: Hazard, event: str, details: tuple[Any, ...]) -> None:
+def _audited(hazard: Hazard, event: str, details: tuple[Any, ...]) -> None:
     """Check an audit event. An in-memory database and the files of time zones are allowed."""
     if event == "sqlite3.connect" and details[0] == ":memory:":
         return
@@ -288,7 +301,7 @@ def _audited(source: Hazard, event: str, details: tuple[Any, ...]) -> None:
     if event == "open" and str(details[0]).startswith(zones):
         return  # ZoneInfo opens its files from C, so no frame would show that the caller is exempt.
     is_writing = event == "open" and details[2] & (os.O_WRONLY | os.O_RDWR)
-    _check(OUTSIDE if is_writing else source, event)
+    _check(OUTSIDE if is_writing else hazard, event)
 
 
 def _refuse_pdb(_event: str, _details: tuple[Any, ...]) -> None:
@@ -309,8 +322,8 @@ def _refuse_pdb(_event: str, _details: tuple[Any, ...]) -> None:
 # 4. A frame `is_bystander` (stack_frames.py).
 # 5. A function on the stack is certainly filling a cache. That gets a warning.
 #
-# Otherwise it words the refusal. `frames` begins with the innermost frame.
-def _check(source: Hazard, call: str) -> None:
+# Otherwise it fails the handler. `frames` begins with the innermost frame.
+def _check(hazard: Hazard, call: str) -> None:
     """Fail the running handler for making this call, unless a function on the stack is exempt."""
     frames: list[FrameType] = []
     for frame in _frames():
@@ -319,61 +332,70 @@ def _check(source: Hazard, call: str) -> None:
         if (package_of(frame), frame.f_code.co_name) in CACHED_FUNCTIONS:
             return
         if package_of(frame) in IO_PACKAGES:
-            source = OUTSIDE
+            hazard = OUTSIDE
         frames.append(frame)
     if call == "seed()" and any(package_of(frame) == "copy" for frame in frames):
         return  # A copied generator has its state set right afterwards.
+    # These are the frames of the app and of its libraries. The first of them counts as the caller.
     app_frames = [frame for frame in frames if package_of(frame) not in sys.stdlib_module_names]
-    is_library = any(map(is_of_library, app_frames[:1]))
-    if source.may_be_cached and (is_library or any(map(_may_cache, app_frames))):
+    is_called_by_library = bool(app_frames) and is_of_library(app_frames[0])
+    if hazard.may_be_cached and (is_called_by_library or any(map(_may_cache, app_frames))):
         return
     if any(map(is_bystander, frames)):
         return
-    caching = (
-        next(filter(fills_cache, app_frames), None)
-        if RUNNING_ENTRY.rules.caches_unchecked
-        else None
-    )
-    if caching is not None:
+    caching_frame = None
+    if RUNNING_ENTRY.rules.caches_unchecked:
+        caching_frame = next(filter(fills_cache, app_frames), None)
+    if caching_frame is not None:
         warn(
             "W401",
-            f"{caching.f_code.co_qualname} uses {source.name} while it fills a cache, so each "
+            f"{caching_frame.f_code.co_qualname} uses {hazard.name} while it fills a cache, so each "
             "process may cache another value",
-            f"If the value depends on it, {source.remedy}; if not, put the call under "
+            f"If the value depends on it, {hazard.remedy}; if not, put the call under "
             "`with leftfold.unchecked():`",
-            at=Place(caching.f_code.co_filename, caching.f_lineno),
+            at=Place(caching_frame.f_code.co_filename, caching_frame.f_lineno),
         )
         return
-    # The call is refused. Name the innermost and the outermost frame outside the standard library.
-    ends = app_frames[:1] + app_frames[1:][-1:]
-    locations = (f"{frame.f_code.co_filename}:{frame.f_lineno}" for frame in ends)
-    # Lambdas and comprehensions count as their function: not every Python gives them a frame.
-    function = app_frames[0].f_code.co_qualname.partition(".<locals>")[0] if app_frames else "it"
-    if source is RANDOMNESS and not RUNNING_ENTRY.rules.uuids_secret:
-        source = RANDOMNESS_BEFORE_13
-    if source in (CLOCK, RANDOMNESS) and RUNNING_ENTRY.rules.sources_logged:
-        source = source._replace(remedy=_special_remedy(source, frames) or source.remedy)
-    refusal = RefusedCall(
-        f"{function} uses {source.name}, which differs on each replica and at each replay: "
-        f"{source.remedy}"
-    )
-    refusal.line = f"{call} at {', called from '.join(locations)}"
-    if source is CLOCK and any(package_of(frame) == "dateutil" for frame in frames):
-        refusal.line += "; dateutil's parse asks for today's date: pass default=, or use isoparse"
-    if "urandom" in call or "getrandom" in call:
-        refusal.line += f"; for a token, {SECRETS_REMEDY}"
+    refusal = _refusal_of(hazard, call, frames, app_frames)
     _native.fail_handler(refusal)
     raise refusal
 
 
-def _special_remedy(source: Hazard, frames: list[FrameType]) -> str:
-    """Return a remedy for the situations in which the source's own is no help, or ""."""
+def _refusal_of(
+    hazard: Hazard, call: str, frames: list[FrameType], app_frames: list[FrameType]
+) -> RefusedCall:
+    """Make the exception for a refused call. Its text is replicated, so it keeps the wording of the
+    entry's cluster version. Its `line` is not replicated, and has the locations and more advice."""
+    # Name the innermost and the outermost frame outside the standard library.
+    ends = [app_frames[0], app_frames[-1]] if len(app_frames) > 1 else app_frames
+    locations = (f"{frame.f_code.co_filename}:{frame.f_lineno}" for frame in ends)
+    # Lambdas and comprehensions count as their function: not every Python gives them a frame.
+    function = app_frames[0].f_code.co_qualname.partition(".<locals>")[0] if app_frames else "it"
+    if hazard is RANDOMNESS and not RUNNING_ENTRY.rules.uuids_secret:
+        hazard = RANDOMNESS_BEFORE_13
+    if hazard in (CLOCK, RANDOMNESS) and RUNNING_ENTRY.rules.sources_logged:
+        hazard = hazard._replace(remedy=_special_remedy(hazard, frames) or hazard.remedy)
+    refusal = RefusedCall(
+        f"{function} uses {hazard.name}, which differs on each replica and at each replay: "
+        f"{hazard.remedy}"
+    )
+    refusal.line = f"{call} at {', called from '.join(locations)}"
+    if hazard is CLOCK and any(package_of(frame) == "dateutil" for frame in frames):
+        refusal.line += "; dateutil's parse asks for today's date: pass default=, or use isoparse"
+    if "urandom" in call or "getrandom" in call:
+        refusal.line += f"; for a token, {SECRETS_REMEDY}"
+    return refusal
+
+
+def _special_remedy(hazard: Hazard, frames: list[FrameType]) -> str:
+    """Return a remedy for the situations in which the hazard's own is no help, or ""."""
     if any(frame.f_code.co_name in HOOKS for frame in frames):
         return HOOK_REMEDY
-    if source is CLOCK and any(package_of(frame) == "uuid" for frame in frames):
+    if hazard is CLOCK and any(package_of(frame) == "uuid" for frame in frames):
         return UUID_REMEDY
-    context: Any = _native.active_context() if _native.fails_lost_calls() else None
-    return QUERY_REMEDY if source is RANDOMNESS and context and context._mode == "query" else ""
+    is_in_transaction = _native.fails_lost_calls()
+    context: Any = _native.active_context() if is_in_transaction else None
+    return QUERY_REMEDY if hazard is RANDOMNESS and context and context._mode == "query" else ""
 
 
 def _frames() -> Iterator[FrameType]:
@@ -393,14 +415,16 @@ def _may_cache(frame: FrameType) -> bool:
     """Return whether this function has somewhere to cache a value outside of the state: a cache
     decorator, a global, or an object that is no attrs instance. If so, a query may have filled the
     cache on one replica, and only the other replicas would make the call and fail."""
-    code, names = frame.f_code, frame.f_globals
-    first = code.co_varnames[0] if code.co_argcount else ""
-    return (
-        hasattr(names.get(code.co_qualname), "cache_info")
-        or STORE_GLOBAL in code.co_code[::2]
-        or any(isinstance(names.get(name), dict | list | set) for name in _names(code))
-        or (first in ("self", "cls") and not hasattr(frame.f_locals.get(first), "__attrs_attrs__"))
-    )
+    code, module_globals = frame.f_code, frame.f_globals
+    has_cache_decorator = hasattr(module_globals.get(code.co_qualname), "cache_info")
+    assigns_global = STORE_GLOBAL in code.co_code[::2]  # Every second byte is an opcode.
+    if has_cache_decorator or assigns_global:
+        return True
+    if any(isinstance(module_globals.get(name), dict | list | set) for name in _names(code)):
+        return True
+    first_parameter = code.co_varnames[0] if code.co_argcount else ""
+    is_method = first_parameter in ("self", "cls")
+    return is_method and not hasattr(frame.f_locals.get(first_parameter), "__attrs_attrs__")
 
 
 def _names(code: CodeType) -> Iterator[str]:

@@ -14,7 +14,15 @@
 
 #include <datetime.h>
 
-/* As `Role` in logged_sources.py. */
+/* As `Role` in logged_sources.py. A function is one of these:
+ *
+ *     APP, TRACED_APP  the app's own, without or with a decorator
+ *     SOURCE           one that may make the call on behalf of the app, as those of `random` do
+ *     GLUE             one that may call the app's code, as those of `contextlib` do
+ *     TRACER           a part of a tracing package, which may call only the function that it decorates
+ *     MACHINE          a part of the machine, where the walk ends
+ *     CACHE, OTHER     one that may not run equally often on all replicas
+ */
 enum role { ROLE_UNKNOWN, ROLE_APP, ROLE_TRACED_APP, ROLE_SOURCE, ROLE_GLUE, ROLE_TRACER, ROLE_MACHINE, ROLE_CACHE, ROLE_OTHER };
 /* Each reading advances the clock by STEP_NS, the least difference that both a datetime and a float of seconds show. */
 enum { STEP_NS = 1000, STEPS_PER_S = 1000000, DAY_S = 86400 };
@@ -36,7 +44,10 @@ static enum role ask_for_role(PyFrameObject *frame, PyObject *code, intptr_t kno
         return ROLE_UNKNOWN;
     intptr_t role = PyLong_AsLong(new_role);
     Py_DECREF(new_role);
-    if (PyErr_Occurred() || PyUnstable_Code_SetExtra(code, role_index, (void *)(known | role << is_watched * ROLE_BITS)) < 0)
+    if (PyErr_Occurred())
+        return ROLE_UNKNOWN;
+    int shift = is_watched ? ROLE_BITS : 0;
+    if (PyUnstable_Code_SetExtra(code, role_index, (void *)(known | role << shift)) < 0)
         return ROLE_UNKNOWN;
     return (enum role)role;
 }
@@ -49,7 +60,8 @@ static enum role role_of_frame(PyFrameObject *frame)
     enum role role = ROLE_UNKNOWN;
     int is_watched = is_section_open();
     if (PyUnstable_Code_GetExtra(new_code, role_index, &known) == 0) {
-        role = (enum role)(((intptr_t)known >> is_watched * ROLE_BITS) % (1 << ROLE_BITS));
+        int shift = is_watched ? ROLE_BITS : 0;
+        role = (enum role)(((intptr_t)known >> shift) % (1 << ROLE_BITS));
         if (role == ROLE_UNKNOWN)
             role = ask_for_role(frame, new_code, (intptr_t)known, is_watched);
     }
@@ -80,7 +92,9 @@ static int may_pass(enum role role, enum role callee)
 int is_called_by_app(void)
 {
     PyThreadState *thread = PyThreadState_Get();
-    if (!active_log || thread->tracing) /* while it is tracing, a debugger or a profiler calls */
+    /* Without an undo log, no transaction is running. While the thread is tracing, the caller is a debugger or a
+     * profiler. */
+    if (!active_log || thread->tracing)
         return 0;
     enum role callee = ROLE_UNKNOWN, role = ROLE_MACHINE;
     PyFrameObject *new_frame = PyThreadState_GetFrame(thread);
@@ -114,6 +128,9 @@ static PyObject *is_filling_cache(PyObject *Py_UNUSED(module), PyObject *Py_UNUS
     return PyErr_Occurred() ? NULL : PyBool_FromLong(role == ROLE_CACHE);
 }
 
+/* Return where the running code gets its random numbers. Unchecked code and a client's query may use real ones, since
+ * they affect no replicated state. A command draws from the log. Other code, such as a query within a command, gets
+ * none. */
 enum drawing drawing_now(void)
 {
     if (!(running_mode() & CHECKED_CALLS))

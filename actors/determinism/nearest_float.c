@@ -66,7 +66,8 @@ static inline struct wide product(double a, double b)
     return (struct wide){rounded, ((a1 * b1 - rounded) + a1 * b2 + a2 * b1) + a2 * b2};
 }
 
-static inline struct wide narrow(double x) { return (struct wide){x, 0}; }
+/* Convert a float to a double-double. */
+static inline struct wide widened(double x) { return (struct wide){x, 0}; }
 
 static inline struct wide negated(struct wide a) { return (struct wide){-a.high, -a.low}; }
 
@@ -104,13 +105,15 @@ static inline struct wide reduced(struct wide x, const struct step *step, int64_
 
 /* Estimates */
 
-/* exp(x) = scale * (base + excess). The error is below 2 ** -71 of the excess, plus 2 ** -100 if x was reduced. Keeping
- * the two apart preserves the digits of a logarithm near zero. */
+/* exp(x) = scale * (base + excess). The error is below 2 ** -71 of the excess, plus 2 ** -100 if x was reduced.
+ * The base is a table entry, and the excess is small. They are not added here, because `logarithm` subtracts the base
+ * first, which preserves the digits of a result near zero. */
 struct exponential {
     double scale;
     struct wide base, excess;
 };
 
+/* Estimate exp(x), as a table entry times a short Taylor series of the rest of x. */
 static inline struct exponential exponential(struct wide x)
 {
     int64_t steps;
@@ -128,11 +131,11 @@ static inline struct exponential exponential(struct wide x)
 static inline struct wide logarithm(double x)
 {
     double guess = log(x);
-    struct exponential back = exponential(narrow(guess));
+    struct exponential back = exponential(widened(guess));
     double scaled = x / back.scale;
-    struct wide gap = plus(plus(narrow(scaled), negated(back.base)), negated(back.excess));
+    struct wide gap = plus(plus(widened(scaled), negated(back.base)), negated(back.excess));
     double correction = gap.high / scaled;
-    return fabs(correction) <= 0x1p-50 * fabs(guess) ? (struct wide){guess, correction} : narrow(NAN);
+    return fabs(correction) <= 0x1p-50 * fabs(guess) ? (struct wide){guess, correction} : widened(NAN);
 }
 
 /* Return sin(steps * angle_step). The table has a quarter turn, and symmetry gives the rest. */
@@ -152,7 +155,7 @@ struct angle {
 static inline struct angle angle_of(double x)
 {
     struct angle angle;
-    struct wide rest = reduced(narrow(x), &tables.angle_step, &angle.steps), square = times(rest, rest);
+    struct wide rest = reduced(widened(x), &tables.angle_step, &angle.steps), square = times(rest, rest);
     double s = square.high;
     double odd_tail = -rest.high * s * (1. / 6 - s * (1. / 120 - s * (1. / 5040 - s * (1. / 362880))));
     double even_tail = s * s * (1. / 24 - s * (1. / 720 - s * (1. / 40320)));
@@ -190,7 +193,7 @@ static inline int rounds_to(double result, struct wide estimate, double error)
 /* Whether the result is nearest to numerator / denominator. */
 static inline int is_quotient(double result, struct wide numerator, struct wide denominator, double error)
 {
-    struct wide gap = plus(numerator, negated(times(narrow(result), denominator)));
+    struct wide gap = plus(numerator, negated(times(widened(result), denominator)));
     return is_close(result, gap.high / denominator.high, error);
 }
 
@@ -202,13 +205,13 @@ static inline int is_exponential(double result, struct wide exponent, double err
     return rounds_to(result / power.scale, plus(power.base, power.excess), error);
 }
 
-static int proves_exp(double result, const double *x) { return is_exponential(result, narrow(*x), 0x1p-72); }
+static int proves_exp(double result, const double *x) { return is_exponential(result, widened(*x), 0x1p-72); }
 
 static int proves_pow(double result, const double *x)
 {
     if (!is_moderate(x[0]) || !is_moderate(x[1]))
         return 0;
-    struct wide exponent = times(logarithm(fabs(x[0])), narrow(x[1]));
+    struct wide exponent = times(logarithm(fabs(x[0])), widened(x[1]));
     return is_exponential(fabs(result), exponent, 0x1p-72 + 0x1p-69 * fabs(exponent.high));
 }
 
@@ -233,7 +236,9 @@ static int proves_log10(double result, const double *x)
 
 static inline int is_angle(double x) { return fabs(x) >= MAGNITUDE_MIN && fabs(x) <= ANGLE_MAX; }
 
-/* The bound on the relative error of a sine or a cosine of x. */
+/* Return a bound on the relative error of a sine or a cosine of x. Reducing a large angle adds an absolute error, which
+ * matters where the sine is near zero. The second term is a generous bound on that error, divided by the sine to make
+ * it relative. */
 static inline double sine_error(double x, double sine) { return 0x1p-66 + (fabs(x) > 1 ? 0x1p-104 * fabs(x) / fabs(sine) : 0); }
 
 static inline int is_sine(double result, double x, int quarters)
@@ -266,7 +271,7 @@ static int proves_atan2(double result, const double *point)
         return 0;
     struct angle angle = angle_of(result);
     struct wide sine = sine_of(&angle, 0), cosine = sine_of(&angle, 1);
-    struct wide across = plus(times(narrow(y), cosine), negated(times(narrow(x), sine)));
+    struct wide across = plus(times(widened(y), cosine), negated(times(widened(x), sine)));
     double along = x * cosine.high + y * sine.high;
     return along > 0 && is_close(result, across.high / along, 0x1p-65);
 }
@@ -319,7 +324,8 @@ int is_nearest(const struct float_function *function, const double *arguments, P
 {
     if (FLT_EVAL_METHOD != 0 || !has_tables || !function->proves[count - 1])
         return 0;
-    /* The C standard fixes the results for zeros, and portable_math.py leaves them alone. */
+    /* The C standard fixes the results for zeros, and portable_math.py leaves them alone. The exception is a logarithm
+     * to a base, which portable_math.py always computes as the quotient of two of its own logarithms. */
     if (result == 0 || arguments[0] == 0 || arguments[count - 1] == 0)
         return function->proves[count - 1] != proves_log_to_base;
     return isfinite(result) && function->proves[count - 1](result, arguments);

@@ -41,7 +41,8 @@ STIRLING = (
 
 def call(original: Callable[..., float], arguments: tuple[Any, ...]) -> float:
     """Return the portable result of this `math` function for the arguments."""
-    name, result = original.__name__, original(*arguments)
+    name = original.__name__
+    result = original(*arguments)  # This raises the usual errors for wrong arguments.
     if name == "log" and len(arguments) == 2:
         return call(original, arguments[:1]) / call(original, arguments[1:])
     if not math.isfinite(result) or (not result and name != "lgamma"):
@@ -50,9 +51,9 @@ def call(original: Callable[..., float], arguments: tuple[Any, ...]) -> float:
     if name in ("log", "log2", "log10") and isinstance(arguments[0], int):
         return FUNCTIONS[name](*arguments)
     numbers = [*map(float, arguments)]
-    return (
-        FUNCTIONS[name](*numbers) if all(numbers) and all(map(math.isfinite, numbers)) else result
-    )
+    if any(number == 0 or not math.isfinite(number) for number in numbers):
+        return result
+    return FUNCTIONS[name](*numbers)
 
 
 def tables() -> bytes:
@@ -102,25 +103,32 @@ def _float(number: int, bits: int) -> float:
 
 def _odd_series(x: int, bits: int, sign: int) -> int:
     """Sum the series of atanh for a small x >= 0. With `sign` -1, sum that of atan."""
-    total, square, divisor, factor = 0, x * x >> bits, 1, 1
-    while x:
-        total += factor * (x // divisor)
-        x, divisor, factor = x * square >> bits, divisor + 2, factor * sign
+    # The series is x + sign * x ** 3 / 3 + x ** 5 / 5 + sign * x ** 7 / 7 + ...
+    square = x * x >> bits
+    total = 0
+    power, exponent, term_sign = x, 1, 1
+    while power:
+        total += term_sign * (power // exponent)
+        power = power * square >> bits
+        exponent += 2
+        term_sign *= sign
     return total
 
 
 @cache
 def _pi(bits: int) -> int:
     """Compute pi by Machin's formula."""
-    one, wide_bits = 1 << bits + 16, bits + 16
-    return (
-        16 * _odd_series(one // 5, wide_bits, -1) - 4 * _odd_series(one // 239, wide_bits, -1) >> 16
-    )
+    wide_bits = bits + 16  # The extra bits absorb the rounding errors of the series.
+    one = 1 << wide_bits
+    atan_of_fifth = _odd_series(one // 5, wide_bits, -1)
+    atan_of_239th = _odd_series(one // 239, wide_bits, -1)
+    return (16 * atan_of_fifth - 4 * atan_of_239th) >> 16
 
 
 @lru_cache(maxsize=4096)
 def _table_log(top: int, bits: int) -> int:
     """Return log(top / 2 ** TABLE_BITS)."""
+    # This uses log(a / b) = 2 * atanh((a - b) / (a + b)), as does `_log`.
     one, wide_bits = 1 << TABLE_BITS, bits + 16
     return 2 * _odd_series((top - one << wide_bits) // (top + one), wide_bits, 1) >> 16
 
@@ -133,9 +141,9 @@ def _log(number: int, scale: int, bits: int) -> int:
     """Return log(number / 2 ** scale), as the sum of a power of two, a table entry and a short
     series."""
     exponent = number.bit_length() - 1
-    mantissa = number << bits >> exponent
-    top = mantissa >> bits - TABLE_BITS
-    near = top << bits - TABLE_BITS
+    mantissa = number << bits >> exponent  # It is at least 1, and less than 2.
+    top = mantissa >> (bits - TABLE_BITS)  # Its leading bits, which select the table entry.
+    near = top << (bits - TABLE_BITS)  # The number for which that entry stands.
     rest = 2 * _odd_series((mantissa - near << bits) // (mantissa + near), bits, 1)
     return (exponent - scale) * _log_of_2(bits) + _table_log(top, bits) + rest
 
@@ -149,6 +157,7 @@ def _log_of(x: float, bits: int = BITS + 53) -> int:
 
 def _exp(x: int, bits: int) -> tuple[int, int]:
     """Return e ** x, and the number of fractional bits that the result has."""
+    # e ** x = 2 ** twos * e ** rest, and the power of two only moves the result's point.
     twos, rest = divmod(x, _log_of_2(bits))
     # Adding bits divides `rest` by 2 ** TABLE_BITS, so that the series converges sooner. The
     # squaring below makes up for that.
@@ -171,12 +180,17 @@ def _exp_fixed(x: int, bits: int) -> int:
 def _sin(x: int, bits: int) -> int:
     """Return sin(x) by its Taylor series, after reducing x to at most pi / 2."""
     pi = _pi(bits)
-    turns, x = divmod(x, pi)
+    half_turns, x = divmod(x, pi)
     x = min(x, pi - x)
-    total, square, count, sign = 0, x * x >> bits, 1, -1 if turns & 1 else 1
-    while x:
-        total += sign * x
-        x, count, sign = (x * square >> bits) // ((count + 1) * (count + 2)), count + 2, -sign
+    square = x * x >> bits
+    sign = -1 if half_turns & 1 else 1
+    total = 0
+    term, exponent = x, 1  # The term is x ** exponent / factorial(exponent).
+    while term:
+        total += sign * term
+        term = (term * square >> bits) // ((exponent + 1) * (exponent + 2))
+        exponent += 2
+        sign = -sign
     return total
 
 
@@ -220,6 +234,7 @@ def _log_gamma(x: int, bits: int) -> int:
     if x < 0:
         sine = _sin(x % one * pi >> bits, bits)
         return _log(pi, 0, bits) - _log(sine, 0, bits) - _log_gamma(one - x, bits)
+    # gamma(x + 1) = x * gamma(x), so raise x, and divide by the product of the steps at the end.
     product = one
     while x < STIRLING_MIN * one:
         product, x = product * x >> bits, x + one
@@ -236,7 +251,10 @@ def _log_gamma(x: int, bits: int) -> int:
 
 def _pow(x: float, y: float) -> float:
     if y.is_integer() and abs(y) <= EXACT_POWER_MAX:
-        numerator, denominator = x.as_integer_ratio()[:: 1 if y > 0 else -1]
+        if y > 0:
+            numerator, denominator = x.as_integer_ratio()
+        else:
+            denominator, numerator = x.as_integer_ratio()
         return numerator ** int(abs(y)) / denominator ** int(abs(y))
     bits = BITS + max(0, math.frexp(y)[1])
     numerator, denominator = y.as_integer_ratio()
@@ -260,12 +278,13 @@ def _atan2(y: float, x: float) -> float:
     return _angle(_fixed(y, scale), _fixed(x, scale), bits)
 
 
-def _arc(x: float, *, of_sine: bool) -> float:
+def _asin_or_acos(x: float, *, of_sine: bool) -> float:
     """Return asin(x), or acos(x) if `of_sine` is false."""
     bits = _bits(x) + 27  # For an x next to 1, acos is as small as 2 ** -27.
-    side = _fixed(x, bits)
-    other = math.isqrt((1 << 2 * bits) - side * side)
-    return _angle(side, other, bits) if of_sine else _angle(other, side, bits)
+    # These are the two legs of a right triangle whose hypotenuse is 1.
+    leg = _fixed(x, bits)
+    other_leg = math.isqrt((1 << 2 * bits) - leg * leg)
+    return _angle(leg, other_leg, bits) if of_sine else _angle(other_leg, leg, bits)
 
 
 def _hyperbolic(x: float, sign: int) -> tuple[int, int]:
@@ -273,6 +292,7 @@ def _hyperbolic(x: float, sign: int) -> tuple[int, int]:
     instead."""
     bits = _bits(x)
     number = _fixed(x, bits)
+    # Reporting one more fractional bit halves the sum.
     return _exp_fixed(number, bits) + sign * _exp_fixed(-number, bits), bits + 1
 
 
@@ -281,7 +301,7 @@ def _tanh(x: float) -> float:
     return _hyperbolic(x, -1)[0] / _hyperbolic(x, 1)[0]
 
 
-def _area(x: float, sign: int) -> float:
+def _inverse_hyperbolic(x: float, sign: int) -> float:
     """Return asinh(x). With `sign` -1, return acosh(x)."""
     bits = _bits(x) + 27
     number = _fixed(abs(x), bits)
@@ -324,14 +344,14 @@ _OF_ONE: dict[str, Callable[[float], float]] = {
     "sin": lambda x: _float(*_sin_of(x, 0)),
     "cos": lambda x: _float(*_sin_of(x, 1)),
     "tan": lambda x: _sin_of(x, 0)[0] / _sin_of(x, 1)[0],
-    "asin": lambda x: _arc(x, of_sine=True),
-    "acos": lambda x: _arc(x, of_sine=False),
+    "asin": lambda x: _asin_or_acos(x, of_sine=True),
+    "acos": lambda x: _asin_or_acos(x, of_sine=False),
     "atan": lambda x: _atan2(x, 1.0),
     "sinh": lambda x: _float(*_hyperbolic(x, -1)),
     "cosh": lambda x: _float(*_hyperbolic(x, 1)),
     "tanh": _tanh,
-    "asinh": lambda x: _area(x, 1),
-    "acosh": lambda x: _area(x, -1),
+    "asinh": lambda x: _inverse_hyperbolic(x, 1),
+    "acosh": lambda x: _inverse_hyperbolic(x, -1),
     "atanh": _atanh,
     "erf": lambda x: _float(_erf(min(max(x, -7), 7), _bits(x)), _bits(x)),
     "erfc": _erfc,

@@ -56,8 +56,9 @@ def secret_uuid(key: bytes, index: int, ordinal: int, count: int) -> int:
 
 
 class SecureRandom(Random):
-    """The random generator of one command. `origin` has the command's index, ordinal and log
-    time."""
+    """The random generator of one command. `origin` has the command's index, its ordinal, and under
+    older rules its log time, which is otherwise 0. The numbers are cut from a stream of *blocks*,
+    each of which is a keyed hash of the origin and of the block's number."""
 
     def __new__(cls, key: bytes, origin: tuple[int, int, int]) -> Self:
         return super().__new__(cls)
@@ -111,20 +112,22 @@ def _block_at(keyed: blake2b, number: int) -> bytes:
 def uses_secure_rng(actors: Iterable[type]) -> bool:
     """Return whether `secure_rng` occurs in the code of these classes' modules, or of the
     application's modules that they refer to. Installed libraries are not searched."""
-    roots = {base.__module__ for cls in actors for base in cls.__mro__}
-    packages = {name.partition(".")[0] for name in roots} - {OWN}
-    pending: list[object] = [*actors, *(sys.modules.get(name) for name in roots)]
+    # The search begins at the modules of the actor classes and of their bases. It goes from each
+    # module, class or function of the app to those that it holds, until some code has the name.
+    actor_modules = {base.__module__ for cls in actors for base in cls.__mro__}
+    packages = {name.partition(".")[0] for name in actor_modules} - {OWN}
+    pending: list[object] = [*actors, *(sys.modules.get(name) for name in actor_modules)]
     seen: set[int] = set()
 
     def is_own(name: str) -> bool:
         """Return whether this module belongs to the app."""
-        top = name.partition(".")[0]
-        if top in sys.stdlib_module_names:
+        package = name.partition(".")[0]
+        if package in sys.stdlib_module_names:
             return False
-        if top == OWN:  # A module of leftfold counts only if it is one of the bundled apps.
-            return name in roots and name.count(".") > 1 and not name.endswith(".actor")
+        if package == OWN:  # A module of leftfold counts only if it is one of the bundled apps.
+            return name in actor_modules and name.count(".") > 1 and not name.endswith(".actor")
         file = getattr(sys.modules.get(name), "__file__", None) or ""
-        return top in packages or is_declared_own(top) or not is_installed(file)
+        return package in packages or is_declared_own(package) or not is_installed(file)
 
     while pending:
         candidate = pending.pop()
@@ -148,6 +151,7 @@ def uses_secure_rng(actors: Iterable[type]) -> bool:
 
 
 def _mentions(code: CodeType) -> bool:
+    """Return whether this code, or code nested in it, uses the name `secure_rng`."""
     inner = (constant for constant in code.co_consts if isinstance(constant, CodeType))
     return "secure_rng" in code.co_names or any(map(_mentions, inner))
 

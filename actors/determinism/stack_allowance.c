@@ -1,3 +1,13 @@
+/* Gives a handler the same room on the stack, however deep its caller is.
+ *
+ * Python's recursion limit counts all frames of a thread, including the machine's own below the handler. Their number
+ * differs, for example between a replica and a test, so a deeply recursive handler could succeed in one and raise
+ * RecursionError in the other. `allow_stack` therefore sets the limit to the current depth plus a fixed number of
+ * calls, the *allowance*. `restore_stack` puts the old limit back. After the app's own code, `end_allowance` does so
+ * instead, and also notes whether that code has raised the limit.
+ *
+ * CPython has no public function for the current depth, so this file reads it from the thread's state.
+ */
 #include "stack_allowance.h"
 
 #include "type_object.h"
@@ -6,6 +16,7 @@
 
 enum { WORDS_SEARCHED = 24 };
 
+/* Two neighboring fields of CPython's thread state. The current depth is `limit - remaining`. */
 struct recursion_counter {
     int remaining, limit;
 };
@@ -23,7 +34,8 @@ static struct recursion_counter counter_at(size_t offset)
     return counter;
 }
 
-/* Find the offset of the recursion counter in a thread's state. */
+/* Find the offset of the recursion counter in a thread's state. This moves the recursion limit by one and back, and
+ * looks for the pair of integers that moves with it. */
 static int find_counter(void)
 {
     int limit = Py_GetRecursionLimit(), step = limit < INT_MAX ? 1 : -1;
@@ -47,7 +59,8 @@ struct stack_limits allow_stack(int calls)
     calls = calls < raised_calls ? raised_calls : calls;
     struct recursion_counter counter = counter_at(counter_offset);
     int depth = counter.limit - counter.remaining;
-    struct stack_limits limits = {Py_GetRecursionLimit(), calls < INT_MAX - depth ? depth + calls : INT_MAX};
+    int allowed = calls < INT_MAX - depth ? depth + calls : INT_MAX;
+    struct stack_limits limits = {.before = Py_GetRecursionLimit(), .allowed = allowed};
     Py_SetRecursionLimit(limits.allowed);
     return limits;
 }
@@ -61,6 +74,7 @@ void restore_stack(struct stack_limits limits)
 void end_allowance(struct stack_limits limits)
 {
     int limit = Py_GetRecursionLimit();
+    /* The app's limit counts from the bottom of the stack, so as an allowance it gives at least as much room. */
     if (limits.before && limit > limits.allowed)
         raised_calls = limit;
     restore_stack(limits);

@@ -30,10 +30,12 @@ def value_of(alias: Any, arguments: tuple[Any, ...]) -> Any:
         raise NameError(str(error)) from error
     # Older versions of leftfold left a generic alias without arguments to msgspec, which replaces
     # each parameter by its bound. Code from their logs must be read in the same way.
-    is_left_open = not (arguments or Definitions.are_checked)
-    if not parameters or (is_left_open and not all(map(has_default, parameters.values()))):
+    is_left_to_msgspec = not (arguments or Definitions.are_checked)
+    if not parameters or (is_left_to_msgspec and not all(map(has_default, parameters.values()))):
         return value
-    # Python matches arguments to parameters in their order of appearance, and fills in defaults.
+    # Let Python substitute the arguments, and fill in defaults. It matches them to the parameters in
+    # their order of appearance, which in the value may differ from the declared order. So subscript
+    # `tuple[tuple[*parameters], value]`, and take its second item.
     with_parameters: Any = GenericAlias(tuple, (GenericAlias(tuple, alias.__parameters__), value))
     try:
         return get_args(with_parameters[arguments])[1]

@@ -15,6 +15,11 @@ need not be deterministic, and may change between builds.
 A wrong value raises `msgspec.ValidationError`, as does a constructor's ValueError or TypeError. Any
 other exception of a constructor, such as `Rejected`, passes through. Unknown fields are not refused
 here; callers find them with `unknown_argument`.
+
+The `built_` functions are the ways in, one for each format, and `_Builder` does the work. In it, an
+`info` is msgspec's description of a declared type, `members` are the alternatives of that type, a
+`hint` is the type as an annotation, and a `path` such as `$.order.lines[0]` locates a value for
+errors. A *record* is an attrs class or a dataclass.
 """
 
 from collections.abc import Callable
@@ -102,7 +107,8 @@ def built_from_plain(
 
 def built_from_msgpack(data: object, cls: type, *, allows_unknown: bool = False) -> object:
     """Build a message from msgpack that was decoded without types."""
-    builder = _Builder((bytes,), bool(pydantic_classes(cls)), allows_unknown=allows_unknown)
+    has_pydantic = bool(pydantic_classes(cls))
+    builder = _Builder((bytes,), has_pydantic, allows_unknown=allows_unknown)
     return builder.whole(with_current_names(data, cls), cls)
 
 
@@ -121,6 +127,7 @@ def check_validated(message: object) -> None:
     cls = type(message)
     if not pydantic_classes(cls) or encoded_in_c(message, request_form):
         return  # C writes no wrong value, no secret and no model with private attributes.
+    # Take the message along its way to a handler: encode it, check it, and decode it again.
     body = _located(ROOT, encode, message, request_form)
     _located(ROOT, refuse_subclasses, message)
     _located(ROOT, refuse_unsendable, message)
@@ -159,6 +166,7 @@ class _Builder:
         return _located(path, self._convert, self._with_instances(data, info, path), hint)
 
     def request(self) -> Request:
+        """Return what validators.py needs to know about this request."""
         options = self.uses_aliases, self.strict, self.is_typed, self.allows_unknown
         return Request(self._inside_model, *options)
 
@@ -166,7 +174,7 @@ class _Builder:
         """Build an attrs class, which a model takes only as an instance."""
         if not self.allows_unknown and (unknown := unknown_argument(data, cls)):
             raise ValueError(f"Object has no field `{unknown.dotted_name}`")
-        if not self.native_types:
+        if not self.native_types:  # The request is JSON.
             options = {"strict": self.strict, "is_typed": self.is_typed}
             data = translated(data, cls, skips_pydantic=True, **options)
         return self.value(data, type_info(cls), cls, ROOT)
@@ -181,26 +189,43 @@ class _Builder:
             return self._array(data, alternatives(info), path)
         if issubclass(cls, dict):
             return self._object(data, alternatives(info), path)
-        if is_record(cls) and needs_constructors(cls):  # JSON's pairs have their keys decoded.
+        # Where JSON has a dict as pairs, its keys have been decoded already, without their
+        # constructors. Take such a record apart, and build it again.
+        if is_record(cls) and needs_constructors(cls):
             fields = {name: getattr(data, name) for name in field_names(cls)}
             return self._object(fields, alternatives(info), path)
         return data
 
     def _array(self, items: Any, members: list[inspect.Type], path: str) -> Any:
-        named = next((each for each in members if isinstance(each, NamedTupleType)), None)
-        if named and needs_constructors(named.cls) and len(items) <= len(named.fields):
-            names = (field.name for field in named.fields)
-            return self._instance(dict(zip(names, items, strict=False)), named, path)
+        """Build a NamedTuple from an array, or else the instances among the array's items."""
+        named_tuple = next(
+            (member for member in members if isinstance(member, NamedTupleType)), None
+        )
+        if (
+            named_tuple
+            and needs_constructors(named_tuple.cls)
+            and len(items) <= len(named_tuple.fields)
+        ):
+            names = (field.name for field in named_tuple.fields)
+            return self._instance(dict(zip(names, items, strict=False)), named_tuple, path)
         if (types := item_types(members)) is None:
             return items
         typed = enumerate(zip(items, types, strict=False))
-        return tuple(self._with_instances(*item, f"{path}[{at}]") for at, item in typed)
+        return tuple(
+            self._with_instances(item, item_type, f"{path}[{at}]")
+            for at, (item, item_type) in typed
+        )
 
     def _object(self, data: Any, members: list[inspect.Type], path: str) -> Any:
-        if mapping := next((each for each in members if isinstance(each, inspect.DictType)), None):
+        """Build a record from an object, or else the instances within a dict or a TypedDict."""
+        if dict_type := next(
+            (member for member in members if isinstance(member, inspect.DictType)), None
+        ):
             path += "[...]"
-            keys = (self._with_instances(key, mapping.key_type, path) for key in data)
-            items = (self._with_instances(item, mapping.value_type, path) for item in data.values())
+            keys = (self._with_instances(key, dict_type.key_type, path) for key in data)
+            items = (
+                self._with_instances(item, dict_type.value_type, path) for item in data.values()
+            )
             return dict(zip(keys, items, strict=True))
         record = record_type(data, members)
         if record is None or not needs_constructors(record.cls):
@@ -228,7 +253,8 @@ class _Builder:
             if hook := hook_of(class_of(info)):
                 _located(path, hook.function, instance)
             return instance
-        hints, values = field_hints(info.cls), dict[str, Any]()
+        hints = field_hints(info.cls)
+        values: dict[str, Any] = {}
         for field in info.fields:
             name = field.name
             if name not in constructor.parameters:
@@ -247,6 +273,9 @@ class _Builder:
         return msgspec.convert(data, hint, builtin_types=self.native_types, dec_hook=self._custom)
 
     def _custom(self, hint: Any, data: object) -> object:
+        """Convert a value of a type that msgspec does not know: a time zone, one of leftfold's
+        stand-ins for a container such as a deque, a secret or a URL of pydantic, or else a union of
+        classes."""
         if hint is ZoneInfo:
             return data if type(data) is ZoneInfo else zone_named(data)
         if is_collection(hint):
@@ -275,6 +304,7 @@ def _located(path: str, function: Callable[..., T], *arguments: object) -> T:
 
 
 def _step(label: str | int) -> str:
+    """Write one step of the location in a pydantic error as a part of our path."""
     if isinstance(label, int):
         return f"[{label}]"
     return "" if label.startswith(HIDDEN) else f".{label}"

@@ -90,16 +90,20 @@ def collection_hint(
         for name in ("min_length", "max_length")
         if isinstance(note, msgspec.Meta) and (limit := getattr(note, name)) is not None
     }
+    # These become the attributes of the new class. `plain` is the list or dict type as which the
+    # collection is encoded.
     body: dict[str, Any] = {"cls": cls, "is_state": is_state}
     if cls is deque:
         declared = (getattr(note, "max_length", None) for note in notes)
         maxlen = next((most for most in declared if most is not None), None)
-        body["maxlen"] = maxlen = default.maxlen if default.__class__ is deque else maxlen
+        if default.__class__ is deque:
+            maxlen = default.maxlen
+        body["maxlen"] = maxlen
         if maxlen is not None:
             limits.setdefault("max_length", maxlen)
         plain: Any = GenericAlias(list, parts or (Any,))
     else:
-        key, value = (*parts, Any, Any)[:2]
+        key, value = (*parts, Any, Any)[:2]  # A missing type argument is `Any`.
         plain = GenericAlias(dict, (key, int if cls is Counter else value))
         if cls is defaultdict:
             factory = getattr(default, "default_factory", None) or _empty_value_maker(value)
@@ -149,8 +153,12 @@ def _empty_value_maker(hint: Any) -> Callable[[], object] | None:
     if is_collection(cls):
         return cls.build
     if NoneType in get_args(hint) and cls not in WITH_EMPTY_VALUE:
-        return NoneType
+        return NoneType  # The type is optional, and `NoneType()` gives None.
     if is_record(cls):
         parameters = inspect.signature(cls).parameters.values()
-        return cls if all(each.default is not each.empty for each in parameters) else None
+        return (
+            cls
+            if all(parameter.default is not parameter.empty for parameter in parameters)
+            else None
+        )
     return cls if cls in WITH_EMPTY_VALUE else None
