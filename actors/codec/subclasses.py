@@ -82,7 +82,7 @@ def _base_in(cls: type, members: list[inspect.Type]) -> type | None:
 
 
 def _records_and_dicts(message: object) -> Iterator[tuple[Any, list[inspect.Type]]]:
-    """Yield the records and dicts in a message that can be encoded, field with the types that its
+    """Yield the records and dicts in a message that can be encoded, each with the types that its
     field declares."""
     waiting: list[tuple[Any, inspect.Type]] = [(message, type_info(type(message)))]
     while waiting:
