@@ -155,6 +155,7 @@ class Check:
     actor: ActorType | None
     """The actor type, if the invariant is a method."""
     parameters: list[ActorType]
+    """The actor type that each parameter of a standalone function asks for."""
 
     @property
     def name(self) -> str:
@@ -165,7 +166,8 @@ class Check:
 
     def failures(self, state: State, read: Callable[[Any], Any]) -> dict[bytes | None, str]:
         """Map the key of each actor that breaks the invariant to the error that it raised, or to an
-        empty string. The key None stands for the whole state."""
+        empty string. The key None stands for the whole state. `read` is the machine's function that
+        runs a check and rolls back its writes."""
         found: dict[bytes | None, str] = {}
 
         def note(key: bytes | None, *arguments: object) -> None:

@@ -1,7 +1,12 @@
 """Finds out how to call a class with the values of its fields, and whether that call does more than
 store them.
 
-arguments.py calls these constructors. Nothing here decides a replicated outcome.
+A decoder only stores the values in a new object. That is not enough for a request that comes as
+JSON, since nobody has constructed its objects yet. So if a class has validators, converters or
+other code of its own (`needs_constructors`), arguments.py calls its constructor (`constructor_of`).
+Nothing here decides a replicated outcome.
+
+A *record* is a dataclass or an attrs class, and a *model* is a pydantic BaseModel.
 """
 
 import dataclasses
@@ -48,6 +53,7 @@ class Constructor:
 
     def __call__(self, fields: dict[str, Any]) -> Any:
         named = {self.parameters[name]: value for name, value in fields.items()}
+        # Positional arguments can be passed only up to the first one that is missing.
         leading = [named.pop(name) for name in takewhile(named.__contains__, self.positional)]
         return self.cls(*leading, **named)
 
@@ -86,7 +92,7 @@ def constructor_of(cls: Any) -> Constructor | None:
         parameters = {field.name: field.alias for field in attrs.fields(cls) if field.init}
     else:
         parameters = {field.name: field.name for field in dataclasses.fields(cls) if field.init}
-    if "__message_id__" in vars(cls):
+    if "__message_id__" in vars(cls):  # It is a message class.
         return Constructor(cls, parameters)
     return _matched(cls, cls.__init__, parameters) if isfunction(cls.__init__) else None
 
@@ -96,19 +102,22 @@ def _matched(cls: type, function: Any, wanted: dict[str, str]) -> Constructor | 
     parameter that a generated constructor would have for it. Returns None if a required parameter
     has no field, or if both a field and a parameter are left over, since nothing says whether or
     how they belong together."""
-    _, *declared = signature_of(function).parameters.values()
+    _self, *declared = signature_of(function).parameters.values()
     named = {each.name: each for each in declared if each.kind not in VARIADIC}
-    takes_any = any(each.kind is Parameter.VAR_KEYWORD for each in declared)
+    takes_kwargs = any(each.kind is Parameter.VAR_KEYWORD for each in declared)
     fields = wanted if is_named_tuple(cls) else field_names(cls)
-    parameters = {field: name for field, name in wanted.items() if takes_any or name in named}
+    parameters = {field: name for field, name in wanted.items() if takes_kwargs or name in named}
+    # A parameter with a field's own name takes that field, whatever `wanted` says.
     parameters |= {field: field for field in fields if field in named}
     optional = frozenset(name for name, each in named.items() if each.default is not each.empty)
-    # `others` are the parameters that no field fills, including any `*args` and `**kwargs`.
-    others = {each.name for each in declared} - {*parameters.values()}
-    if (others & named.keys()) - optional or (others and wanted.keys() - parameters.keys()):
+    # These are the parameters that no field fills, including any `*args` and `**kwargs`.
+    unfilled = {each.name for each in declared} - {*parameters.values()}
+    unfilled_required = (unfilled & named.keys()) - optional
+    unmatched_fields = wanted.keys() - parameters.keys()
+    if unfilled_required or (unfilled and unmatched_fields):
         return None
     positional = (each.name for each in declared if each.kind is Parameter.POSITIONAL_ONLY)
-    return Constructor(cls, parameters, optional, (*positional,))
+    return Constructor(cls, parameters, optional, tuple(positional))
 
 
 def _pydantic_constructor(cls: Any) -> Constructor:
@@ -146,6 +155,8 @@ def _has_own_code(cls: Any) -> bool:
     """Return whether constructing a class may do more than store its arguments and fixed
     defaults."""
     if is_named_tuple(cls):
+        # The generated base has `_fields` and a generated `__new__`, so look only at its
+        # subclasses.
         return any("__new__" in vars(base) for base in takewhile(_lacks_fields, cls.__mro__))
     if is_pydantic(cls) or any(hasattr(cls, name) for name in (*HOOKS, "__attrs_pre_init__")):
         return True
@@ -204,7 +215,7 @@ def is_handwritten(method: object) -> bool:
         return False
     code = method.__code__
     is_from_attrs = code.co_filename.startswith("<attrs ") or method.__module__ == "attr._make"
-    return not is_from_attrs and not code.co_qualname.startswith("__create_fn__")
+    return not is_from_attrs and not code.co_qualname.startswith("__create_fn__")  # A dataclass's.
 
 
 def _may_vary(factory: object) -> bool:

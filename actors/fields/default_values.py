@@ -36,7 +36,8 @@ class DefaultValue:
 
     def __init__(self, value: object) -> None:
         self._shared = value
-        # Under older rules, handlers mutate the shared value.
+        # Under older rules, handlers mutate the shared value, so keep an untouched copy. An int is
+        # given only for a float field (`_is_int_for_float`).
         self.original = float(value) if isinstance(value, int) else deepcopy(value)
         self._copy = _copier(self.original)
 
@@ -103,9 +104,10 @@ def _copy_tree(value: Any) -> Any:
     cls = value.__class__
     if cls is list or cls is dict:
         copy = value.copy()
-        for place, item in enumerate(value) if cls is list else value.items():
+        pairs = enumerate(value) if cls is list else value.items()
+        for key, item in pairs:
             if item.__class__ not in ATOMS:
-                copy[place] = _copy_tree(item)
+                copy[key] = _copy_tree(item)
         return copy
     if not is_record(cls):
         return deepcopy(value)
@@ -163,11 +165,16 @@ def can_change(value: object) -> bool:
 def defaults_of(cls: Any) -> dict[str, object]:
     """Return the defaults of a record class that are known without running the app's code, by
     field."""
-    written: dict[str, Any]
+    factories: dict[str, Any]  # For an attrs field without a factory, this has its plain default.
     if attrs.has(cls):
-        written = {f.name: getattr(f.default, "factory", f.default) for f in attrs.fields(cls)}
+        factories = {f.name: getattr(f.default, "factory", f.default) for f in attrs.fields(cls)}
     else:
-        written = {f.name: f.default_factory for f in dataclasses.fields(cls)}
-    known = {n: made.original for n, made in written.items() if isinstance(made, DefaultValue)}
+        factories = {f.name: f.default_factory for f in dataclasses.fields(cls)}
+    copied = {
+        name: factory.original
+        for name, factory in factories.items()
+        if isinstance(factory, DefaultValue)
+    }
     containers: tuple[Any, ...] = (Counter, OrderedDict)
-    return known | {n: made() for n, made in written.items() if made in containers}
+    empty = {name: factory() for name, factory in factories.items() if factory in containers}
+    return copied | empty

@@ -3,9 +3,24 @@
 A type whose values msgspec would not decode as they were is refused here, with a remedy, before
 anything is written. A class with forward references is checked again when the App is created.
 
-The checks pass along a set, `seen`, of the classes that they have visited. It also holds markers.
-`Undeclared` and `_Sent` go in at the start, and allow undeclared values or pydantic models. `Table`
-and `Untyped` are added when the check finds a Table, or `Any` in a message.
+There are three checks. `check_body` looks at the class as it was written, `check_fields` at the
+options of its attrs fields, and `check_types` at the fields' types. The last one walks msgspec's
+description of each type, its `info`, with `_check_type`.
+
+A *record* is a dataclass or an attrs class, and a *model* is a pydantic BaseModel. An *undeclared*
+value is one whose annotation no encoder can follow, such as a plain class. Only the state may hold
+one, and its annotation carries an `Undeclared` note (open_hints.py).
+
+The walk passes along a set, `seen`, of the classes that it has visited. Four classes in that set
+are markers instead:
+
+    Undeclared   Put in at the start: undeclared values are allowed.
+    _Sent        Put in at the start: the class is sent, so models and `Any` are allowed.
+    Table        Added by the walk: it has found a Table.
+    Untyped      Added by the walk: it has found `Any` in a class that is sent.
+
+`refuse` reports a mistake. `refuse_new_code` does so only for code that is new, since older builds
+in a log have to stay loadable (checks/notices/refusals.py).
 """
 
 import dataclasses
@@ -78,6 +93,7 @@ SETS = (msgspec.inspect.SetType, msgspec.inspect.FrozenSetType)
 NO_MEMBERS = tuple(
     row.info for row in FIELD_TYPES if not row.can_be_member and row.cls is not Table
 )
+"""The types that cannot be members of a set."""
 
 
 class _Sent:
@@ -118,14 +134,15 @@ def _check_no_field_is_overridden(cls: type) -> None:
     """Refuse a method or a property with the name of an inherited field. attrs would silently
     replace it with the field's slot."""
     records = [base for base in cls.__mro__ if "__attrs_attrs__" in vars(base)]
-    holders = {field.name: base for base in reversed(records) for field in attrs.fields(base)}
-    for name, holder in holders.items():
-        nearer = cls.__mro__[: cls.__mro__.index(holder)]
-        owner = next((base for base in nearer if name in vars(base)), None)
-        if owner is not None and owner not in records and _is_code(owner, name):
+    # Each field is mapped to the nearest base that has it.
+    field_owners = {field.name: base for base in reversed(records) for field in attrs.fields(base)}
+    for name, field_owner in field_owners.items():
+        nearer_classes = cls.__mro__[: cls.__mro__.index(field_owner)]
+        overrider = next((base for base in nearer_classes if name in vars(base)), None)
+        if overrider is not None and overrider not in records and _is_code(overrider, name):
             refuse_new_code(
-                f"{owner.__qualname__}.{name} would be ignored in {cls.__qualname__}, since "
-                f"{holder.__qualname__} has a field of that name",
+                f"{overrider.__qualname__}.{name} would be ignored in {cls.__qualname__}, since "
+                f"{field_owner.__qualname__} has a field of that name",
                 "Read the field through a property of another name, and override that. To change "
                 "only the default, repeat the annotation",
             )
@@ -190,8 +207,8 @@ def _check_not_mixed(cls: type, owner: str) -> None:
     base = next((base for base in cls.__mro__ if "__dataclass_params__" in vars(base)), None)
     if base is None or not Definitions.are_checked:
         return
-    stored, own = {field.name for field in dataclasses.fields(cast(Any, base))}, {*field_names(cls)}
-    if stored == own:
+    dataclass_fields = {field.name for field in dataclasses.fields(cast(Any, base))}
+    if dataclass_fields == {*field_names(cls)}:
         return
     if base is cls:
         refuse(f"{owner}: a dataclass does not inherit the fields of an attrs class; use @state")
@@ -223,16 +240,16 @@ def _check_dataclass(cls: Any) -> None:
 @going_on()
 def check_types(cls: type, *, is_last_try: bool = False, is_state: bool = False) -> None:
     """Check the types of all fields, recursively. Unless `is_last_try`, a type that is not defined
-    yet ends the check without an error."""
+    yet ends the check without an error. It also marks a class that needs special encoding."""
     is_flat_message = "__message_id__" in vars(cls) and has_only_scalars(cls)
     if is_flat_message and is_last_try:
         return  # All its types were checked when it was defined.
-    may_be_open = is_state and Definitions.rules.graphs_kept
-    seen: set[type] = {Undeclared} if may_be_open else set()
+    allows_undeclared = is_state and Definitions.rules.graphs_kept
+    seen: set[type] = {Undeclared} if allows_undeclared else set()
     if takes_models(cls):
         seen.add(_Sent)
     try:
-        prepare_annotations(cls, may_be_open=may_be_open)
+        prepare_annotations(cls, may_be_open=allows_undeclared)
         if not is_flat_message:
             _check_type(msgspec.inspect.type_info(cls), cls.__qualname__, seen)
     except NameError as error:
@@ -243,6 +260,8 @@ def check_types(cls: type, *, is_last_try: bool = False, is_state: bool = False)
             "or import it there, and not only for type checkers"
         ) from error
     except (DefinitionError, TypeError) as error:
+        # A TypeError comes from msgspec, and names no field. Find the most precise error: that of a
+        # generic field, our own, that of a single field, or else msgspec's with a remedy.
         if where := next(generic_fields(cls), None):
             raise DefinitionError(f"{where}: {GENERIC}") from error
         if isinstance(error, DefinitionError):
@@ -251,6 +270,9 @@ def check_types(cls: type, *, is_last_try: bool = False, is_state: bool = False)
             raise DefinitionError(f"{cls.__qualname__}: {error}; {_remedy_for(error)}") from error
     if Table in seen and "__message_id__" in vars(cls):
         raise DefinitionError(f"{cls.__qualname__}: a Table is for state; in a message, use a dict")
+    # The encoder (codec/integers.py) reads these attributes. `__lowered__` converts the values
+    # under `Any` before they are encoded, and `Untyped.exists` says that some class has either
+    # attribute.
     if any(map(is_model, seen)):
         cast(Any, cls).__holds_models__ = Untyped.exists = True
     if Untyped in seen:
@@ -288,8 +310,9 @@ def _refuse_by_field(cls: type, seen: set[type]) -> bool:
 def _refuse_field(cls: type, name: str, problem: str) -> None:
     """Refuse a field, and point to its line. A class that leftfold has generated has no source, so
     the error then points to its method."""
-    is_written = cls.__name__.isidentifier() and _native.Arguments not in cls.__mro__
-    refuse(problem, at=place_of_field(cls, name) if is_written and is_for_an_author() else None)
+    has_source = cls.__name__.isidentifier() and _native.Arguments not in cls.__mro__
+    location = place_of_field(cls, name) if has_source and is_for_an_author() else None
+    refuse(problem, at=location)
 
 
 def _admits_any(info: msgspec.inspect.Type, seen: set[type]) -> bool:
@@ -310,10 +333,13 @@ def _check_type(info: msgspec.inspect.Type, where: str, seen: set[type]) -> None
     dict or a Table, the members or keys are checked first. Then each type inside a container is
     checked in turn, and what is no container either is refused.
     """
+    # A custom type is one that msgspec does not know, such as a Table or a union of classes.
     is_custom = isinstance(getattr(info, "type", info), msgspec.inspect.CustomType)
-    # Only tuple_enums.py puts such a note on a custom type.
+    # An enum of tuples may be sent, although it has the note of an undeclared value. It is the only
+    # custom type with that note (tuple_enums.py).
     is_sent_enum = is_custom and _Sent in seen
-    if (note := note_on(info)) and Undeclared not in seen and not is_sent_enum:
+    note = note_on(info)
+    if note and Undeclared not in seen and not is_sent_enum:
         raise DefinitionError(f"{where}: only the state can hold a {note.text}: {MESSAGE_REMEDY}")
     info = expanded(info)
     if isinstance(info, LEAVES) or _admits_any(info, seen):
@@ -325,9 +351,10 @@ def _check_type(info: msgspec.inspect.Type, where: str, seen: set[type]) -> None
             raise DefinitionError(f"{where}: {GENERIC}")
         if isinstance(info, NamedTupleType) and _holds(info, info.cls):
             raise DefinitionError(f"{where}: a NamedTuple cannot hold itself; use a dataclass")
-        for field in () if info.cls in seen else info.fields:
-            seen.add(info.cls)
-            _check_field(info.cls, field, seen)
+        if info.cls not in seen:
+            for field in info.fields:
+                seen.add(info.cls)
+                _check_field(info.cls, field, seen)
         return
     if isinstance(info, msgspec.inspect.DataclassType):
         _check_record(info, where, seen)
@@ -335,19 +362,10 @@ def _check_type(info: msgspec.inspect.Type, where: str, seen: set[type]) -> None
     if isinstance(info, SETS):
         _check_type(info.item_type, where, seen)
         _check_member(info.item_type, where, ())
-    if isinstance(info, msgspec.inspect.DictType) and isinstance(
-        expanded(info.key_type), NamedTupleType
-    ):
-        _check_type(info.key_type, where, seen)
-    if isinstance(info, msgspec.inspect.DictType) and not _is_key(info.key_type):
-        raise DefinitionError(
-            f"{where}: a key cannot be a union of classes, a dataclass or a set; use a tuple"
-        )
-    if isinstance(info, msgspec.inspect.DictType) and (problem := _merged_keys(info.key_type)):
-        if isinstance(info, MappingType):
-            raise DefinitionError(f"{where}: {problem}. {MERGED_KEYS_REMEDY}")
-        # Older code in a log may have such a dict.
-        refuse_new_code(f"{where}: {problem}", MERGED_KEYS_REMEDY)
+    if isinstance(info, msgspec.inspect.DictType):
+        if isinstance(expanded(info.key_type), NamedTupleType):
+            _check_type(info.key_type, where, seen)
+        _check_dict_keys(info, where)
     if is_custom and not table_hint(info):
         _check_plain_keys(info, where, set())
     if hint := table_hint(info):
@@ -357,27 +375,40 @@ def _check_type(info: msgspec.inspect.Type, where: str, seen: set[type]) -> None
             raise DefinitionError(f'{where}: put the whole type in quotes, "Table[K, V]"')
         seen.add(Table)
         info = msgspec.inspect.type_info(hint)
-    parts = list(_parts(info))
-    if not parts:
+    inner_types = list(_inner_types(info))
+    if not inner_types:
         raise DefinitionError(f"{where}: {_refusal_of(info)}")
-    for part in parts:
-        _check_type(part, where, seen)
+    for inner in inner_types:
+        _check_type(inner, where, seen)
+
+
+def _check_dict_keys(info: msgspec.inspect.DictType, where: str) -> None:
+    """Refuse a type of keys that cannot be decoded, or of which two keys could become one."""
+    if not _is_key(info.key_type):
+        raise DefinitionError(
+            f"{where}: a key cannot be a union of classes, a dataclass or a set; use a tuple"
+        )
+    if problem := _merged_keys(info.key_type):
+        if isinstance(info, MappingType):
+            raise DefinitionError(f"{where}: {problem}. {MERGED_KEYS_REMEDY}")
+        # Older code in a log may have such a dict.
+        refuse_new_code(f"{where}: {problem}", MERGED_KEYS_REMEDY)
 
 
 def _refusal_of(info: msgspec.inspect.Type) -> str:
     """Explain the refusal of a type that is neither a leaf nor a container."""
-    name, usual = type(info).__name__, ANY_REMEDY
+    name, fallback_remedy = type(info).__name__, ANY_REMEDY
     if isinstance(info, msgspec.inspect.CustomType):
         cls: Any = get_origin(info.cls) or info.cls
         name = getattr(cls, "__name__", name)
         if getattr(cls, "__module__", "") == "numpy":
-            usual = NUMPY_REMEDY
+            fallback_remedy = NUMPY_REMEDY
         elif list in getattr(cls, "__mro__", ()):
-            usual = "declare a list, or in the state derive from collections.UserList"
+            fallback_remedy = "declare a list, or in the state derive from collections.UserList"
         elif is_plain_class(cls):
-            usual = f"only an actor's fields can hold a plain class; {MESSAGE_REMEDY}"
+            fallback_remedy = f"only an actor's fields can hold a plain class; {MESSAGE_REMEDY}"
     is_of_model = is_model(getattr(info, "cls", None))
-    remedy = REMEDIES.get("BaseModel" if is_of_model else name, usual)
+    remedy = REMEDIES.get("BaseModel" if is_of_model else name, fallback_remedy)
     return f"{name.removesuffix('Type')} is refused: {remedy}"
 
 
@@ -386,7 +417,7 @@ def _check_record(info: msgspec.inspect.DataclassType, where: str, seen: set[typ
     if info.cls in seen:
         return
     seen.add(info.cls)
-    if Undeclared not in seen and _is_actor_with_open_places(info):
+    if Undeclared not in seen and _is_actor_with_undeclared_values(info):
         raise DefinitionError(
             f"{where}: the actor {info.cls.__qualname__} holds objects that only the state can; "
             "send a dataclass with what the receiver needs"
@@ -406,6 +437,7 @@ def _check_record(info: msgspec.inspect.DataclassType, where: str, seen: set[typ
 
 
 def _check_field(cls: type, field: msgspec.inspect.Field, seen: set[type]) -> None:
+    """Check the type of one field, and report a mistake at that field's line."""
     where = f"{cls.__qualname__}.{field.name}"
     try:
         _check_type(field.type, where, seen)
@@ -415,16 +447,21 @@ def _check_field(cls: type, field: msgspec.inspect.Field, seen: set[type]) -> No
         _refuse_field(get_origin(cls) or cls, field.name, problem)
 
 
-def _is_actor_with_open_places(info: msgspec.inspect.DataclassType) -> bool:
+def _is_actor_with_undeclared_values(info: msgspec.inspect.DataclassType) -> bool:
     """Return whether a class is an actor that has a field with undeclared values."""
     return hasattr(info.cls, "__actor__") and any(note_on(field.type) for field in info.fields)
 
 
 def _holds(info: msgspec.inspect.Type, cls: type, above: tuple[object, ...] = ()) -> bool:
-    """Return whether this class is inside a type, other than within a record or a TypedDict."""
-    for part in map(expanded, _parts(info)):
-        own = part.cls if isinstance(part, NamedTupleType) else None
-        if own is cls or (own not in above and _holds(part, cls, (*above, own) if own else above)):
+    """Return whether a NamedTuple class is inside a type, other than within a record or a
+    TypedDict. `above` has the NamedTuples that the search is in, which it does not enter again."""
+    for inner in map(expanded, _inner_types(info)):
+        named_tuple = inner.cls if isinstance(inner, NamedTupleType) else None
+        if named_tuple is cls:
+            return True
+        if named_tuple in above:
+            continue
+        if _holds(inner, cls, (*above, named_tuple) if named_tuple else above):
             return True
     return False
 
@@ -439,8 +476,9 @@ def _check_member(info: msgspec.inspect.Type, where: str, ancestors: tuple[type,
                 f"{where}: the members of a set must be frozen and compare by value; make "
                 f"{cls.__qualname__} a @dataclass(frozen=True), or use a list"
             )
-        for field in () if cls in ancestors else info.fields:
-            _check_member(field.type, where, (*ancestors, cls))
+        if cls not in ancestors:  # A class may hold itself.
+            for field in info.fields:
+                _check_member(field.type, where, (*ancestors, cls))
     elif isinstance(info, NO_MEMBERS):
         name = type(info).__name__.removesuffix("Type")
         raise DefinitionError(
@@ -448,7 +486,7 @@ def _check_member(info: msgspec.inspect.Type, where: str, ancestors: tuple[type,
             "members such as int, str, enums and tuples of them"
         )
     else:
-        for part in _parts(info):
+        for part in _inner_types(info):
             _check_member(part, where, ancestors)
 
 
@@ -460,31 +498,38 @@ def _is_key(info: msgspec.inspect.Type) -> bool:
     info = expanded(info)
     if isinstance(info, msgspec.inspect.DataclassType):
         return attrs.has(info.cls)
-    is_plain = not (is_custom and any(_parts(info))) and not isinstance(info, SETS)
-    return is_plain and all(map(_is_key, _parts(info)))
+    if is_custom and any(_inner_types(info)):  # For example, a union of classes.
+        return False
+    return not isinstance(info, SETS) and all(map(_is_key, _inner_types(info)))
 
 
 def _merged_keys(key: msgspec.inspect.Type) -> str | None:
     """Describe two keys of this type that would become one when they are decoded without types, or
     return None. For example, an enum member with the value 1 becomes equal to True."""
-    parts = [expanded(part) for part in _parts(expanded(key))]
-    members = parts if isinstance(expanded(key), msgspec.inspect.UnionType) else []
-    kinds = set(map(type, members))
-    literals = (part.values for part in members if isinstance(part, msgspec.inspect.LiteralType))
-    truths = [value for values in literals for value in values if type(value) is bool]
-    truths += [False, True] if msgspec.inspect.BoolType in kinds else []
-    for enum in (part.cls for part in parts if isinstance(part, msgspec.inspect.EnumType)):
-        for member in () if issubclass(enum, int) else enum:  # An IntEnum's are one key already.
+    inner_types = [expanded(inner) for inner in _inner_types(expanded(key))]
+    # Only the alternatives of a union can collide. In a tuple, each position is searched alone.
+    alternatives = inner_types if isinstance(expanded(key), msgspec.inspect.UnionType) else []
+    kinds = set(map(type, alternatives))
+    literals = (one.values for one in alternatives if isinstance(one, msgspec.inspect.LiteralType))
+    allowed_bools = [value for values in literals for value in values if type(value) is bool]
+    if msgspec.inspect.BoolType in kinds:
+        allowed_bools += [False, True]
+    for enum in (inner.cls for inner in inner_types if isinstance(inner, msgspec.inspect.EnumType)):
+        if issubclass(enum, int):
+            continue  # An IntEnum's member equals its number, so the two are one key already.
+        for member in enum:
             if type(member.value) is int and msgspec.inspect.FloatType in kinds:
                 return f"the keys {member} and {member.value}.0 can become one"
-            if member.value in truths:
+            if member.value in allowed_bools:
                 return f"the keys {member} and {bool(member.value)} can become one"
-    return next(filter(None, map(_merged_keys, parts)), None)
+    return next(filter(None, map(_merged_keys, inner_types)), None)
 
 
 def _has_class(info: msgspec.inspect.Type) -> bool:
     info = expanded(info)
-    return isinstance(info, msgspec.inspect.DataclassType) or any(map(_has_class, _parts(info)))
+    return isinstance(info, msgspec.inspect.DataclassType) or any(
+        map(_has_class, _inner_types(info))
+    )
 
 
 def _check_plain_keys(info: msgspec.inspect.Type, where: str, seen: set[type]) -> None:
@@ -501,7 +546,7 @@ def _check_plain_keys(info: msgspec.inspect.Type, where: str, seen: set[type]) -
         seen.add(info.cls)
         for field in info.fields:
             _check_plain_keys(field.type, f"{info.cls.__qualname__}.{field.name}", seen)
-    for part in _parts(info):
+    for part in _inner_types(info):
         _check_plain_keys(part, where, seen)
 
 
@@ -511,7 +556,7 @@ def _makes_dict(factory: Any) -> bool:
     return dict in (factory, get_origin(factory))
 
 
-def _parts(info: msgspec.inspect.Type) -> Iterator[msgspec.inspect.Type]:
+def _inner_types(info: msgspec.inspect.Type) -> Iterator[msgspec.inspect.Type]:
     """Yield the types inside a container type, and nothing for a type that is refused."""
     if isinstance(info, msgspec.inspect.UnionType):
         yield from info.types

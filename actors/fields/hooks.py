@@ -13,9 +13,12 @@ on where the data comes from:
 
 declared/hook_runs.py says when a hook runs in a command.
 
-In `DataOrigin`, a message is CLIENT or OTHER. The way to the hook: `divert_hooks` puts a
-`_HookMethod` in its place, which leads a decoder's call to `Hook.on_decoding`. A *computed* field
-is one with `init=False`.
+`DataOrigin` names these sources. A message is CLIENT if it is a client's request, and otherwise
+OTHER. A *build* is one version of the app. A *computed* field is one with `init=False`.
+
+`divert_hooks` replaces each class's hook with a `_HookMethod`. When a decoder calls the hook, that
+descriptor calls `Hook.on_decoding` instead, which applies the table above. It reads the source from
+`Decoding`, which `decoding_from` and `decoding_other_build` set.
 """
 
 import dataclasses
@@ -37,6 +40,7 @@ from ..protocol.entry_rules import RUNNING_ENTRY
 from .default_values import can_change
 
 UNSET: Any = object()
+"""Stands for the value of a field that the instance does not have."""
 
 
 class DataOrigin(Enum):
@@ -107,6 +111,7 @@ class _Unreadable:
 
 
 def _has_other_slots(cls: type) -> bool:
+    """Return whether a class has slots that are not fields."""
     attributes = (item for base in cls.__mro__ for item in vars(base).items())
     slots = {name for name, value in attributes if isinstance(value, MemberDescriptorType)}
     return not slots <= {*field_names(cls)}
@@ -147,19 +152,22 @@ class Hook:
         """Do the part of `run` that follows the hook. `before` has the fields' values from before
         the hook."""
         changed: dict[str, Any] = {}
-        for name, now in self.values(instance).items():
-            old = before[name]
-            if old is now:
+        for name, current in self.values(instance).items():
+            former = before[name]
+            if former is current:
                 continue
-            if old == now:
-                if name in self.computed and can_change(old) and encode(old) == encode(now):
-                    object.__setattr__(instance, name, old)  # Other references may lead to it.
+            if former == current:
+                # The hook has made an equal copy of a mutable value. Put the original back, since
+                # other references may lead to it.
+                is_replaced = name in self.computed and can_change(former)
+                if is_replaced and encode(former) == encode(current):
+                    object.__setattr__(instance, name, former)
                 continue
-            may_keep = name in self.computed and old is not UNSET and is_kept(name)
+            may_keep = name in self.computed and former is not UNSET and is_kept(name)
             if may_keep and self._initializes(instance, name):
-                object.__setattr__(instance, name, old)
+                object.__setattr__(instance, name, former)
             else:
-                changed[name] = old
+                changed[name] = former
         return changed
 
     def _initializes(self, instance: object, name: str) -> bool:
@@ -173,9 +181,9 @@ class Hook:
         except TypeError, AttributeError, ValueError:
             return False
         finally:
-            for other, value in before.items():
+            for field, value in before.items():
                 if value is not UNSET:
-                    object.__setattr__(instance, other, value)
+                    object.__setattr__(instance, field, value)
 
     def on_decoding(self, instance: object) -> None:
         """Run the hook on a decoded object, as far as its source allows. msgspec calls this instead
@@ -183,16 +191,16 @@ class Hook:
         source, rules = Decoding.source, RUNNING_ENTRY.rules
         if source is _SNAPSHOT and rules.hooks_keep_writes and not self.is_needed:
             return
-        # These are the sources in the file's docstring. A message is only checked. Otherwise the
-        # hook may change the object, except for the fields with `init=False` that were stored.
+        # Both flags of `rules` are true, except in the replay of older cluster versions.
         if rules.values_unchanged and source in (DataOrigin.CLIENT, DataOrigin.OTHER):
+            # A message is only checked.
             _native.unlogged(self._check_decoded, instance)
         elif not self.computed or not rules.hooks_keep_writes:
             self.function(instance)
         elif source in (DataOrigin.CLIENT, DataOrigin.OPERATOR):
-            self.run(instance, lambda _: False)
+            self.run(instance, lambda _: False)  # No handler has written to it, so keep no field.
         else:
-            self.run(instance, self._is_stored)
+            self.run(instance, self._is_stored)  # Keep the computed fields that were stored.
 
     def check_copy(self, instance: object) -> None:
         """Run the hook on a copy, only to see whether it raises."""
@@ -201,8 +209,13 @@ class Hook:
     def _check_decoded(self, instance: object) -> None:
         """Run the hook, and undo its changes to the values that were sent, at any depth."""
         values = self.values(instance)
+        # The hook may change a mutable value in place. Only the encoding can show and undo that.
         body = encode(instance) if any(map(can_change, values.values())) else None
-        sent = {name: one for name, one in values.items() if not self._is_open(instance, name, one)}
+        sent = {
+            name: value
+            for name, value in values.items()
+            if not self._may_fill_in(instance, name, value)
+        }
         self.function(instance)
         for name, value in sent.items():
             object.__setattr__(instance, name, value)
@@ -224,17 +237,18 @@ class Hook:
                 defaults[field.name] = getattr(factory, "original", field.default)
         return defaults
 
-    def _is_open(self, instance: object, name: str, value: object) -> bool:
+    def _may_fill_in(self, instance: object, name: str, value: object) -> bool:
         """Return whether the hook may fill in a field, because the sender's build may lack that
-        field."""
+        field. A decoder gives a missing field its default, so any other value was sent."""
         if value is UNSET:
             return True
         if name not in self._defaults or value != self._defaults[name]:
             return False
         if name not in self.computed or not self._initializes(instance, name):
             return True
-        # A handler may have counted such a field down to its default. So the field counts as
-        # missing only if its name is nowhere in a client's request.
+        # The hook initializes this computed field, and a handler may since have changed it to a
+        # value that happens to be the default. So the field counts as missing only if its name is
+        # nowhere in a client's request.
         return Decoding.source is DataOrigin.CLIENT and name.encode() not in bytes(Decoding.body)
 
     def _is_stored(self, name: str) -> bool:
@@ -244,6 +258,7 @@ class Hook:
             return True
         if not RUNNING_ENTRY.rules.hooks_follow_renames:
             return False
+        # Either this build has renamed the field, or the other one has, as before a rollback.
         is_renamed = any(former in stored for former in former_names_of(self.cls).get(name, ()))
         return is_renamed or any(name in former_names for former_names in stored.values())
 
@@ -256,6 +271,7 @@ def hook_of(cls: type) -> Hook | None:
     if name is None or hasattr(cls, GIVEN):  # leftfold has added the hook of a model.
         return None
     function = getattr(cls, name)
+    # If the hook is diverted already, `written` is the function that the app's author wrote.
     hook = cast(Any, cls).__hook__ = Hook(cls, getattr(function, "written", function))
     return hook
 
@@ -276,6 +292,7 @@ class _HookMethod(staticmethod):  # pyright: ignore[reportMissingTypeArgument]
 
 
 def _on_construction(function: Any, instance: object, *arguments: Any, **named: Any) -> Any:
+    """Run the hook for a constructor. Within a command, declared/hook_runs.py watches that run."""
     runs = _native.hook_runs()
     if runs is None:
         return function(instance, *arguments, **named)
@@ -294,10 +311,16 @@ def divert_hooks(classes: Iterable[type]) -> bool:
     with a hook has fields with `init=False`."""
     has_computed = False
     for cls in classes:
-        name = HOOKS[0] if attrs.has(cls) else HOOKS[1]
+        name = HOOKS[0] if attrs.has(cls) else HOOKS[1]  # The two libraries name it differently.
         owner = next((base for base in cls.__mro__ if name in vars(base)), None)
-        if owner is not None and (hook := hook_of(cls)) is not None:
-            has_computed |= bool(hook.computed)
-            if isinstance(function := vars(owner)[name], FunctionType):
-                setattr(owner, name, _HookMethod(function))
+        if owner is None:
+            continue
+        hook = hook_of(cls)
+        if hook is None:
+            continue
+        if hook.computed:
+            has_computed = True
+        function = vars(owner)[name]
+        if isinstance(function, FunctionType):  # It has not been diverted yet.
+            setattr(owner, name, _HookMethod(function))
     return has_computed

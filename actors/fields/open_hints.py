@@ -7,6 +7,10 @@ note of the classes that the value must have.
 A record (a dataclass or an attrs class) is open as a whole if its fields do not say all that it
 holds. It is then a plain class: its annotations are not checked, and its `__post_init__` runs only
 once.
+
+`open_hint` makes the replacement, and `note_on` finds its note again. The rest of the file decides
+what is open: `is_open` for any hint, and `is_open_record` for a record. A *model* is a pydantic
+BaseModel, a *structure* is a NamedTuple or a TypedDict, and a *hook* is a `__post_init__`.
 """
 
 # pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
@@ -42,6 +46,7 @@ NOTE = "undeclared"
 # The containers that say nothing about their items when they are written without arguments.
 BARE = (list, dict, set, frozenset, tuple, *COLLECTIONS)
 DECLARED = {row.cls: row for row in FIELD_TYPES}
+"""The built-in and standard classes that a field may declare, each with its row of FIELD_TYPES."""
 WITH_BEHAVIOR = (defaultdict, Counter, OrderedDict)
 """A default of one of these classes makes a field of type `dict` open."""
 HintsOf = Callable[[type], Iterator[Any]]
@@ -104,8 +109,10 @@ def _classes_of(hint: Any) -> Iterator[type]:
         yield from map(type, get_args(hint))
     elif is_collection(cls):
         yield cls.cls
-    elif cls is None or cls is float:
-        yield from (NoneType,) if cls is None else (float, int)
+    elif cls is None:
+        yield NoneType
+    elif cls is float:
+        yield from (float, int)
     elif is_typed_dict(cls):
         yield dict
     else:
@@ -122,11 +129,15 @@ def is_open(hint: Any, hints_of: HintsOf) -> bool:
     """Return whether a type leaves its values undeclared in the state. If not, its arguments still
     may.
 
-    These are open: `object` and a type variable; a set whose members cannot be kept sorted; a
-    record or a model that `is_open_record`, or that has type arguments and is no attrs class,
-    unless it is an actor; a NamedTuple or a TypedDict that has type arguments or leads to an open
-    record; an enum that msgspec refuses; and a class that msgspec does not know, if it can be
-    stored.
+    These are open:
+
+    - `object`, and a type variable;
+    - a set whose members cannot be kept sorted;
+    - a record or a model, other than an actor, if `is_open_record` says so, or if it has type
+      arguments and is no attrs class;
+    - a NamedTuple or a TypedDict that has type arguments, or leads to an open record;
+    - an enum that msgspec refuses;
+    - a class that msgspec does not know, if its instances can be stored.
     """
     cls = get_origin(hint) or hint
     if isinstance(hint, TypeVar) or hint is object:
@@ -137,11 +148,12 @@ def is_open(hint: Any, hints_of: HintsOf) -> bool:
         return not get_args(hint) or not _is_declared_member(get_args(hint)[0], hints_of)
     if cls in DECLARED or is_tagged_union(cls) or is_collection(cls):
         return False
+    has_type_arguments = cls is not hint
     if is_model(cls) or is_record(cls):
-        is_generic = cls is not hint and not attrs.has(cls)
+        is_generic = has_type_arguments and not attrs.has(cls)
         return not hasattr(cls, "__actor__") and (is_generic or is_open_record(cls, hints_of))
     if _is_structure(cls):
-        return cls is not hint or is_open_record(cls, hints_of)
+        return has_type_arguments or is_open_record(cls, hints_of)
     if issubclass(cls, enum.Enum):
         return is_refused_by_msgspec(cls)
     return _is_custom(hint) and _may_be_stored(cls)
@@ -158,19 +170,21 @@ def is_open_key(hint: Any) -> bool:
 
 def has_behavior_of_its_own(cls: Any, name: str, hint: Any, sample: Callable[[], Any]) -> bool:
     """Return whether a field of type `dict` has a default such as a defaultdict, whose behavior a
-    dict would lose. The default's factory is run only if its code names such a class."""
+    dict would lose. `sample` runs the default's factory, and is called only if the factory's code
+    names such a class."""
     if (get_origin(hint) or hint) is not dict or not is_record(cls):
         return False
     field = attrs.fields_dict(cls)[name] if attrs.has(cls) else cls.__dataclass_fields__[name]
     maker = getattr(field.default, "factory", None) or getattr(field, "default_factory", None)
     # A `DefaultValue` stands for its `original` value, and a `partial` for its function.
     maker = getattr(maker, "original", getattr(maker, "func", maker))
-    named = getattr(getattr(maker, "__code__", None), "co_names", ())
-    if any(each.__name__ in named for each in WITH_BEHAVIOR):
+    names_in_code = getattr(getattr(maker, "__code__", None), "co_names", ())
+    if any(kind.__name__ in names_in_code for kind in WITH_BEHAVIOR):
         return isinstance(sample(), WITH_BEHAVIOR)
-    return isinstance(maker, WITH_BEHAVIOR) or any(
-        (get_origin(maker) or maker) is each for each in WITH_BEHAVIOR
-    )
+    # `maker` may be the default itself, or its class, as in `factory=Counter[str]`.
+    if isinstance(maker, WITH_BEHAVIOR):
+        return True
+    return any((get_origin(maker) or maker) is kind for kind in WITH_BEHAVIOR)
 
 
 def is_refused_by_msgspec(hint: Any) -> bool:
@@ -200,20 +214,20 @@ def is_plain_class(cls: object) -> bool:
 def _may_be_stored(cls: type) -> bool:
     """Return whether instances of a class, or of its subclasses, can be stored."""
     package = cls.__module__.partition(".")[0]
+    # These annotations stand for values of many classes, some of which can be stored.
     if cls is type or inspect.isabstract(cls) or cls.__module__ == "collections.abc":
         return True
     if package.startswith(("leftfold", "pydantic", "msgspec")) and not is_model(cls):
         return False
-    if (
-        leaf_of(cls)
-        or cls in (*STAND_INS, *LOCKS)
-        or (is_buffer_class(cls) and cls is not bytearray)
-    ):
+    # undeclared/storable/ has a special way to store each of these.
+    if leaf_of(cls) or cls in (*STAND_INS, *LOCKS):
         return True
-    is_standard = package in sys.stdlib_module_names
-    return not why_not_plain(cls) and (
-        not is_standard or package in ("collections", "queue", "types")
-    )
+    if is_buffer_class(cls) and cls is not bytearray:
+        return True
+    # Any other class is stored by its attributes. In the standard library, few packages allow that.
+    if why_not_plain(cls):
+        return False
+    return package not in sys.stdlib_module_names or package in ("collections", "queue", "types")
 
 
 def _is_declared_member(hint: Any, hints_of: HintsOf) -> bool:
@@ -228,13 +242,15 @@ def _is_declared_member(hint: Any, hints_of: HintsOf) -> bool:
     if hint is Any or is_open(hint, hints_of):
         return False
     if isinstance(cls, type) and is_record(cls):
-        is_value = is_frozen(cls) and cls.__eq__ is not object.__eq__
-        others = (each for each in hints_of(cls) if not any(map(is_record, _classes_in(each))))
-        return is_value and all(_is_declared_member(each, hints_of) for each in others)
+        compares_by_value = is_frozen(cls) and cls.__eq__ is not object.__eq__
+        # Fields that hold records are skipped, since they may lead back to this class.
+        fields = (field for field in hints_of(cls) if not any(map(is_record, _classes_in(field))))
+        return compares_by_value and all(_is_declared_member(field, hints_of) for field in fields)
     row = DECLARED.get(cls) if isinstance(cls, type) else None
-    return (
-        row is None or row.can_be_member or (row.group in ("array", "map") and cls is not frozenset)
-    )
+    if row is None or row.can_be_member:
+        return True
+    # A list or a dict cannot be in any set. Call it declared, so that field_rules.py refuses it.
+    return row.group in ("array", "map") and cls is not frozenset
 
 
 # Which records are open
@@ -243,14 +259,14 @@ def _is_declared_member(hint: Any, hints_of: HintsOf) -> bool:
 def is_open_record(cls: type, hints_of: HintsOf) -> bool:
     """Return whether a record is open as a whole. A record that holds an open record is open too:
     its annotation of the inner record cannot be replaced, since a message may need it."""
-    return any(_has_own_reason(each, hints_of) for each in _records_from(cls, hints_of))
+    return any(_is_open_by_itself(each, hints_of) for each in _reachable_records(cls, hints_of))
 
 
 def _is_structure(cls: type) -> bool:
     return is_named_tuple(cls) or is_typed_dict(cls)
 
 
-def _has_own_reason(cls: type, hints_of: HintsOf) -> bool:
+def _is_open_by_itself(cls: type, hints_of: HintsOf) -> bool:
     """Return whether a record is open because of its own class: it is a model, it keeps more than
     its fields, or it has a hook or a validator and leads to an undeclared value."""
     if _is_structure(cls):
@@ -259,7 +275,7 @@ def _has_own_reason(cls: type, hints_of: HintsOf) -> bool:
         return True
     if not runs_checks(cls):
         return False
-    hints = (hint for each in _records_from(cls, hints_of) for hint in hints_of(each))
+    hints = (hint for record in _reachable_records(cls, hints_of) for hint in hints_of(record))
     return any(_is_open_without_records(part) for hint in hints for part in _parts_of(hint))
 
 
@@ -274,10 +290,13 @@ def _keeps_more_than_fields(cls: Any) -> bool:
     fields = cls.__dataclass_fields__.values()
     if any(field._field_type is cast(Any, dataclasses)._FIELD_INITVAR for field in fields):
         return True
-    makers = (getattr(cls, name, None) for name in ("__init__", *HOOKS))
-    codes = (getattr(getattr(each, "written", each), "__code__", None) for each in makers)
-    in_dict = other_attributes(cls).difference(slots_of(cls))  # A hook may compute a slot.
-    return not in_dict.isdisjoint(name for code in codes if code for name in code.co_names)
+    # Look for the names of other attributes in the code of the constructor and the hooks. For a
+    # hook that hooks.py has wrapped, `written` is the original function.
+    methods = (getattr(cls, name, None) for name in ("__init__", *HOOKS))
+    codes = (getattr(getattr(method, "written", method), "__code__", None) for method in methods)
+    dict_attributes = other_attributes(cls).difference(slots_of(cls))  # A hook may compute a slot.
+    names_in_code = (name for code in codes if code for name in code.co_names)
+    return any(name in dict_attributes for name in names_in_code)
 
 
 def lacks_type(cls: type, field: Any) -> bool:
@@ -303,6 +322,8 @@ def runs_checks(cls: type) -> bool:
 
 
 def _is_open_without_records(hint: Any) -> bool:
+    """Return whether a hint is open, leaving records and sets aside. Judging either of those would
+    lead back to `is_open_record`."""
     if hint is Any or hint in BARE or isinstance(hint, TypeVar) or hint is object:
         return True
     cls = get_origin(hint) or hint
@@ -311,14 +332,16 @@ def _is_open_without_records(hint: Any) -> bool:
     return is_open(hint, lambda _: iter(()))
 
 
-def _records_from(cls: type, hints_of: HintsOf) -> Iterator[type]:
+def _reachable_records(cls: type, hints_of: HintsOf) -> Iterator[type]:
     """Yield a class, and the other classes with fields that its fields lead to."""
     found = [cls]
-    for each in found:  # The list grows during the loop.
-        yield each
-        for hint in () if is_model(each) else hints_of(each):
-            inner = filter(_has_fields, _classes_in(hint))
-            found += [part for part in dict.fromkeys(inner) if part not in found]
+    for record in found:  # The list grows during the loop.
+        yield record
+        if is_model(record):
+            continue
+        for hint in hints_of(record):
+            inner_records = filter(_has_fields, _classes_in(hint))
+            found += [inner for inner in dict.fromkeys(inner_records) if inner not in found]
 
 
 def _has_fields(cls: type) -> bool:
@@ -331,7 +354,8 @@ def _classes_in(hint: Any) -> Iterator[type]:
 
 
 def _parts_of(hint: Any, aliases: tuple[Any, ...] = ()) -> Iterator[Any]:
-    """Yield the hint and those inside it."""
+    """Yield the hint and those inside it. `aliases` are the type aliases that are being expanded.
+    Where one of them refers to itself, it counts as `Any`."""
     yield hint
     parts = get_args(hint)
     if get_origin(hint) is Annotated:
@@ -343,6 +367,8 @@ def _parts_of(hint: Any, aliases: tuple[Any, ...] = ()) -> Iterator[Any]:
     elif is_collection(hint):
         parts = (hint.plain,)
     elif (alias := alias_in(hint)) is not None:
-        parts, aliases = (*parts, Any if alias in aliases else alias.__value__), (*aliases, alias)
+        expansion = Any if alias in aliases else alias.__value__
+        parts = (*parts, expansion)
+        aliases = (*aliases, alias)
     for part in parts:
         yield from _parts_of(part, aliases)

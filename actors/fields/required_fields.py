@@ -85,7 +85,9 @@ def _is_among(placeholder: Unset, callers: Container[object]) -> bool:
 
 def check_fields_get_values(cls: type, is_created_explicitly: bool) -> None:
     """Refuse an actor class that would be created with nothing in a field."""
-    for name in () if is_created_explicitly else required_fields(cls):
+    if is_created_explicitly:
+        return
+    for name in required_fields(cls):
         refuse(
             f"{cls.__qualname__}.{name} needs a default, since the first command for a key "
             "creates its actor; or set it in a @command(creates=True)"
@@ -101,11 +103,11 @@ def blank_actor(cls: type) -> Any:
 def _blank(info: inspect.Type) -> Any:
     """Return the simplest value of a type."""
     info = expanded(info)
-    least: int = getattr(info, "min_length", None) or 0
+    length: int = getattr(info, "min_length", None) or 0
     match info:
         case _ if table_hint(info):
             return Table[Any, Any]()
-        case DequeType() | MappingType() if not least:
+        case DequeType() | MappingType() if not length:
             return info.collection.build()
         case inspect.DataclassType() | NamedTupleType():
             fields = (field for field in info.fields if field.required)
@@ -125,9 +127,9 @@ def _blank(info: inspect.Type) -> Any:
         case ZoneType():
             return ZoneInfo("UTC")
         case inspect.StrType() | inspect.BytesType():
-            return ("0" if isinstance(info, inspect.StrType) else b"0") * least
+            return ("0" if isinstance(info, inspect.StrType) else b"0") * length
         case inspect.CollectionType():
-            return cast(Any, BY_INFO[type(info)].cls)(_blank(info.item_type) for _ in range(least))
+            return cast(Any, BY_INFO[type(info)].cls)(_blank(info.item_type) for _ in range(length))
         case _:
             return ZEROS.get(type(info)) or cast(Any, BY_INFO[type(info)].cls)()
 
@@ -136,5 +138,6 @@ def _number(info: inspect.IntType | inspect.FloatType) -> float:
     """Return the number nearest to zero that a type's limits allow."""
     lows = [bound + step for bound, step in ((info.ge, 0), (info.gt, 1)) if bound is not None]
     highs = [bound - step for bound, step in ((info.le, 0), (info.lt, 1)) if bound is not None]
-    number = min([max([0, *lows]), *highs])
+    at_least = max([0, *lows])
+    number = min([at_least, *highs])
     return float(number) if isinstance(info, inspect.FloatType) else number

@@ -70,9 +70,11 @@ class TextKey:
 
     def from_bytes(self, encoded: bytes) -> Any:
         """Parse a key as it is stored. An actor's `key` calls this at each read."""
-        if self._parse is not self.hint:  # The key is a tuple.
+        is_tuple = self._parse is not self.hint  # An enum is its own parser.
+        if is_tuple:
             try:
-                if msgspec.json.encode(key := self._parse(encoded)) == encoded:
+                key = self._parse(encoded)
+                if msgspec.json.encode(key) == encoded:  # It has the canonical spelling.
                     return key
             except ValueError:
                 pass  # `decode` says what is wrong.
@@ -116,6 +118,7 @@ def text_key_of(actor: object) -> TextKey | None:
 def key_as_sent(message: type, key: Any) -> Any:
     """Convert a key for this class of messages to what a client sends: a tuple or an enum's member
     becomes its string."""
+    # In a message that was generated from a method, `__method__` begins with the actor's class.
     if text_key := text_key_of(getattr(message, "__method__", [None])[0]):
         return text_key.text(key)
     return text_of_key(key) if isinstance(key, Enum) and isinstance(key, str) else key

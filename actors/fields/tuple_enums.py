@@ -3,6 +3,12 @@
 A member travels as its value, like that of any enum. To msgspec the field has a custom type, which finds
 the member again. The state stores such a member as an undeclared value (open_hints.py), and one class may
 be a part of both. So the annotation keeps the note of an undeclared value, and everything else sees `Any`.
+
+    class Planet(Enum):
+        EARTH = (5.97e24, 6.37e6)
+
+The annotation `Planet` thus becomes `Annotated[stand_in, note]`. The *stand-in* is the custom type.
+It is made by `model_text`, like those for pydantic's URLs, and its `cls` is the enum.
 """
 
 from collections.abc import Iterable
@@ -22,7 +28,7 @@ from .open_hints import is_refused_by_msgspec, note_on, open_hint
 def tuple_enum_hint(hint: Any) -> Any:
     """Return what stands for such an enum, or for its union with None. Any other hint gives None."""
     if get_origin(hint) is Annotated and is_model_text(get_args(hint)[0]) and note_on(hint):
-        return hint
+        return hint  # It has been replaced already.
     if note := note_on(hint):
         classes = note.classes
     else:
@@ -32,7 +38,8 @@ def tuple_enum_hint(hint: Any) -> Any:
         return None
     build = _member_or_none if NoneType in classes else _member
     stand_in = model_text(enums[0], inspect.AnyType, build)
-    return cast(Any, Annotated)[stand_in, get_args(open_hint(*classes))[1]]
+    undeclared_note = get_args(open_hint(*classes))[1]
+    return cast(Any, Annotated)[stand_in, undeclared_note]
 
 
 def tuple_enum_in(info: inspect.Type) -> type[Enum] | None:

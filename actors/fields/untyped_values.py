@@ -1,9 +1,10 @@
 """Checks and converts what a message holds where it declares `Any`, a bare container or an alias
 for JSON.
 
-Guarantees: such a value arrives equal to what was sent, or is refused. It never holds a record, an actor or
-a secret, since no declared type would cut those down before a page sees them. The one exception to
-equality is an enum's member in a reply or an event, which arrives as its value.
+Guarantees: such a value arrives equal to what was sent, or is refused. The one exception is an
+enum's member in a reply or an event, which arrives as its value. `Any` never holds a record, an
+actor or a secret. Elsewhere a declared type limits which of their fields a browser sees, and under
+`Any` nothing would.
 
 A message is *lowered* before it is encoded: in a copy, each such value that msgpack would not bring back
 becomes a `Typed` (codec/extensions.py). The declared types say where to look, so other fields keep their
@@ -45,10 +46,11 @@ def is_json_alias(hint: Any) -> bool:
     scalars = [member for member in members if not get_origin(member)]
     if len(containers) != 2 or str not in scalars or not JSON_SCALARS.issuperset(scalars):
         return False
-    array, mapping = sorted(map(get_args, containers), key=len)
-    if len(array) != 1 or len(mapping) != 2 or mapping[0] is not str:
+    # Sorted by their number, the type arguments of the list come before those of the dict.
+    list_arguments, dict_arguments = sorted(map(get_args, containers), key=len)
+    if len(list_arguments) != 1 or len(dict_arguments) != 2 or dict_arguments[0] is not str:
         return False
-    return all(_is_reference(item, alias) for item in (array[0], mapping[1]))
+    return all(_is_reference(item, alias) for item in (list_arguments[0], dict_arguments[1]))
 
 
 def _bare(hint: Any) -> Any:
@@ -67,6 +69,7 @@ def lowered(message: object) -> object:
     """Return the copy of a message to encode. Raises TypeError for a value that would not
     arrive."""
     cls = type(message)
+    # `__boxed__` marks the class that is generated to hold a method's reply.
     takes_enums = "__boxed__" in vars(cls) or "__event__" in vars(cls)
     return _Lowering(takes_enums).declared(message, type_info(cls))
 
@@ -105,7 +108,7 @@ class _Lowering:
         cls = value.__class__
         if cls in UNTOUCHED:
             return value
-        members = alternatives(info)
+        members = alternatives(info)  # The members of a union, or else the one type.
         if isinstance(members[0], inspect.AnyType):
             note = note_on(info)
             return _enum_value(value, note) if note else self._untyped(value, 0)
@@ -119,9 +122,11 @@ class _Lowering:
         if types is None or not issubclass(cls, list | tuple | set | frozenset | deque):
             return value
         items = [*map(self.declared, value, types)]
+        # A set's items are sorted by their bytes, so that equal sets are encoded alike.
         return tuple(sorted(items, key=encode) if issubclass(cls, set | frozenset) else items)
 
     def _record(self, value: Any, members: list[inspect.Type]) -> Any:
+        """Lower a dataclass or an attrs instance, as the member of the union that it belongs to."""
         cls = value.__class__
         records = [member for member in members if isinstance(member, inspect.DataclassType)]
         if not records:
@@ -136,12 +141,14 @@ class _Lowering:
         return copy_as(base, value, self._fields(fields, by_class[base]))
 
     def _fields(self, fields: dict[str, Any], record: inspect.DataclassType) -> dict[str, Any]:
+        """Return a copy of a record's values by field, with those that hold `Any` lowered."""
         types = _untyped_fields(record.cls).items()
         return fields | {
             name: self.declared(fields[name], info) for name, info in types if name in fields
         }
 
     def _mapping(self, value: Any, members: list[inspect.Type]) -> Any:
+        """Lower a mapping, which may be declared as a dict, or may stand for a record."""
         for member in members:
             if isinstance(member, inspect.DictType):
                 keys = (self.declared(key, member.key_type) for key in value)
@@ -159,8 +166,8 @@ class _Lowering:
             raise TypeError(f"a value under Any may be nested at most {DEPTH_MAX} deep")
         depth += 1
         if issubclass(cls, Enum):
-            is_equal = issubclass(cls, str | int)
-            if not is_equal and not self.takes_enums:
+            equals_its_value = issubclass(cls, str | int)
+            if not equals_its_value and not self.takes_enums:
                 raise TypeError(
                     f"under Any, a {cls.__name__} would arrive as its value: declare its type"
                 )
@@ -170,7 +177,7 @@ class _Lowering:
             return _dict_of(keys, (self._untyped(item, depth) for item in value.values()))
         if cls is list or cls is deque:
             return [self._untyped(item, depth) for item in value]
-        kind = KINDS.get(cls)
+        kind = KINDS.get(cls)  # The label by which a `Typed` names the class, if it can.
         if kind in COLLECTIONS:
             items = [self._untyped(item, depth) for item in value]
             return Typed([kind, items if cls is tuple else sorted(items, key=encode)])
@@ -193,7 +200,8 @@ def _is_mapping(cls: type) -> bool:
 
 def _dict_of(keys: Any, items: Any) -> dict[Any, Any]:
     pairs = [*zip(keys, items, strict=True)]
-    if len(result := dict(pairs)) < len(pairs):
+    result = dict(pairs)
+    if len(result) < len(pairs):
         raise TypeError("two keys of a dict would become one: declare the type of its keys")
     return result
 

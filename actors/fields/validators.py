@@ -16,6 +16,14 @@ tree of dicts, or *nodes*, from which pydantic compiles a validator.
 (`_with_children`), and then it wraps the copy (`_with_functions`). A class gets two functions from
 `_Keys`: `renamed` outside of the app's validators, and `checked` inside of them. The compiled
 validator is cached, so those functions get the request's options from `_request`.
+
+Each node has a "type", and most have their children under the keys in `CHILDREN`. A validator
+function is a node too, which wraps the node that it validates. So a model with one before validator
+is:
+
+    function-before -> model -> model-fields -> a node for each field
+
+A class that is used more than once is kept among the schema's "definitions", under its "ref".
 """
 
 from collections.abc import Callable
@@ -55,6 +63,8 @@ SCALARS: dict[str, type] = {
 }
 COPIED = frozenset[type]((dict, list, Decimal))
 """The classes that `Request.as_parsed` replaces."""
+# The values of a node's "type": for a class, for its list of fields, for a validator, and for a
+# dict.
 CLASSES = ("model", "dataclass", "typed-dict")
 FIELD_LISTS = ("model-fields", "dataclass-args", "typed-dict")
 FUNCTIONS = ("function-before", "function-after", "function-wrap")
@@ -123,9 +133,10 @@ class _Context:
 
     owner: Schema = Factory(Schema)
     """The node of the nearest class."""
-    is_entered: bool = False
+    are_keys_renamed: bool = False
     """Whether the node belongs to a class whose keys have been renamed already."""
     is_key: bool = False
+    """Whether the node describes the keys of a dict, which JSON always writes as strings."""
     has_rival: bool = False
     """Whether the node is in a union with `str` or `float`, which accepts some forms unchanged."""
 
@@ -148,23 +159,28 @@ class _Adapter:
     def adapted(self, schema: Schema, context: _Context = _Context()) -> Schema:
         """Return the adapted copy of a node."""
         node = {name: part for name, part in schema.items() if name != "ref"}
-        owner = _unwrapped(node)
-        is_outermost = "ref" in schema or owner is node
+        wrapped = _unwrapped(node)  # This is the node itself, unless that is a validator.
         # A class's node may be wrapped in those of its validators, and the outermost has the `ref`.
         # Rename the keys there, once, so that every validator sees the new keys.
-        is_entry = owner["type"] in CLASSES and is_outermost and not context.is_entered
-        inner = _Context(
+        is_outermost = "ref" in schema or wrapped is node
+        renames_keys = wrapped["type"] in CLASSES and is_outermost and not context.are_keys_renamed
+        children_context = _Context(
             owner=node if node["type"] in CLASSES else context.owner,
-            is_entered=(is_entry or context.is_entered) and node["type"] in FUNCTIONS,
+            # Only a validator's child is still the same object. A field's value is another one.
+            are_keys_renamed=(renames_keys or context.are_keys_renamed)
+            and node["type"] in FUNCTIONS,
             is_key=context.is_key,
             has_rival=node["type"] == "union" and any(map(_is_rival, _choices(node))),
         )
-        copy = self._with_functions(node, self._with_children(node, inner), context)
-        if is_entry:
-            copy = _before(_Keys.of(owner).renamed, copy)
-        return copy | {"ref": schema["ref"]} if "ref" in schema else copy
+        copy = self._with_functions(node, self._with_children(node, children_context), context)
+        if renames_keys:
+            copy = _before(_Keys.of(wrapped).renamed, copy)
+        if "ref" in schema:  # The `ref` moves to the outermost of our wrappers.
+            return copy | {"ref": schema["ref"]}
+        return copy
 
     def _with_children(self, node: Schema, context: _Context) -> Schema:
+        """Return a copy of a node, in which each child is adapted."""
         copy = dict(node)
         if _is_encoded_bytes(node):
             return copy
@@ -172,19 +188,20 @@ class _Adapter:
             # The `fields` of a dataclass's node are only names.
             if name in node and (name, node["type"]) != ("fields", "dataclass"):
                 inner = _Context(context.owner, is_key=True) if name == "keys_schema" else context
-                copy[name] = self._each(node[name], inner)
+                copy[name] = self._adapt_all(node[name], inner)
         return copy
 
-    def _each(self, part: Any, context: _Context) -> Any:
+    def _adapt_all(self, children: Any, context: _Context) -> Any:
         """Adapt a node, or each node in a list, in a dict or in a pair with a label."""
-        cls = part.__class__
+        cls = children.__class__
         if cls is tuple:
-            return self.adapted(part[0], context), part[1]
+            return self.adapted(children[0], context), children[1]
         if cls is list:
-            return [self._each(item, context) for item in part]
-        if isinstance(part.get("type"), str):
-            return self.adapted(part, context)
-        return {name: self._each(item, context) for name, item in part.items()}
+            return [self._adapt_all(child, context) for child in children]
+        # A dict of fields may have the key "type" too, but its value is then a node.
+        if isinstance(children.get("type"), str):
+            return self.adapted(children, context)
+        return {name: self._adapt_all(child, context) for name, child in children.items()}
 
     def _with_functions(self, node: Schema, copy: Schema, context: _Context) -> Schema:
         """Wrap `copy`, the copy of `node`, in the function that reads leftfold's form of that kind
@@ -202,16 +219,20 @@ class _Adapter:
         if kind == "model" and node.get("custom_init"):
             return _function("wrap", _OwnInit(self, copy), copy)
         if kind == "dataclass" and not is_pydantic(node["cls"]):
-            constructor = has_own_constructor(node["cls"]) and constructor_of(node["cls"])
+            constructor = constructor_of(node["cls"]) if has_own_constructor(node["cls"]) else None
             return _constructed(copy, constructor, _Keys.of(node)) if constructor else copy
-        if kind == "is-instance" and is_record(node["cls"]):
+        if kind == "is-instance" and is_record(node["cls"]):  # pydantic does not know the class.
             return _before(partial(_built, node["cls"]), copy)
         if kind == "json-or-python" and _function_of(node["json_schema"]) is pydantic.SecretStr:
             return _before(_refuse_mask, copy)
         return _with_scalar_forms(copy, context)
 
     def _selected_by_tag(self, node: Schema, copy: Schema) -> Schema:
-        """Let `$type` choose the member of a union. Without it, pydantic chooses."""
+        """Let `$type` choose the member of a union. Without it, pydantic chooses.
+
+        The result is a tagged union. It has a choice for each class, labeled like `$Circle`, and
+        the original union under the label `$`, for data that names none of the classes.
+        """
         names = [*map(self._class_name, _choices(node))]
         members = [*zip(_choices(copy), names, strict=True)]
         if node["type"] == "union":  # An error would otherwise name our functions.
@@ -231,6 +252,7 @@ class _Adapter:
         }
 
     def _class_name(self, schema: Schema) -> str:
+        """Return the name of the record class that a node describes, or "" for any other node."""
         node = _unwrapped(schema)
         if node["type"] == "definition-ref":
             node = _unwrapped(self.definitions[node["schema_ref"]])
@@ -238,6 +260,7 @@ class _Adapter:
 
 
 def _function(mode: str, function: Callable[..., object], schema: Schema) -> Schema:
+    """Wrap a node in a validator, whose mode is "before", "after" or "wrap"."""
     call = {"type": "no-info", "function": function}
     return {"type": f"function-{mode}", "function": call, "schema": schema}
 
@@ -246,6 +269,7 @@ _before = partial(_function, "before")
 
 
 def _first_of(*choices: Schema) -> Schema:
+    """Make a node that tries these nodes in order."""
     labeled = [(choice, HIDDEN) for choice in choices]
     return {"type": "union", "mode": "left_to_right", "choices": labeled}
 
@@ -260,6 +284,7 @@ def _function_of(schema: Schema) -> object:
 
 
 def _choices(union: Schema) -> list[Schema]:
+    """Return the nodes of a union's members, without their labels."""
     choices: Any = (
         union["choices"].values() if union["type"] == "tagged-union" else union["choices"]
     )
@@ -282,10 +307,14 @@ def _fields(schema: Schema) -> dict[str, Schema]:
 
 
 def _alias_paths(field: Schema) -> list[list[Any]]:
+    """Return a field's aliases, each as the path of keys that leads to its value. pydantic may have
+    a single key, a single path, or a list of paths."""
     alias: Any = field.get("validation_alias") or []
     if alias.__class__ is str:
         return [[alias]]
-    return alias if not alias or alias[0].__class__ is list else [alias]
+    if not alias or alias[0].__class__ is list:
+        return alias
+    return [alias]
 
 
 def _with_names(field_list: Schema) -> Schema:
@@ -302,8 +331,9 @@ class _Keys:
     """The keys that an object may have, if it stands for one class."""
 
     tag: str
+    """The name of the class, which the object may repeat under `$type`."""
     shown: list[str] = Factory(list[str])
-    """One key for each field."""
+    """One key for each field, for the error that lists them."""
     read: set[str] = Factory(set[str])
     """The keys that pydantic reads."""
     by_name: dict[str, str] = Factory(dict[str, str])
@@ -322,6 +352,7 @@ class _Keys:
         keys = cls(record.__name__)
         for name, field in _fields(owner).items():
             paths = _alias_paths(field) if config.get("validate_by_alias", True) else []
+            # The field's main key is its first alias that is a single key, or else its name.
             key = next((path[0] for path in paths if len(path) == 1), name)
             read = {key, *(path[0] for path in paths)}
             if config.get("validate_by_name"):
@@ -340,14 +371,14 @@ class _Keys:
         check of `data["isAdmin"]` would otherwise miss a value that is sent as `is_admin`."""
         if data.__class__ is not dict:
             return data
-        kept = self.read if _request.get().uses_aliases else ()
+        never_renamed = self.read if _request.get().uses_aliases else ()
         result: dict[Any, Any] = {}
-        for sent, value in data.items():
-            key = sent if sent in kept else self.by_name.get(sent, sent)
+        for sent_key, value in data.items():
+            key = sent_key if sent_key in never_renamed else self.by_name.get(sent_key, sent_key)
             if key in self.ignored or (key == TAG and value == self.tag):
                 continue
             # If a field was sent under two names, the key that pydantic reads wins.
-            if key == sent or key not in result:
+            if key == sent_key or key not in result:
                 result[key] = value
         return result
 
@@ -356,10 +387,11 @@ class _Keys:
         if data.__class__ is not dict or data.keys() <= self.read:
             return data
         request = _request.get()
-        for key in () if request.allows_unknown else data:
-            if key in request.keys and key not in self.read and key not in self.computed:
-                names = ", ".join(self.shown) or "none"
-                raise _refusal(f"Object has no field `{key}`; its fields are: {names}")
+        if not request.allows_unknown:
+            for key in data:
+                if key in request.keys and key not in self.read and key not in self.computed:
+                    names = ", ".join(self.shown) or "none"
+                    raise _refusal(f"Object has no field `{key}`; its fields are: {names}")
         return {key: value for key, value in data.items() if key not in self.computed}
 
 
@@ -386,14 +418,16 @@ class _OwnInit:
 
 
 def _constructed(dataclass: Schema, constructor: Constructor, keys: _Keys) -> Schema:
-    """Call the constructor that a dataclass's author has written. pydantic would skip its checks."""
+    """Return a node that calls the constructor which a dataclass's author has written, since
+    pydantic would skip it and its checks. The node validates the arguments as a TypedDict, and then
+    passes them on. It also accepts a finished instance."""
     fields: dict[str, Schema] = {}
     for name, field in _fields(dataclass).items():
         if name in constructor.parameters:
             is_optional = constructor.parameters[name] in constructor.optional
             schema = field["schema"]
             if is_optional and schema["type"] == "default":
-                schema = schema["schema"]
+                schema = schema["schema"]  # Drop the field's default, so the parameter's applies.
             fields[name] = {
                 "type": "typed-dict-field",
                 "schema": schema,
@@ -436,12 +470,14 @@ def _with_scalar_forms(node: Schema, context: _Context) -> Schema:
         has_own_encoding = context.owner.get("config", {}).get("val_json_bytes", "utf8") != "utf8"
         return node if has_own_encoding else _before(_from_base64, node)
     if context.has_rival and kind in ("int", "enum"):
-        return node
+        return node  # Our reading could take a value that is meant for the `str` or the `float`.
     if kind == "literal":
         hint = cast(Any, Literal)[tuple(node["expected"])]
     elif kind == "enum":
         hint = tuple_enum_hint(node["cls"]) or node["cls"]
-    elif (hint := SCALARS.get(kind)) is None:
+    elif kind in SCALARS:
+        hint = SCALARS[kind]
+    else:
         return node
     either = _first_of(node, _before(partial(_read_as, hint, context.is_key), node))
     return _before(_exact_text, either) if kind == "decimal" else either

@@ -3,6 +3,7 @@
 A *release* switches to a new *build*, or version, of the app, and its *inverses* are the functions
 that undo its conversions in a rollback. The state is copied only if the trial can find something:
 if the release has inverses, or if the new constructors set an attribute that the old ones did not.
+Such an attribute is a *suspect*: objects that the old build has stored may lack it.
 """
 
 from collections.abc import Sequence

@@ -47,10 +47,13 @@ def request_slot(
     refuse_lost_attributes(command)
     refuse_mistaken(command, body)
     encoded = app.route_for(type(command)).actor.encode_key(key)
+    # In a command, `unanswered` counts the session's commands without a reply, including this one.
+    # A query uses that field for the length of the caller's name, which follows its body.
     type_, unanswered = SlotType.COMMAND, 1
     if app.is_query(type(command)):
-        # The machine itself refuses such a key in a command.
-        if len(encoded) > (allowed := machine.limits.key_bytes_max):
+        # The machine itself refuses a long key in a command, so only a query's is checked here.
+        allowed = machine.limits.key_bytes_max
+        if len(encoded) > allowed:
             problem = f"the key has {len(encoded)} bytes, and {allowed} are allowed"
             raise _bad_request(f"{problem}: {KEY_REMEDY}")
         caller_bytes = caller.encode()
@@ -66,9 +69,11 @@ def check_sendable(machine: Machine, slot: bytes, caller: str) -> None:
     """Fail a request that a client would not send. A query's slot has its caller already."""
     __tracebackhide__ = True
     length, type_, _ = HEADER.unpack_from(slot)
-    length += 0 if type_ == SlotType.QUERY else len(caller.encode())
+    if type_ != SlotType.QUERY:
+        length += len(caller.encode())
     allowed = max(SMALL_FRAME_BYTES_MAX, machine.limits.message_bytes_max)
-    # With large frames, the machine refuses it in the same words as a client.
+    # Under the rule `messages_enlarged`, the machine itself refuses the request, in a client's
+    # words.
     if length > allowed and not machine.active_rules.messages_enlarged:
         problem = f"the request has {length} bytes, and {allowed} are allowed"
         raise _bad_request(f"{problem}: {REQUEST_REMEDY}")

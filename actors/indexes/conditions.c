@@ -16,12 +16,15 @@ enum { TEST_FIELD, TEST_OPERATION, TEST_WANTED, TEST_CONDITION, TEST_ITEMS };
 
 static PyObject *value_name, *holds_for_name, *is_nan_name;
 
+/* Return whether a value is a member of an enum. `kind_of` (plain.h) is a HOLDS_ bit for the common built-in scalars,
+ * and 0 for any other value, so it rules out most values quickly. */
 static int is_member(const struct compared_types *types, PyObject *value)
 {
     return !kind_of(value) && PyObject_TypeCheck(value, types->enum_class);
 }
 
-/* Return the value of an enum member that `members` lists, and anything else as it is. */
+/* Return the value of an enum member that `members` lists, and anything else as it is. `members` maps the `id` of
+ * each member to its value, which saves reading the attribute `value`. It may be NULL. */
 static PyObject *new_known_value(const struct compared_types *types, PyObject *members, PyObject *value)
 {
     if (!members || !is_member(types, value))
@@ -78,6 +81,7 @@ int is_plain_value(const struct compared_types *types, PyObject *value)
 {
     if (!PyTuple_CheckExact(value))
         return is_plain_scalar(types, value);
+    /* A tuple is plain if it has only parts that a tuple key may have, such as ints, strings, dates and UUIDs. */
     int is_plain = 1;
     for (Py_ssize_t at = 0; is_plain > 0 && at < Py_SIZE(value); at++) {
         PyObject *part = PyTuple_GetItem(value, at);
@@ -96,10 +100,16 @@ static enum finding compare(const struct compared_types *types, PyObject *value,
         return UNDECIDED;
     /* A value of the same class as the wanted one needs no lookup among the plain classes. Only a tuple then still
      * has its parts checked. */
-    int is_alike = operation != OPERATION_IN && Py_TYPE(value) == Py_TYPE(wanted);
-    int is_plain = is_alike ? !PyTuple_CheckExact(value) || is_plain_value(types, value) > 0 : PySet_Contains(types->plain, (PyObject *)Py_TYPE(value));
-    if (is_plain <= 0)
-        return is_plain ? FAILED : UNDECIDED;
+    int is_same_class = operation != OPERATION_IN && Py_TYPE(value) == Py_TYPE(wanted);
+    int is_plain;
+    if (is_same_class)
+        is_plain = !PyTuple_CheckExact(value) || is_plain_value(types, value) > 0;
+    else
+        is_plain = PySet_Contains(types->plain, (PyObject *)Py_TYPE(value));
+    if (is_plain < 0)
+        return FAILED;
+    if (!is_plain)
+        return UNDECIDED;
     int has_no_order = is_nan(types, value);
     if (has_no_order)
         return has_no_order < 0 ? FAILED : DOES_NOT_HOLD;
@@ -141,10 +151,15 @@ enum finding test_actor(const struct compared_types *types, const struct test *t
         return UNDECIDED;
     PyObject *new_stored = PyObject_GetAttr(actor, test->field);
     PyObject *new_value = new_stored ? new_comparable(types, test->members, new_stored) : NULL;
-    enum finding finding = !new_value                                 ? FAILED
-                           : test->operation == OPERATION_CONTAINS    ? contains(types, new_value, test->wanted)
-                           : test->operation == OPERATION_STARTS_WITH ? starts_with(new_value, test->wanted)
-                                                                      : compare(types, new_value, test->operation, test->wanted);
+    enum finding finding;
+    if (!new_value)
+        finding = FAILED;
+    else if (test->operation == OPERATION_CONTAINS)
+        finding = contains(types, new_value, test->wanted);
+    else if (test->operation == OPERATION_STARTS_WITH)
+        finding = starts_with(new_value, test->wanted);
+    else
+        finding = compare(types, new_value, test->operation, test->wanted);
     Py_XDECREF(new_value);
     Py_XDECREF(new_stored);
     return finding;

@@ -2,6 +2,10 @@
 
 A *lookup* is a call of `find` or `count`. The *rank* of a value is a form of it that Python sorts
 in the lookup's order.
+
+A `Search` holds the parsed arguments of a lookup. Each `Condition` tests one field of an actor, and
+`matcher` combines them into one test that runs in C where it can. An `Order` sorts actors, and
+skips those up to a `Cursor`. Throughout, the operator for equality is the empty string.
 """
 
 import operator
@@ -90,9 +94,10 @@ class Condition(NamedTuple):
             )
         if self.operator == IN:
             return not is_nan(value) and value in self.value
-        if (value is None and self.operator) or is_nan(value) or is_nan(self.value):
+        is_range = self.operator != ""
+        if (value is None and is_range) or is_nan(value) or is_nan(self.value):
             return False
-        if self.operator:
+        if is_range:
             check_has_order(self.field, value)
         try:
             return OPERATORS[self.operator](value, comparable(self.value))
@@ -117,17 +122,19 @@ def matcher(conditions: list[Condition]) -> Callable[[object], bool]:
     """A function that tells whether an actor meets all conditions, which it tests in this order."""
     tests = list[tuple[str, int, Any, Condition]]()
     for condition in conditions:
-        field, name, wanted = condition
-        if name != IN:
+        field, suffix, wanted = condition
+        if suffix == IN:
+            operation = OPERATIONS[IN]
+        else:
             wanted = comparable(wanted)
-        # C gets a test only if it can compare the wanted value. It gets None only for equality,
-        # whose operator is the empty name.
-        is_plain = name == IN or (
-            type(wanted) in COMPARED_IN_C
-            and (wanted is not None or not name)
-            and not is_nan(wanted)
-        )
-        tests.append((field, OPERATIONS[name] if is_plain else IN_PYTHON, wanted, condition))
+            # C gets a test only if it can compare the wanted value, and None only for equality.
+            is_decided_in_c = (
+                type(wanted) in COMPARED_IN_C
+                and (wanted is not None or suffix == "")
+                and not is_nan(wanted)
+            )
+            operation = OPERATIONS[suffix] if is_decided_in_c else IN_PYTHON
+        tests.append((field, operation, wanted, condition))
     return partial(_native.meets_all, *compared_types(), tuple(tests))
 
 
@@ -151,15 +158,18 @@ class Order(NamedTuple):
     descending: tuple[bool, ...]
     """Whether the order is descending, for each field and then for the key."""
     rank_key: Callable[[Any], Any] = text_of_key
+    """Returns the rank of an actor's key."""
 
     def sorted(self, actors: list[Any], after: Cursor | None = None) -> list[Any]:
-        """The actors that follow the cursor, in order."""
+        """Return the actors that follow the cursor, in order."""
         # There is one column of values for each field of the order, and a last one for the keys.
         columns = [[*map(operator.attrgetter(field), actors)] for field in self.fields]
         if _have_uuid_keys(actors) and (after is None or type(after.key) is UUID):
-            # A UUID is made and compared in Python, and its bytes have the same order.
+            # Making and comparing UUIDs runs Python code, which is slow. The stored bytes of the
+            # keys have the same order, so sort by those.
             columns.append([*map(_native.stored_key, actors)])
-            after = after and Cursor(after.values, after.key.bytes)
+            if after is not None:
+                after = Cursor(after.values, after.key.bytes)
         else:
             columns.append([*map(operator.attrgetter("key"), actors)])
         # In the fast case, the values are sorted as they are. If they cannot be compared, the
@@ -167,18 +177,20 @@ class Order(NamedTuple):
         if after is None and self._are_plain(columns):
             ranks = [*zip(*columns, strict=True)] if self.fields else columns[0]
             with suppress(TypeError):
-                places = sorted(
+                positions = sorted(
                     range(len(ranks)), key=ranks.__getitem__, reverse=self.descending[0]
                 )
-                return [*map(actors.__getitem__, places)]
+                return [*map(actors.__getitem__, positions)]
         if after is not None:
             # Rank the cursor along with the actors, as one more row. Its rank is then `ranks[-1]`.
             for column, value in zip(columns, (*after.values, after.key), strict=True):
                 column.append(value)
-        *columns, keys = columns
-        ranks = [*zip(*map(_ranks, self.fields, columns), map(self.rank_key, keys), strict=True)]
+        *field_columns, keys = columns
+        field_ranks = map(_ranks, self.fields, field_columns)
+        # Turn the columns into rows. An actor's rank is a tuple: its fields' ranks, and its key's.
+        ranks = [*zip(*field_ranks, map(self.rank_key, keys), strict=True)]
         try:
-            ranked = [*zip(ranks, actors, strict=False)]
+            ranked = [*zip(ranks, actors, strict=False)]  # This leaves out the cursor's row.
             if after is not None:
                 ranked = [pair for pair in ranked if self._follows(pair[0], ranks[-1])]
             if len(set(self.descending)) == 1:
@@ -199,7 +211,8 @@ class Order(NamedTuple):
         for column in values:
             if not ORDERED_AS_THEY_ARE.issuperset(map(type, column)):
                 return False
-        is_uniform = (not self.descending[0]) not in self.descending  # No direction differs.
+        opposite_direction = not self.descending[0]
+        is_uniform = opposite_direction not in self.descending
         return (
             is_uniform and self.rank_key is text_of_key and PLAIN_KEYS.issuperset(map(type, keys))
         )
@@ -236,7 +249,8 @@ def _have_uuid_keys(actors: list[Any]) -> bool:
 
 
 def _ranks(field: str, values: list[Any]) -> list[Any]:
-    """Values that compare as the field's do, with None first."""
+    """Return the ranks of a field's values. Unless the values are their own ranks, each rank is a
+    pair that begins with False for None, so that None sorts first."""
     if {*map(type, values)} <= ORDERED_AS_THEY_ARE and not _native.may_hold_local_time(values):
         return values
     for value in values:

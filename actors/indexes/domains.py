@@ -5,6 +5,9 @@ through, since they stand for a value that is missing. The check runs none of th
 
 Lookups compare enums by their values. So they also fail for a member of another enum, and for a range
 or an order if an enum's own comparisons disagree with its values.
+
+`domains_of` describes each field of an actor class once, as a `Domain`, whose `check` methods a
+lookup then calls. An *alternative* of a type is a member of its union, or else the type itself.
 """
 
 from datetime import date
@@ -39,6 +42,7 @@ class Domain(NamedTuple):
     """The values that a field, or a part of one, can equal."""
 
     where: str
+    """The name of the field or part, for errors."""
     classes: frozenset[type]
     """The classes of which any instance may equal the field's value."""
     choices: frozenset[object]
@@ -74,8 +78,10 @@ class Domain(NamedTuple):
     def check_members(self, value: object) -> None:
         """Raise for a member of another enum, which would pass for the one with its value."""
         if isinstance(value, tuple):
-            for parts in self.tuples if len(self.tuples) == 1 else ():
-                for domain, part in zip(parts, cast(tuple[object, ...], value), strict=False):
+            if len(self.tuples) == 1:  # With several kinds of tuple, it is unclear which is meant.
+                for domain, part in zip(
+                    self.tuples[0], cast(tuple[object, ...], value), strict=False
+                ):
                     domain.check_members(part)
         elif isinstance(value, Enum) and self.enums and not self._has_member_like(value):
             given = f"{type(value).__name__}.{value.name}"
@@ -85,12 +91,14 @@ class Domain(NamedTuple):
             )
 
     def _has_member_like(self, value: Enum) -> bool:
+        """Return whether the field's enums have this member, or a namesake with the same value."""
         alike = (member for cls in self.enums for member in cls if member.value == value.value)
         return type(value) in self.enums or any(is_namesake(value, member) for member in alike)
 
     def check_order(self) -> None:
         """Raise if a range or an order would differ from Python's comparison."""
-        for cls in self.misordered:
+        if self.misordered:
+            cls = self.misordered[0]
             raise ContextMisuse(
                 f"find: {cls.__name__} has an order of its own, but lookups would order {self.where} "
                 "by its values. Use an IntEnum, or list the members with `__in`"
@@ -134,10 +142,13 @@ def _class_of_part(info: inspect.Type) -> type | None:
 
 
 def _admit(domains: tuple[Domain, ...], parts: Any) -> bool:
+    """Return whether each part of a tuple is in the domain at its position."""
     return len(parts) == len(domains) and all(map(Domain.admits, domains, parts))
 
 
 def _may_be(value: Any, info: inspect.Type) -> bool:
+    """Return whether a value has the class of a non-scalar alternative. Its items are not
+    examined."""
     if isinstance(info, inspect.TupleType):
         return False  # A tuple is judged by its parts.
     cls = class_of_values(info)
@@ -160,12 +171,12 @@ def _domain(where: str, types: list[inspect.Type], *, has_items: bool = True) ->
     """Build the domain of a value that may have any of these types. `has_items` is false for the
     domain of an item or of a tuple's part, since `__contains` looks only one level deep."""
     classes, choices = set[type](), set[Any]()
-    values, others = dict[int, object](), list[inspect.Type]()
+    member_values, non_scalars = dict[int, object](), list[inspect.Type]()
     enums = list[type[Enum]]()
     for info in (member for each in types for member in alternatives(each)):
         if isinstance(info, inspect.EnumType):
             enums.append(info.cls)
-            values |= {id(member): member.value for member in info.cls}
+            member_values |= {id(member): member.value for member in info.cls}
         if isinstance(info, inspect.EnumType) and issubclass(info.cls, Flag):
             classes.add(int)  # A Flag's members can be combined into any integer.
         elif isinstance(info, inspect.EnumType):
@@ -175,31 +186,41 @@ def _domain(where: str, types: list[inspect.Type], *, has_items: bool = True) ->
         elif cls := scalar_class(info):
             classes.add(cls)
         else:
-            others.append(info)
+            non_scalars.append(info)
     # Numbers of different classes may be equal. But a float field does not admit every Decimal, nor
     # the reverse: `admits` tests each such value.
     if classes & {float, Decimal}:
         classes |= {bool, int}
     elif classes & NUMBERS:
         classes |= NUMBERS
-    inner = [item for info in others for item in _item_types(info)] if has_items else []
-    items = _domain(f"an item of {where}", inner, has_items=False) if inner else None
+    item_types = [item for info in non_scalars for item in _item_types(info)] if has_items else []
+    items = _domain(f"an item of {where}", item_types, has_items=False) if item_types else None
     tuples = tuple(
         tuple(_domain(where, [part], has_items=False) for part in info.item_types)
-        for info in others
+        for info in non_scalars
         if isinstance(info, inspect.TupleType)
     )
     misordered = tuple(filter(_has_own_order, enums))
     for part in chain.from_iterable(tuples):
-        values |= part.members
+        member_values |= part.members
         misordered += part.misordered
-    scalars = frozenset(classes), frozenset(choices), values
-    return Domain(where, *scalars, tuple(enums), misordered, tuples, tuple(others), items)
+    return Domain(
+        where=where,
+        classes=frozenset(classes),
+        choices=frozenset(choices),
+        members=member_values,
+        enums=tuple(enums),
+        misordered=misordered,
+        tuples=tuples,
+        others=tuple(non_scalars),
+        items=items,
+    )
 
 
 @lru_cache(CLASSES_MAX)
 def _has_own_order(cls: type[Enum]) -> bool:
-    """Whether a comparison that its author has written disagrees with that of the values."""
+    """Return whether a comparison method that the enum's author has written disagrees with the
+    comparison of the values. It is tried on each two members with adjacent values, both ways."""
     own = [name for name in COMPARISONS if isinstance(getattr(cls, name), FunctionType)]
     try:
         neighbors = pairwise(sorted(cls, key=lambda member: member.value)) if own else ()

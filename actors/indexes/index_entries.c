@@ -6,6 +6,10 @@
  * sortable.py defines the encoding. This file repeats it for the common types: integers, booleans, short strings,
  * and constants such as enum members. Any other value takes a call of its field's *reducer*, or of `encode` in
  * Python. Invariant: all these ways give the same bytes for the same value.
+ *
+ * A reducer is a function that turns a value into its bytes, or into an integer that sorts as the value does. A *row*
+ * is the value, or the tuple of values, that one entry is made from. `entry_of` makes an entry from a row and a key,
+ * and `key_in_entry` reads the key back. The functions after those visit an actor's rows, and find duplicates.
  */
 #include "index.h"
 
@@ -17,6 +21,7 @@ static void flip_key(const struct index *self, uint8_t *key, size_t length, int 
     if (!self->has_int_keys || length != sizeof word)
         return;
     memcpy(&word, key, sizeof word);
+    /* Read as a little-endian word, the sortable form has its sign bit in the lowest byte. */
     word = __builtin_bswap64(word ^ (is_sortable ? 0x80 : UINT64_C(1) << 63));
     memcpy(key, &word, sizeof word);
 }
@@ -114,6 +119,7 @@ static inline int join_bytes(const struct index *self, uint8_t buffer[2 * SHORT_
     return done ? 1 : raise_no_memory();
 }
 
+/* Encode a value, in C if possible and otherwise in Python, and make an entry of it and a key. */
 static int join_entry(const struct index *self, PyObject *value, const uint8_t *key, size_t key_length, struct entry *entry)
 {
     uint8_t buffer[2 * SHORT_BYTES];
@@ -144,6 +150,7 @@ static uint8_t *rank_in_python(const struct index *self, const uint8_t *key, siz
     const uint8_t *rank = bytes_of(new_rank, length);
     uint8_t *bytes = NULL;
     if (rank) {
+        /* The 3 is for the zero byte and the two bytes of the key's length. */
         bytes = malloc((size_t)*length + key_length + 3);
         if (bytes)
             memcpy(bytes, rank, (size_t)*length);
@@ -188,6 +195,7 @@ const uint8_t *key_in_entry(const struct index *self, const struct entry *entry,
     key += value_length;
     *length -= value_length;
     if (self->rank != Py_None) {
+        /* This is a tuple key. Its JSON comes just before its length, which ends the entry (`entry_of_tuple`). */
         uint16_t stored_length;
         const uint8_t *end = key + *length - sizeof stored_length;
         memcpy(&stored_length, end, sizeof stored_length);
@@ -218,6 +226,7 @@ PyObject *bytes_of_entry(const struct entry *entry)
     return bytes_from(bytes, length);
 }
 
+/* Call `visit` with one row for each item of the indexed collection. */
 static int visit_items(struct index *self, PyObject *value, row_visitor visit, void *argument)
 {
     PyObject *new_rows = new_item_rows(value, self->fields_count, self->collection_at, self->get_items);
@@ -270,10 +279,11 @@ PyObject *new_encoding(const struct index *self, Py_ssize_t field, PyObject *val
     size_t length = field < self->fields_count ? encode_field(self, field, value, bytes) : 0;
     if (length)
         return bytes_from(bytes, length);
+    /* `encode_field` also gives up on a text that is long or has a zero byte. The field's reducer can encode that. */
     int is_text = PyBytes_CheckExact(value) || (PyUnicode_CheckExact(value) && is_utf8(value));
     if (!is_text || PyErr_Occurred() || field >= self->fields_count || (PyObject *)Py_TYPE(value) != self->kinds[field])
         return NULL;
-    return PyObject_Vectorcall(self->reducers[field], &value, 1, NULL); /* it is long, or has a zero */
+    return PyObject_Vectorcall(self->reducers[field], &value, 1, NULL);
 }
 
 PyObject *index_encoding(PyObject *object, PyObject *arguments)

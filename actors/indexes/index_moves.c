@@ -13,7 +13,7 @@
  */
 #include "index.h"
 
-/* Return whether one of a new actor's indexed fields has no value yet. */
+/* Return whether one of a new actor's indexed fields has no value yet. In a compound index, `value` is a tuple. */
 static int has_placeholder(const struct index *self, PyObject *value)
 {
     for (Py_ssize_t at = 0; self->fields_count > 1 && at < self->fields_count; at++)
@@ -85,7 +85,8 @@ static int make_move(struct undo_log *log, const struct index *self, PyObject *k
             free_move(move);
             return 0;
         }
-        log->has_unindexed |= adds; /* only a new value without an entry counts */
+        if (adds) /* the new value has no entry, so the commit has to check that it was replaced */
+            log->has_unindexed = 1;
     }
     if (self->changes && !collect_move(self, move)) {
         free_move(move);
@@ -96,9 +97,13 @@ static int make_move(struct undo_log *log, const struct index *self, PyObject *k
 
 /* Deferred moves */
 
-/* The queue is a ring, and its moves are numbered without wrapping. These counters divide it, each at most as high as
- * the next: `applied`, then `guessed` from its last step down to step 0, `committed`, and `end`. The moves before
- * `guessed[step]` are past that step of prefetching. Those from `committed` on belong to the running transaction. */
+/* The queue is a ring, and its moves are numbered without wrapping. These counters divide it, from the oldest move to
+ * the newest:
+ *
+ *     applied <= guessed[GUESS_STEPS - 1] <= ... <= guessed[0] <= committed <= end
+ *
+ * A *guess* is the number of the leaf in which an entry probably belongs, and each step of prefetching refines it. The
+ * moves before `guessed[step]` are past that step. Those from `committed` on belong to the running transaction. */
 static struct move *deferred_move(struct index *self, size_t number) { return &self->deferred[number % DEFERRED_MAX]; }
 
 /* Apply the queued moves up to the number `end`. */
@@ -157,6 +162,7 @@ static int undo_deferred(struct change *change)
 int defer_move(struct undo_log *log, struct index *self, PyObject *key, PyObject *const values[2])
 {
     static const struct change_kind deferred = {.undo = undo_deferred, .finish = commit_deferred};
+    /* The transaction's first queued move logs one change, which commits or drops all of its moves. */
     if (self->end == self->committed && !log_change(log, &deferred, (PyObject *)self))
         return 0;
     if (!make_move(log, self, key, values, deferred_move(self, self->end)))
@@ -173,13 +179,15 @@ void clear_index(struct index *self)
     clear_entries(&self->tree);
 }
 
-/* Immediate moves. Each half is a change with the index as its owner, the actor's key, and the row as `old`. */
+/* Immediate moves. A *row* is the value, or the tuple of values, that one entry is made from. An actor has one row, or
+ * one for each item of an indexed collection. Each half of a move is logged as a change with the index as its owner,
+ * the actor's key, and the row as `old`. */
 
 static int undo_entry(struct change *change)
 {
     struct index *self = (struct index *)change->owner;
     struct move move = {.guesses = {NO_GUESS, NO_GUESS}};
-    int adds = !change->added;
+    int adds = !change->added; /* do the opposite */
     const uint8_t *key = (uint8_t *)PyBytes_AsString(change->key);
     if (!entry_of(self, change->old, key, (size_t)Py_SIZE(change->key), &move.entries[adds]))
         return 0;
@@ -231,6 +239,7 @@ int apply_move(struct undo_log *log, struct index *self, PyObject *key, PyObject
 {
     if (!has_collection(self))
         return move_row(log, self, key, values);
+    /* Remove the entries for all items of the old collection, and then add those for the new one. */
     int done = 1;
     for (int adds = 0; done && adds < 2; adds++) {
         if (!values[adds])

@@ -1,11 +1,15 @@
 /* Lists and counts the entries in a range of an index. index.h gives the overview.
  *
  * Invariant: a read sees the running transaction's own writes. Each begins with `open_range`, which applies the
- * writes in the undo log, and then the moves that are still queued.
+ * writes in the undo log, and then the *moves* of actors from one entry to another that index_moves.c has queued.
+ *
+ * An *entry* is the bytes of an indexed value, followed by those of an actor's key. A *span* is a range of entries,
+ * given as two byte strings, of which the end is excluded.
  */
 #include "index.h"
 #include "key_runs.h"
 
+/* Add one to the prefix's last byte. A byte that is END (0xff) cannot grow, so trailing ones are dropped first. */
 PyObject *new_prefix_end(PyObject *prefix)
 {
     Py_ssize_t length;
@@ -36,7 +40,8 @@ static int make_bound(struct entry *entry, PyObject *bound)
 static int open_range(struct index *self, struct span span, struct entry *low, struct entry *high)
 {
     struct transaction *transaction = active_transaction();
-    *low = *high = (struct entry){.rest = 1}; /* empty, so that they can be freed after a failure */
+    /* An odd `rest` marks an entry that owns no memory, so both can be freed even after a failure. */
+    *low = *high = (struct entry){.rest = 1};
     if (!transaction)
         return 0;
     if (!update_indexes(transaction, 0))
@@ -139,6 +144,7 @@ PyObject *index_key_runs(PyObject *object, PyObject *arguments)
     struct key_runs runs = {0};
     if (open_range(self, span, &low, &high))
         runs = begin_key_runs(run_keys);
+    /* `runs.new_list` is NULL after any failure, above or in the loop. `end_key_runs` then returns NULL. */
     for (struct cursor cursor = find_cursor(&self->tree, &low); runs.new_list; step_forward(&self->tree, &cursor)) {
         const struct entry *entry = entry_at(&self->tree, cursor);
         if (!entry || compare_entries(entry, &high) >= 0)

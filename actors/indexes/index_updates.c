@@ -17,6 +17,11 @@
  * A *move* removes an actor's entry for `values[0]` and adds one for `values[1]`, and either value may be NULL.
  * `may_defer` allows a move to be queued instead of being made at once. Only the last update of a small transaction
  * does that, and only for an index that is neither unique nor on a collection.
+ *
+ * A *change* is one record of the undo log. For a written field, its `owner` is the actor, `at` is the offset of the
+ * field's slot, and `old` is the value before. `follow_write` handles one such change. It moves the actor at once in
+ * an index on a single scalar. For any other index, `note_old_value` first collects the actor's old values, and
+ * `move_compounds` moves it afterwards. `prepare_indexes` makes the last update, and the checks for the commit.
  */
 #include "index.h"
 
@@ -24,7 +29,8 @@
  * compound index depends on several fields, and a collection has many entries. */
 static inline int collects_writes(const struct index *self) { return self->fields_count > 1 || has_collection(self); }
 
-/* Undo an update's mark: the indexes have to read the log again from where that update began. */
+/* Undo an update's mark: the indexes have to read the log again from where that update began. A mark is
+ * a change whose `at` holds the address of the log, and whose `removed` holds that position. */
 static int undo_update(struct change *change)
 {
     ((struct undo_log *)change->at)->indexed = (size_t)change->removed;
@@ -50,6 +56,7 @@ static inline struct index *next_index(struct transaction *transaction, const st
                 continue;
             if (*number == Py_SIZE(actors->indexes))
                 *number = -1; /* so that the next call ends at once */
+            /* An instance that the state does not hold under its key has no entries. */
             PyObject *key = key_of_actor(transaction, change->owner);
             PyObject *stored = table_object(actors->instances, (uint8_t *)PyBytes_AsString(key), (uint32_t)Py_SIZE(key));
             return stored == change->owner ? index : NULL;
@@ -76,10 +83,11 @@ static inline int move_actor(struct transaction *transaction, struct index *inde
     return done;
 }
 
-/* Return `earlier[name]`, borrowed. If it is missing, it is added as for an actor none of whose fields was written. */
-static PyObject *noted_values(PyObject *earlier, PyObject *name, const struct index *index, PyObject *instance)
+/* Return `old_values[index_and_key]`, borrowed. If it is missing, it is added as for an actor none of whose fields
+ * was written. */
+static PyObject *noted_values(PyObject *old_values, PyObject *index_and_key, const struct index *index, PyObject *instance)
 {
-    PyObject *noted = PyDict_GetItem(earlier, name);
+    PyObject *noted = PyDict_GetItem(old_values, index_and_key);
     if (noted)
         return noted;
     PyObject *new_noted = PyList_New(index->fields_count + 1);
@@ -87,7 +95,7 @@ static PyObject *noted_values(PyObject *earlier, PyObject *name, const struct in
         return NULL;
     for (Py_ssize_t at = 0; at <= index->fields_count; at++)
         PyList_SetItem(new_noted, at, Py_NewRef(instance));
-    if (PyDict_SetItem(earlier, name, new_noted) == 0)
+    if (PyDict_SetItem(old_values, index_and_key, new_noted) == 0)
         noted = new_noted;
     Py_DECREF(new_noted);
     return noted;
@@ -95,22 +103,22 @@ static PyObject *noted_values(PyObject *earlier, PyObject *name, const struct in
 
 /* Record the value that a field had before the first write to it.
  *
- * `*new_earlier` maps (index, key) to a list: the actor, followed by one item for each field of the index. That item
+ * `*new_old_values` maps (index, key) to a list: the actor, followed by one item for each field of the index. That item
  * is the field's oldest value, or one of two markers. The actor itself means that the field was not written, and the
  * index means that it had no value.
  */
-static int note_old_value(struct transaction *transaction, PyObject **new_earlier, struct index *index, Py_ssize_t field,
+static int note_old_value(struct transaction *transaction, PyObject **new_old_values, struct index *index, Py_ssize_t field,
                           const struct change *change)
 {
-    if (!*new_earlier)
-        *new_earlier = PyDict_New();
-    if (!*new_earlier)
+    if (!*new_old_values)
+        *new_old_values = PyDict_New();
+    if (!*new_old_values)
         return 0;
-    PyObject *new_name = PyTuple_Pack(2, index, key_of_actor(transaction, change->owner));
-    if (!new_name)
+    PyObject *new_index_and_key = PyTuple_Pack(2, index, key_of_actor(transaction, change->owner));
+    if (!new_index_and_key)
         return 0;
-    PyObject *noted = noted_values(*new_earlier, new_name, index, change->owner);
-    Py_DECREF(new_name);
+    PyObject *noted = noted_values(*new_old_values, new_index_and_key, index, change->owner);
+    Py_DECREF(new_index_and_key);
     if (!noted)
         return 0;
     int is_first_write = PyList_GetItem(noted, field + 1) == change->owner;
@@ -144,12 +152,12 @@ static int move_compound(struct transaction *transaction, struct index *index, P
     return done;
 }
 
-static int move_compounds(struct transaction *transaction, PyObject *earlier, int may_defer)
+static int move_compounds(struct transaction *transaction, PyObject *old_values, int may_defer)
 {
-    PyObject *name, *noted;
+    PyObject *index_and_key, *noted;
     Py_ssize_t position = 0;
-    while (PyDict_Next(earlier, &position, &name, &noted)) {
-        struct index *index = (struct index *)PyTuple_GetItem(name, 0);
+    while (PyDict_Next(old_values, &position, &index_and_key, &noted)) {
+        struct index *index = (struct index *)PyTuple_GetItem(index_and_key, 0);
         if (!move_compound(transaction, index, noted, may_defer))
             return 0;
     }
@@ -157,7 +165,7 @@ static int move_compounds(struct transaction *transaction, PyObject *earlier, in
 }
 
 /* Update each index of the field that a change has written. */
-static inline int follow_write(struct transaction *transaction, const struct change *change, PyObject **new_earlier,
+static inline int follow_write(struct transaction *transaction, const struct change *change, PyObject **new_old_values,
                                int may_defer)
 {
     Py_ssize_t number = 0, field;
@@ -169,7 +177,7 @@ static inline int follow_write(struct transaction *transaction, const struct cha
             return 0;
         int done;
         if (collects_writes(index))
-            done = note_old_value(transaction, new_earlier, index, field, change);
+            done = note_old_value(transaction, new_old_values, index, field, change);
         else
             done = move_actor(transaction, index, change->owner, change->old, may_defer);
         if (!done)
@@ -193,16 +201,16 @@ int update_indexes(struct transaction *transaction, int is_final)
         mark->at = (Py_ssize_t)log;
         mark->removed = (Py_ssize_t)first;
     }
-    PyObject *new_earlier = NULL;
+    PyObject *new_old_values = NULL;
     int may_defer = is_final && end - first <= SMALL_TRANSACTION_CHANGES;
     int done = 1;
     for (size_t at = first; done && at < end; at++) {
-        struct change change = log->changes[at]; /* the log may move */
-        done = follow_write(transaction, &change, &new_earlier, may_defer);
+        struct change change = log->changes[at]; /* a copy, since moves add to the log, which may reallocate it */
+        done = follow_write(transaction, &change, &new_old_values, may_defer);
     }
-    if (done && new_earlier)
-        done = move_compounds(transaction, new_earlier, may_defer);
-    Py_XDECREF(new_earlier);
+    if (done && new_old_values)
+        done = move_compounds(transaction, new_old_values, may_defer);
+    Py_XDECREF(new_old_values);
     if (done)
         log->indexed = log->count;
     return done;
@@ -231,7 +239,7 @@ static int check_entry(struct index *self, PyObject *value, void *key)
 }
 
 /* The bit that stands for a field's slot. In a class with many fields, several share a bit. */
-static uint64_t slot_bit(size_t offset) { return UINT64_C(1) << offset / sizeof(PyObject *) % 64; }
+static uint64_t slot_bit(size_t offset) { return UINT64_C(1) << (offset / sizeof(PyObject *) % 64); }
 
 uint64_t indexed_slots(PyObject *indexes)
 {
@@ -310,8 +318,8 @@ int index_actor(struct transaction *transaction, PyObject *instance, int adds)
     const struct actors *actors = actors_of(transaction, instance);
     for (Py_ssize_t at = 0; actors && at < Py_SIZE(actors->indexes); at++) {
         struct index *index = (struct index *)PyTuple_GetItem(actors->indexes, at);
-        /* Read past the constructor's writes now. Later, their old values would be taken for those that the actor is
-         * indexed by. */
+        /* Have the indexes consume the constructor's writes now, before the actor gets its entry. A later update would
+         * take the values from before those writes for the entry's, and so would fail to remove that entry. */
         if (adds && collects_writes(index) && !update_indexes(transaction, 0))
             return 0;
         PyObject *values[2] = {NULL, NULL};

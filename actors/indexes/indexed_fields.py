@@ -3,6 +3,10 @@
 A field holds a scalar, a tuple that could be a key, or a collection of either. An index learns of a
 change only when the field is assigned, so it refuses any value that could change in place.
 frozen_buffers.c first turns a field's bytearray or memoryview into bytes.
+
+The bytes sort as the values do (sortable.py). ABSENT encodes None, PRESENT is above None and at or
+below every other encoding, and END is above all. A value's *bounds* are the two byte strings
+between which the index has its entries.
 """
 
 from collections.abc import Callable
@@ -52,7 +56,9 @@ class IndexedField:
     kind: type
     """The type of the field's values. For an enum, it is the type of the members' values."""
     convert: Callable[[Any], Any]
+    """Converts a value of another class to the field's declared type."""
     where: str
+    """The class and the field, for errors."""
     constants: dict[int, bytes] = attrs.field(factory=dict[int, bytes], eq=False, repr=False)
     """The encodings of None and of an enum's members, by `id`, since a member's hash runs Python."""
     parts: tuple[IndexedField, ...] = ()
@@ -67,7 +73,8 @@ class IndexedField:
 
     @property
     def reducer(self) -> Callable[[Any], bytes | int | None]:
-        """See `REDUCERS`."""
+        """The function that C calls to encode a value. It returns the bytes, or an integer that
+        sorts as the value does, or None to leave the value to `encode`."""
         if self.parts:
             parts = tuple((part.kind, part.constants, ENCODERS[part.kind]) for part in self.parts)
             return partial(_native.encode_parts, parts)
@@ -75,7 +82,7 @@ class IndexedField:
 
     def serves(self, field: str, operator: str) -> bool:
         """Return whether this field's entries can answer a condition with this field and
-        operator."""
+        operator. The entries of a collection answer only `__contains`, and no others do."""
         return field == self.name and (operator == CONTAINS) == (self.collection is not None)
 
     def items(self, value: Any) -> tuple[Any, ...]:
@@ -98,7 +105,8 @@ class IndexedField:
             if encoded := self.constants.get(id(value)):
                 return encoded
             can_change = is_stored and not isinstance(value, IMMUTABLE)
-            # No log from before that rule has an index on a collection.
+            # Logs from before the rule `indexed_buffers_frozen` may store a mutable value, and
+            # must replay. None of them has an index on a collection, so that always refuses one.
             if can_change and (self.collection or RUNNING_ENTRY.rules.indexed_buffers_frozen):
                 raise self._needs(self.kind, value)
             value = self.convert(value)
@@ -116,7 +124,9 @@ class IndexedField:
             return encode_integer(ceil(value)), encode_integer(floor(value) + 1)
         if self.parts and value is not None:
             start, end = self._bounds_of_parts(value)
-            return start, start if len(value) < len(self.parts) else end
+            if len(value) < len(self.parts):
+                return start, start  # No entry equals a shorter tuple.
+            return start, end
         encoded = self.encode(value, is_stored=False)
         return encoded, prefix_end(encoded)
 
@@ -125,7 +135,10 @@ class IndexedField:
         parts."""
         if self.parts:
             return self._bounds_of_parts(prefix)
-        if self.kind not in (str, bytes) or not isinstance(prefix := comparable(prefix), self.kind):
+        if self.kind not in (str, bytes):
+            raise TypeError(NO_PREFIX)
+        prefix = comparable(prefix)
+        if not isinstance(prefix, self.kind):
             raise TypeError(NO_PREFIX)
         start = ENCODERS[self.kind](prefix).removesuffix(TEXT_END)
         return start, prefix_end(start)
@@ -139,6 +152,7 @@ class IndexedField:
         return type(comparable(value)) in (self.kind, NoneType, *NUMBERS.get(self.kind, ()))
 
     def _bounds_of_parts(self, value: Any) -> tuple[bytes, bytes]:
+        """Return the bounds of the entries whose tuples begin with these parts."""
         low, high = PRESENT, prefix_end(PRESENT)
         for part, given in zip(self.parts, self._parts_of(value), strict=False):
             if is_nan(given):
@@ -177,6 +191,7 @@ def indexed_field(cls: type, name: str, info: inspect.Type) -> IndexedField:
 
 
 def _of_values(name: str, where: str, info: inspect.Type) -> IndexedField:
+    """Describe a field whose values, or whose collection's items, are scalars or fixed tuples."""
     match _without_none(info):
         case [inspect.TupleType(item_types=types)]:
             parts = tuple(_of_scalars(name, where, part) for part in types)
@@ -190,6 +205,7 @@ def _of_values(name: str, where: str, info: inspect.Type) -> IndexedField:
 
 
 def _of_scalars(name: str, where: str, info: inspect.Type) -> IndexedField:
+    """Describe a field, or a part of a tuple, whose values are None or of one scalar class."""
     kinds = {kind for member in members(info) for kind in _kinds(member.info)} - {NoneType}
     if len(kinds) != 1 or not kinds <= ENCODERS.keys():
         raise _unsuitable(where)

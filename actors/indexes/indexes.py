@@ -3,6 +3,10 @@
 An index holds each actor's (values, key) in an order-preserving encoding. None sorts first, strings
 sort by their UTF-8, enums by their values, and ties by key. It is rebuilt from the state whenever a
 machine is created, so snapshots do not contain it. index_updates.c keeps it up to date.
+
+An app's author declares indexes with `index` and `Index`. `indexed_fields` collects a class's
+declarations as `DeclaredIndex`es, and `kept` adds those that compound indexes imply. `build` then
+makes a `_native.Index` for each, and fills it with the actors.
 """
 
 from collections.abc import Container
@@ -158,7 +162,8 @@ def kept(actor: ActorType, rules: Rules) -> dict[str, DeclaredIndex]:
     indexes = {**declared}
     for compound in declared.values() if rules.lookups_paged else ():
         for count in range(1, len(compound.names)):
-            name = ", ".join(names := compound.names[:count])
+            names = compound.names[:count]
+            name = ", ".join(names)
             is_unique = name in declared and declared[name].is_unique
             indexes[name] = DeclaredIndex(compound.fields[:count], names, is_unique, True)
     return indexes
@@ -181,7 +186,8 @@ def _check_compound(cls: type, compound: object) -> None:
                 f"{name} has no field {field!r} for its Index: name any of {', '.join(known)}. "
                 "An index serves both directions, and ends with the key."
             )
-    if not 1 <= len({*compound.fields}) == len(compound.fields) <= _native.INDEX_FIELDS_MAX:
+    has_repeats = len({*compound.fields}) < len(compound.fields)
+    if has_repeats or not 1 <= len(compound.fields) <= _native.INDEX_FIELDS_MAX:
         raise DefinitionError(
             f"{name}: an Index takes 1 to {_native.INDEX_FIELDS_MAX} different fields"
         )
@@ -205,7 +211,8 @@ def index_one(
     *,
     adds: bool,
 ) -> bool:
-    """Add or remove the entries of an actor that is in service, between transactions.
+    """Add or remove the entries of an actor that is not quarantined, between transactions. `name`
+    is the actor's type id and its key, and `built` has the indexes of each type id.
 
     Return whether its unique values are still unique. Raise TypeError for a value that no index can
     hold.
@@ -227,7 +234,7 @@ def build(
     left_empty: Container[str] = (),
 ) -> dict[str, _native.Index]:
     """Build the indexes of one actor type. With `checks`, raise IndexViolated if its data does not
-    fit."""
+    fit. The indexes named in `left_empty` are created, but not filled."""
     instances = in_service(actor, state)
     built: dict[str, _native.Index] = {}
     rank = None if order_of(actor, rules).parts is None else rank_of_parts
@@ -246,7 +253,10 @@ def build(
             )
             for field in declared.fields
         )
-        shared = (f"item of {one.name}" if one.collection else one.name for one in declared.fields)
+        # C calls `refuse` if a command leaves two actors with the same values in a unique index.
+        shared = (
+            f"item of {field.name}" if field.collection else field.name for field in declared.fields
+        )
         refuse = partial(_refuse, f"another {actor.name} has this {' and '.join(shared)}")
         encode = declared.fields[0].encode if len(slots) == 1 else declared.encode
         at = declared.collection_at

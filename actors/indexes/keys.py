@@ -3,6 +3,9 @@
 Each key has a rank: bytes that sort as the keys do, and that follow the value in an index's entry.
 A tuple is stored as JSON, and ranks part by part. tuple_keys.c and reducers.c repeat that for the
 common parts.
+
+A condition on the key, such as `key__gt=5`, becomes a `KeySet`: the spans of ranks that meet it. A
+span excludes its end, so the span of a single key ends at a rank just above that key's.
 """
 
 from bisect import bisect_right
@@ -28,7 +31,8 @@ from .criteria import STARTS_WITH
 from .sortable import END, encode_integer, is_nan, prefix_end
 
 NONE_PART, TEXT_PART = b"\1", b"\2"
-"""The first byte of a tuple's part, unless it is an integer. In an entry, a zero follows the last."""
+"""The first byte in the rank of a tuple's part that is None or a text. In an entry, a zero byte
+follows the last part, so a shorter tuple sorts before a longer one."""
 INT_KEYS = range(-(1 << 63), 1 << 63)
 TOP = END * (Limits().key_bytes_max + 1)
 """A bound above every rank. Only a key of bytes can begin with END."""
@@ -63,14 +67,16 @@ class KeyOrder(NamedTuple):
 
     def span(self, key: Any) -> Span:
         """Return the span of ranks where this key is, or would be. Raises TypeError."""
-        is_key = type(key) is int and key in INT_KEYS
-        # Among integer keys, any number has a place. One that is out of range lies before or after
+        is_int64 = type(key) is int and key in INT_KEYS
+        # Any number can be ranked among integer keys. One that is out of range lies before or after
         # all keys. A fraction gets an empty span at the next integer, and a whole number such as
         # 2.0 gets the span of its integer.
-        if self.takes_numbers and not is_key and isinstance(key, NUMBERS) and not is_nan(key):
+        if self.takes_numbers and not is_int64 and isinstance(key, NUMBERS) and not is_nan(key):
             if not INT_KEYS.start <= key <= INT_KEYS.stop - 1:
                 return (b"", b"") if key < 0 else (TOP, TOP)
-            return self.rank(ceil(key)), max(self.rank(ceil(key)), self.rank(floor(key)) + b"\0")
+            start = self.rank(ceil(key))
+            after_floor = self.rank(floor(key)) + b"\0"
+            return start, max(start, after_floor)
         rank = self.rank(key)
         # The span ends just after this key. In an entry, a zero follows a tuple's rank, so the end
         # must be above that zero.
@@ -80,8 +86,10 @@ class KeyOrder(NamedTuple):
         """The keys that meet a condition. Raises TypeError."""
         if operator == STARTS_WITH:
             start = self._prefix(value)
-            return KeySet(self, [(start, prefix_end(start) if start.strip(END) else TOP)], None)
-        if operator in ("", "in"):
+            # A prefix that is empty, or has only END bytes, has no next prefix to end at.
+            end = prefix_end(start) if start.strip(END) else TOP
+            return KeySet(self, [(start, end)], None)
+        if operator in ("", "in"):  # The empty operator is equality.
             keys = [*cast(Iterable[Any], value)] if operator else [value]
             stored = {self.actor.encode_key(key): self.span(key) for key in keys}
             return KeySet(self, sorted(stored.values()), [*stored])
@@ -126,8 +134,12 @@ class KeySet(NamedTuple):
     def has(self, key: Any) -> bool:
         """Return whether this set contains an actor's key."""
         rank = self.order.rank(key)
+        # Only the last span that starts at or before the rank can hold it.
         at = bisect_right(self.spans, (rank, TOP))
-        return at > 0 and rank < self.spans[at - 1][1]
+        if at == 0:
+            return False
+        _, end = self.spans[at - 1]
+        return rank < end
 
 
 def order_of(actor: ActorType, rules: Rules) -> KeyOrder:
@@ -170,6 +182,8 @@ _decode_list = msgspec.json.Decoder(list[Any]).decode
 
 
 def _rank_of_part(part: object) -> bytes:
+    """Return the bytes by which one part of a tuple sorts. Two zeros end a text, so each zero
+    inside it is escaped."""
     if isinstance(part, int):
         return encode_integer(part)
     if part is None:

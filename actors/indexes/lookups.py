@@ -25,6 +25,14 @@ is the Python in this file. `find` takes the first of these routes that accepts 
 3. `_planned`, which chooses a path for this lookup alone, from its values. It uses no `Plan`.
    Cluster versions up to 6 run `_unplanned` instead.
 
+`count` likewise tries the reader first, and then chooses a path for the one lookup.
+
+The sections of `Lookup` follow those steps: "Arguments" parses a call into a `Search`
+(criteria.py), "Choosing a path" finds the candidates, "Reading" fetches the actors, and "The limit"
+warns about a long scan, or words its error. `filters` are a call's keyword arguments, such as
+`{"cents__gte": 5}`. Each becomes a `Condition`, whose operator is the empty string for equality.
+`Exhausted` says that a read has examined as many actors as it may.
+
 A *cluster version* fixes the `rules` by which entries are applied, so that an old log replays as
 it first ran. Every flag of `rules` that this file reads is true in the newest version. To follow
 today's behavior, take them as true, and likewise `is_planned` and `is_paged`.
@@ -80,10 +88,11 @@ COUNT_MAX = 1 << 62
 FORMS_MAX = 256
 """The most plans that are remembered for a class. Clients may choose a query's order."""
 COUNTED = object()
-"""Stands for the order in the form of a `count`."""
+"""A `count` has no `order_by`, so its form begins with this marker instead."""
 KEY_CONDITIONS = {
     f"{KEY}__{suffix}" if suffix else KEY: suffix for suffix in (*OPERATORS, IN, STARTS_WITH)
 }
+"""The operator of each filter on the key, by the filter's name, such as "gt" for `key__gt`."""
 
 OrderBy = str | Sequence[str] | None
 Form = tuple[Any, ...]
@@ -156,26 +165,32 @@ class Lookup:
         self, filters: dict[str, Any], order_by: OrderBy, limit: int | None, after: Any
     ) -> list[Any]:
         """See `Actor.find`. The file's opening lists the routes that a lookup can take."""
-        is_text = order_by is None or type(order_by) is str
-        form = (order_by, *filters) if is_text else _form_of(order_by, filters)
+        is_single_order = order_by is None or type(order_by) is str
+        form = (order_by, *filters) if is_single_order else _form_of(order_by, filters)
         plan = self._plans.get(form) or self._plan(form)
         # Route 1. `outcome` is (the actors, how many were examined). It is None if there is no
         # reader, if the cursor is invalid, or if the reader or the shortcut declines the lookup.
+        outcome = None
         if plan is None:
-            outcome = self._by_former_shortcut(form, filters, limit) if after is None else None
+            if after is None:
+                outcome = self._by_former_shortcut(form, filters, limit)
         elif after is None:
-            outcome = plan.reader and plan.reader.find(filters, limit, None)
+            if plan.reader:
+                outcome = plan.reader.find(filters, limit, None)
         else:
             cursor = self._valid_cursor(plan.order, order_by, after)
-            outcome = cursor and plan.reader and plan.reader.find(filters, limit, cursor)
+            if cursor and plan.reader:
+                outcome = plan.reader.find(filters, limit, cursor)
         if outcome:
             found, examined = outcome
+            # Parse the arguments only if `_note_examined` may have something to report.
             if examined > self.scan_max // 2 or examined >= SCANS.examined_min:
                 search = Search(self._conditions(filters), self.order(order_by), limit, None)
                 self._note_examined(examined, search)
             return found
         # Routes 2 and 3. A mistake in the arguments is reported from here on.
-        conditions, order = self._conditions(filters), plan.order if plan else self.order(order_by)
+        conditions = self._conditions(filters)
+        order = plan.order if plan else self.order(order_by)
         if limit is not None and limit < 0:
             raise ContextMisuse("find: the limit is 0 or more")
         search = Search(conditions, order, limit, self._cursor(order, order_by, after))
@@ -191,20 +206,22 @@ class Lookup:
         if not self.is_planned:
             raise AttributeError("count needs cluster version 7: upgrade all replicas")
         if not filters:
+            # Count all actors of the type, less the quarantined ones.
             return len(self.state.actors[self.actor.id]) - sum(
                 id == self.actor.id and key in self.state.actors[id]
                 for id, key in self.state.quarantined
             )
         form = (COUNTED, *filters)
         plan = self._plans.get(form) or self._plan(form)
-        if outcome := plan and plan.reader and plan.reader.count(filters):
+        outcome = plan.reader.count(filters) if plan and plan.reader else None
+        if outcome:
             count, examined = outcome
             if examined > self.scan_max // 2 or examined >= SCANS.examined_min:
                 search = Search(self._conditions(filters), self._by_key, None, None)
                 self._note_examined(examined, search)
             return count
         conditions = self._conditions(filters)
-        candidates = self._for_count(conditions, self._path_through(conditions))
+        candidates = self._candidates_for_count(conditions, self._path_through(conditions))
         if candidates.direct:
             return candidates.direct.count(len(self.state.actors[self.actor.id]))
         search = Search(conditions, self._by_key, None, None)
@@ -233,7 +250,8 @@ class Lookup:
         fields, descending = list[str](), list[bool]()
         for term in terms:
             descending.append(term.startswith("-"))
-            if (field := term.removeprefix("-")) == "key":
+            field = term.removeprefix("-")
+            if field == "key":  # Keys are unique, so no later field could matter.
                 return Order(tuple(fields), tuple(descending), self._by_key.rank_key)
             self._check_field(field)
             self._check_order(field)
@@ -272,14 +290,16 @@ class Lookup:
             return None  # The general code decides which mistake it reports.
 
     def _conditions(self, filters: dict[str, Any]) -> list[Condition]:
+        """Parse the filters, and raise for a value that its field can never equal."""
         conditions = list[Condition]()
         for name, value in filters.items():
-            conditions.append(test := self._condition(name, value))
-            domain = self._domain(test.field, test.operator)
-            if test.operator != IN:
+            condition = self._condition(name, value)
+            conditions.append(condition)
+            domain = self._domain(condition.field, condition.operator)
+            if condition.operator != IN:  # `_condition` has checked the members of an `__in`.
                 self._check_members(domain, [value])
             if domain is not None and self.rules.values_unchanged:
-                for choice in test.choices or ():
+                for choice in condition.choices or ():
                     domain.check(choice)
         return conditions
 
@@ -306,9 +326,10 @@ class Lookup:
             choices = tuple(_choices(name, value))
             self._check_members(self._domain(field, IN), choices)
             return Condition(field, IN, tuple(map(comparable, choices)))
-        is_by_part = suffix in (CONTAINS, STARTS_WITH) and self.rules.lookups_by_item
-        if not field or not (suffix in OPERATORS or is_by_part):
-            field, suffix = name, ""
+        matches_a_part = suffix in (CONTAINS, STARTS_WITH) and self.rules.lookups_by_item
+        is_known_operator = suffix in OPERATORS or matches_a_part
+        if not field or not is_known_operator:
+            field, suffix = name, ""  # The whole name is a field, which is tested for equality.
         self._check_field(field)
         if suffix and suffix in OPERATORS:
             self._check_order(field)
@@ -322,15 +343,18 @@ class Lookup:
         return Condition(field, suffix, value)
 
     def _check_members(self, domain: Domain | None, values: Iterable[object]) -> None:
+        """Raise if a value is a member of another enum than the field's."""
         if domain is not None and domain.members and self.rules.mistaken_values_refused:
             for value in values:
                 domain.check_members(value)
 
     def _check_order(self, field: str) -> None:
+        """Raise if the field holds an enum whose own order differs from that of its values."""
         if (domain := self.actor.domains.get(field)) and self.rules.mistaken_values_refused:
             domain.check_order()
 
     def _is_operator(self, name: str) -> bool:
+        """Return whether a name looks like a condition, as `x__gt` and `key` do."""
         field, _, suffix = name.rpartition("__")
         return (name in KEY_CONDITIONS and self.is_paged) or (bool(field) and suffix in OPERATORS)
 
@@ -351,7 +375,7 @@ class Lookup:
                 + (", or __contains or __startswith" if self.rules.lookups_by_item else "")
             )
 
-    # Plans
+    # Choosing a path
 
     def _plan(self, form: Form | None) -> Plan | None:
         """Return the cached plan of a form, or make it. Returns None if the form can have none."""
@@ -359,6 +383,7 @@ class Lookup:
             if len(self._plans) >= FORMS_MAX:
                 self._plans.clear()
             plan = None
+            # `form[0]` is the `order_by`, and the other items are the names of the filters.
             if form and self.is_planned and self._misread.isdisjoint(form[1:]):
                 with suppress(Unplannable, ContextMisuse):  # The general code reports a mistake.
                     plan = self._make_plan(form[0], form[1:])
@@ -372,33 +397,38 @@ class Lookup:
         which lack ranges. The choosing code calls `path_through` for each index that it considers.
         That adds the index's outline to `outlines`, from which `Plan.of` takes the chosen ones.
         """
+        terms = [*map(self._term, names)]
+        outlines = list[Outline]()
 
         def path_through(name: str) -> Path:
             declared, index = self._declared[name], self.indexes[name]
             outlines.append(outline_of(self._keys, name, declared, index, terms))
             return outlines[-1].path
 
-        terms, outlines = [*map(self._term, names)], list[Outline]()
+        # The empty tuple stands in for each condition's value.
         conditions = [Condition(term.field, term.operator, ()) for term in terms]
-        if is_count := order_by is COUNTED:
-            order, chosen = self._by_key, self._for_count(conditions, path_through)
+        is_count = order_by is COUNTED
+        if is_count:
+            order, chosen = self._by_key, self._candidates_for_count(conditions, path_through)
         else:
             order = self.order(order_by)
-            chosen = self._for_find(conditions, order, path_through)
+            chosen = self._candidates_for_find(conditions, order, path_through)
         plan = Plan.of(terms, order, chosen, outlines)
-        limits = FEW, min(self.scan_max, COUNT_MAX)
         reader = reader_for(
             plan,
             self._keys,
             self._own_indexes,
             self._read_ranges,
-            *limits,
+            few=FEW,
+            scan_max=min(self.scan_max, COUNT_MAX),
             rules=self.rules,
             is_count=is_count,
         )
         return attrs.evolve(plan, reader=reader)
 
     def _term(self, name: str) -> Term:
+        """Parse a filter's name, without its value. Raises Unplannable for `key=` and `key__in=`,
+        which fetch their actors without an index."""
         if name not in KEY_CONDITIONS:
             field, operator, _ = self._condition(name, ())
             return Term(name, field, operator, self._domain(field, operator))
@@ -434,24 +464,30 @@ class Lookup:
         conditions, order, _, _ = search
         if (keys := _listed_keys(conditions)) is not None:
             return self._by_listed_keys(keys, search)
-        return self._read(self._for_find(conditions, order, self._path_through(conditions)), search)
+        candidates = self._candidates_for_find(conditions, order, self._path_through(conditions))
+        return self._read(candidates, search)
 
-    def _for_find(
+    def _candidates_for_find(
         self, conditions: list[Condition], order: Order, path_through: PathThrough
     ) -> Candidates:
+        """Return the candidate paths of a `find`."""
         if tailored := self._tailored_path(conditions, order, path_through):
             return Candidates(tailored)
-        return self._among(self._paths(conditions, order, path_through), order)
+        return self._classify_paths(self._paths(conditions, order, path_through), order)
 
-    def _for_count(self, conditions: list[Condition], path_through: PathThrough) -> Candidates:
+    def _candidates_for_count(
+        self, conditions: list[Condition], path_through: PathThrough
+    ) -> Candidates:
+        """Return the candidate paths of a `count`. It needs no order, so any exact path is
+        direct."""
         paths = list[Path]()
         for path in self._paths(conditions, self._by_key, path_through):
             if path.is_exact:
                 return Candidates(path)
             paths.append(path)
-        return self._among(paths, self._by_key)
+        return self._classify_paths(paths, self._by_key)
 
-    def _among(self, paths: Iterable[Path], order: Order) -> Candidates:
+    def _classify_paths(self, paths: Iterable[Path], order: Order) -> Candidates:
         """Classify paths as candidates. An exact path that is ordered is the direct one, and one
         with the whole order is preferred. Without a direct path, the result lists the ordered
         paths and the narrowed paths. A path may be in both lists."""
@@ -464,7 +500,8 @@ class Lookup:
                 ordered.append(path)
             if path.is_narrowed:
                 narrowed.append(path)
-        # An index with only a part of the order, or with further fields, must read all ties.
+        # Put the paths with the whole order first. An index with only a part of the order, or with
+        # further fields, is slower, since all actors that tie have to be read and sorted.
         ordered.sort(key=lambda path: not self._has_whole_order(path, order))
         exact = next((path for path in ordered if path.is_exact), None)
         return Candidates(exact) if exact else Candidates(None, ordered, narrowed)
@@ -473,36 +510,38 @@ class Lookup:
         """Read an index that has the order, or else sort the smallest set of candidates.
 
         Without a direct path, there are two rivals, either of which may be None. `in_order` is the
-        smallest ordered path, with `ordered_size` actors: reading it can stop once the page is
-        full. `smallest` is the smallest narrowed path, with `size` actors: all must be sorted.
+        smallest ordered path: reading it can stop once the page is full. `narrowest` is the
+        smallest narrowed path: all of its actors have to be read and sorted.
 
-        1. Read `in_order` if `smallest` is missing, is over the limit, or is no smaller.
-        2. If `smallest` is large and only a page is wanted, try `in_order` for `size` actors.
-        3. Sort `smallest`, or the whole class if there is no such path.
+        1. Read `in_order` if `narrowest` is missing, is over the limit, or is no smaller.
+        2. If `narrowest` is large and only a page is wanted, try `in_order`, but give up after as
+           many actors as `narrowest` has.
+        3. Sort `narrowest`, or the whole class if there is no such path.
         """
         direct, ordered, narrowed = candidates
         if direct:
             return self._in_order(direct, search, self.scan_max)
-        size, smallest = self._smallest(narrowed)
+        narrowest_size, narrowest = self._smallest(narrowed)
         ordered_size, in_order = self._smallest(ordered)
-        if in_order and (smallest is None or size > self.scan_max or ordered_size <= size):
+        is_over_limit = narrowest_size > self.scan_max
+        if in_order and (narrowest is None or is_over_limit or ordered_size <= narrowest_size):
             return self._in_order(in_order, search, self.scan_max)
-        if in_order and size > FEW and search.limit is not None:
+        if in_order and narrowest_size > FEW and search.limit is not None:
             # If the matches are dense, the page fills sooner than all of them could be sorted.
             try:
-                return self._in_order(in_order, search, size)
+                return self._in_order(in_order, search, narrowest_size)
             except Exhausted:
                 pass
-        if smallest and size > self.scan_max:
+        if narrowest and is_over_limit:
             raise Exhausted
-        return self._by_sorting(smallest, search)
+        return self._by_sorting(narrowest, search)
 
     def _tailored_path(
         self, conditions: list[Condition], order: Order, path_through: PathThrough
     ) -> Path | None:
-        """Return the path that `_among` would choose, if a compound index has exactly the fields
-        of the search, or else None. This only saves time: each prefix of a compound index is an
-        index too, and `_paths` would make a path through each of them."""
+        """Return the path that `_classify_paths` would choose, if a compound index has exactly the
+        fields of the search, or else None. This only saves time: each prefix of a compound index is
+        an index too, and `_paths` would make a path through each of them."""
         fields = {*[test.field for test in conditions], *order.fields}
         for name, declared in reversed(self._declared.items()):
             if len(declared.names) == len(fields) > 1 and fields.issuperset(declared.names):
@@ -517,9 +556,19 @@ class Lookup:
     def _unplanned(self, search: Search) -> list[Any]:
         """Serve a lookup as cluster versions up to 6 did. The results are the same as from
         `_planned`. But the index is chosen by fixed preferences, so a different set of lookups
-        fails at the scan limit."""
-        conditions, field = search.conditions, "".join(search.order.fields)
-        declared = {name: one for name, one in self._declared.items() if one.collection_at is None}
+        fails at the scan limit.
+
+        The preferences are:
+
+        1. Without `order_by`, read the index of an equality, and of a unique field if possible.
+        2. Read the index of `order_by`, unless that equality leaves only a few actors.
+        3. Sort the actors that the equality or a range leaves, or else the whole class.
+        """
+        conditions = search.conditions
+        order_field = "".join(search.order.fields)  # These versions order by one field at most.
+        declared = {
+            name: index for name, index in self._declared.items() if index.collection_at is None
+        }
 
         def is_ordered(name: str) -> bool:
             return name in declared and declared[name].is_ordered
@@ -527,14 +576,15 @@ class Lookup:
         def is_few(test: Condition) -> bool:
             return self._path(test.field, [test]).count(FEW + 1) <= FEW
 
-        equal = [test for test in conditions if not test.operator and test.field in declared]
-        best = max(equal, key=lambda test: declared[test.field].is_unique, default=None)
-        if best and not field:
-            return self._in_order(self._path(best.field, conditions), search, self.scan_max)
-        if is_ordered(field) and not (best and is_few(best)):
-            return self._in_order(self._path(field, conditions), search, self.scan_max)
-        narrowing = best or next((test for test in conditions if is_ordered(test.field)), None)
-        return self._by_sorting(narrowing and self._path(narrowing.field, conditions), search)
+        equalities = [test for test in conditions if not test.operator and test.field in declared]
+        equality = max(equalities, key=lambda test: declared[test.field].is_unique, default=None)
+        if equality and not order_field:
+            return self._in_order(self._path(equality.field, conditions), search, self.scan_max)
+        if is_ordered(order_field) and not (equality and is_few(equality)):
+            return self._in_order(self._path(order_field, conditions), search, self.scan_max)
+        narrowing = equality or next((test for test in conditions if is_ordered(test.field)), None)
+        path = self._path(narrowing.field, conditions) if narrowing else None
+        return self._by_sorting(path, search)
 
     def _path(self, name: str, conditions: list[Condition]) -> Path:
         return path_of(self._keys, self._declared[name], self.indexes[name], conditions)
@@ -545,7 +595,8 @@ class Lookup:
     def _paths(
         self, conditions: list[Condition], order: Order, path_through: PathThrough
     ) -> Iterator[Path]:
-        """Yield the paths through the indexes that may help, the last declared first."""
+        """Yield the paths through the indexes that may help, the last declared first. An index may
+        help if its first field is in a condition, or begins the order."""
         named = {test.field for test in conditions}
         named.add(order.fields[0] if order.fields else KEY)
         for name, declared in reversed(self._declared.items()):
@@ -571,19 +622,21 @@ class Lookup:
     # Reading
 
     def _by_listed_keys(self, keys: list[bytes], search: Search) -> list[Any]:
+        """Serve a lookup with `key=` or `key__in=`, by fetching those actors directly."""
         if len(keys) > self.scan_max:
             raise Exhausted
         instances = self.state.actors[self.actor.id]
-        return _first(self._in_service([key for key in keys if key in instances]), search)
+        return _sorted_page(self._in_service([key for key in keys if key in instances]), search)
 
     def _by_sorting(self, path: Path | None, search: Search) -> list[Any]:
         """Read all actors of a path, or of the class if there is none, and then filter and sort
         them."""
         if path is None:
-            return _first(self._all(search), search)
+            return _sorted_page(self._all(search), search)
         # The walks share this counter of the actors that may still be examined, and decrease it.
         budget = [self.scan_max]
-        found = _first(chain.from_iterable(path.walk(one, budget) for one in path.ranges), search)
+        walks = (path.walk(within, budget) for within in path.ranges)
+        found = _sorted_page(chain.from_iterable(walks), search)
         self._note_examined(self.scan_max - budget[0], search)
         return found
 
@@ -591,26 +644,29 @@ class Lookup:
         """Read a path that is in the search's order: take the first actors of each of its ranges,
         and merge them. Raises Exhausted after `examined_max` actors."""
         conditions, order, limit, after = search
-        has_whole_order, budget, found = (
-            self._has_whole_order(path, order),
-            [examined_max],
-            list[Any](),
-        )
-        is_filtered = not (path.is_exact and self.is_planned)
+        has_whole_order = self._has_whole_order(path, order)
+        budget = [examined_max]  # The walks decrease this shared counter.
+        found = list[Any]()
+        # Cluster versions up to 6 test each actor, even in an exact path.
+        needs_tests = not path.is_exact or not self.is_planned
         for within in path.ranges:
             if has_whole_order:
                 actors = path.walk(within, budget, order.descending, after, limit)
-                found += islice(
-                    filter(matcher(conditions), actors) if is_filtered else actors, limit
-                )
+                if needs_tests:
+                    actors = filter(matcher(conditions), actors)
+                found += islice(actors, limit)
             else:
-                found += _with_ties(path, within, search, budget, is_filtered)
+                found += _with_ties(path, within, search, budget, needs_tests)
         self._note_examined(examined_max - budget[0], search)
-        return found if has_whole_order and len(path.ranges) == 1 else order.sorted(found)[:limit]
+        if has_whole_order and len(path.ranges) == 1:
+            return found
+        return order.sorted(found)[:limit]
 
     # The limit
 
     def _note_examined(self, count: int, search: Search) -> None:
+        """Report a long scan to the tool that listens for scans (scans.py), and warn the app's
+        author if the scan has used more than half of the limit."""
         if count >= SCANS.examined_min and SCANS.listener is not None:
             SCANS.listener(self.actor.name, count, self._advice(search))
         if count > self.scan_max // 2:
@@ -652,11 +708,12 @@ def _choices(name: str, value: Any) -> Iterable[Any]:
 
 
 def _tuple_rank(key: Any) -> Any:
+    """Return the bytes by which a tuple key sorts."""
     text = text_of_key(key)
     return rank_of_parts(text.encode()) if isinstance(text, str) else text
 
 
-def _first(actors: Iterable[Any], search: Search) -> list[Any]:
+def _sorted_page(actors: Iterable[Any], search: Search) -> list[Any]:
     """Filter and sort these actors, and return the page that the search asks for."""
     # Test the conditions first, since they may exclude values that have no order.
     conditions, order, limit, after = search
@@ -668,7 +725,7 @@ def _is_sequence(value: Any, length: int) -> bool:
 
 
 def _with_ties(
-    path: Path, within: Range, search: Search, budget: list[int], is_filtered: bool
+    path: Path, within: Range, search: Search, budget: list[int], needs_tests: bool
 ) -> list[Any]:
     """Return the first actors of a range whose index covers only the beginning of the order.
 
@@ -676,21 +733,23 @@ def _with_ties(
     them.
     """
     _, order, limit, after = search
-    first, last = path.sorted_fields(order) or (0, 0)
-    fields, is_backward = order.fields[: last - first], order.descending[0]
+    # The index's fields from `first` to before `end` are the first fields of the order.
+    first, end = path.sorted_fields(order) or (0, 0)
+    fields, is_backward = order.fields[: end - first], order.descending[0]
     if after is not None:
         within = path.from_values(within, first, after.values[: len(fields)], is_backward)
     descending = (is_backward,) * (len(path.declared.names) + 1)
     actors = path.walk(within, budget, descending, None, limit)
-    if is_filtered:
+    if needs_tests:
         actors = filter(matcher(search.conditions), actors)
     if after is not None:
         actors = (actor for actor in actors if order.is_after(actor, after))
     taken = [*islice(actors, limit)]
-    for actor in actors if taken else ():
-        if [getattr(actor, name) for name in fields] != [
-            getattr(taken[-1], name) for name in fields
-        ]:
+    if not taken:
+        return taken
+    for actor in actors:
+        values = [getattr(actor, name) for name in fields]
+        if values != [getattr(taken[-1], name) for name in fields]:
             break
         taken.append(actor)
     return taken

@@ -4,12 +4,15 @@ conditions.
 A plan lists the candidate *paths*, each the part of one index that holds all actors which may match
 (index_paths.py).
 
-Which indexes can serve a lookup, and how well, depends on its values only if one of them has
-another type than its field. So a plan is made from the names alone, by the code in lookups.py that
-also plans single lookups, and the plan declines a value of another type. What is left for each call
-is to encode the values, and to count the candidates. Results, errors and limits are the same with
-and without a plan. reader.c runs the plans. If the order mixes directions, it only makes the
-ranges. Any other lookup that it declines is planned again, with its values.
+A plan is made from the names alone, by the code in lookups.py that also chooses a path for a single
+lookup. That is possible because the candidates are the same for all values, as long as each value
+has its field's type. A plan therefore declines a value of another type. What is left for each call
+is to encode the values, and to count the actors of the candidates. Results, errors and limits are
+the same with and without a plan.
+
+A plan's *reader* (reader.c) runs it. If the order mixes ascending and descending fields, the reader
+only computes the ranges, and Python reads them (`Plan.direct_path`). Any other lookup that the
+reader declines goes to the general code in lookups.py, which chooses a path from the values.
 """
 
 from collections.abc import Sequence
@@ -41,7 +44,8 @@ class Candidates(NamedTuple):
 
 
 class Term(NamedTuple):
-    """A condition without its value."""
+    """A condition without its value. `price__lt=100` has the name "price__lt", the field "price"
+    and the operator "lt". The domain has the values that the field can equal (domains.py)."""
 
     name: str
     field: str
@@ -56,8 +60,9 @@ class Outline:
     name: str
     path: Path
     fixed: tuple[Term, ...]
+    """The conditions that give the exact values of the index's leading fields."""
     limits: tuple[Term, ...]
-    """The ranges on the field after the fixed ones."""
+    """The range conditions on the field after the fixed ones."""
     on_keys: tuple[Term, ...]
     """The ranges of keys, if all fields are fixed."""
 
@@ -73,12 +78,13 @@ def outline_of(
     fixed = list[Term]()
     limits = list[Term]()
     for field in declared.fields:
-        own = [term for term in terms if field.serves(term.field, term.operator)]
-        if not any(term.operator in ("", IN, CONTAINS) for term in own):
-            limits = own if declared.is_ordered else []
+        field_terms = [term for term in terms if field.serves(term.field, term.operator)]
+        if not any(term.operator in ("", IN, CONTAINS) for term in field_terms):
+            limits = field_terms if declared.is_ordered else []
             break
-        fixed += own
-        if len(own) > 1 or sum(term.operator == IN for term in fixed) > 1:
+        fixed += field_terms
+        # A plan allows one condition on each fixed field, and only one `__in` among them all.
+        if len(field_terms) > 1 or sum(term.operator == IN for term in fixed) > 1:
             raise Unplannable
     on_keys = [term for term in terms if term.field == KEY and len(fixed) == len(declared.fields)]
     used = len(fixed) + len(limits) + len(on_keys)
@@ -114,21 +120,21 @@ class Plan:
         return cls(tuple(terms), order, tuple(used), bool(chosen.direct), ordered, narrowed)
 
     def direct_path(self, filters: dict[str, Any]) -> Path | None:
-        """Return the direct path for these values, if the values are usual and the path's free
-        fields are exactly the order's."""
+        """Return the direct path, with the ranges for these values. Returns None if the reader
+        declines a value, or unless the fields after the fixed ones are exactly the order's."""
         if not self.is_direct or self.reader is None:
             return None
         path = self.outlines[0].path
         if path.declared.names[path.fixed_count :] != self.order.fields:
             return None
-        if (
-            not path.has_whole(self.order, may_mix=True)
-            or (bounds := self.reader.ranges(filters)) is None
-        ):
+        if not path.has_whole(self.order, may_mix=True):
             return None
-        # `bounds` has three items for each range: the encoding of its fixed fields, its start and
-        # its end. No walk in this order tells the fixed fields apart, so one item stands for all of
-        # them.
+        bounds = self.reader.ranges(filters)
+        if bounds is None:
+            return None
+        # `bounds` has three items for each range: the joined encodings of its fixed fields, its
+        # start and its end. `Range.fixed` usually has an item for each field. One item is enough
+        # here, since a walk in this order joins all of them anyway.
         ranges = [
             Range((bounds[at],), bounds[at + 1], bounds[at + 2]) for at in range(0, len(bounds), 3)
         ]

@@ -20,6 +20,10 @@
  * match. A plan `is_direct` if its first outline is exact and has the order, so that there is nothing to choose.
  * `scan_max` is the most actors that a lookup may examine. A function declines by returning 0 or NULL without an
  * exception. `keep` holds a reference until the lookup ends, so the objects that the steps return are borrowed.
+ *
+ * `reader_find` and `reader_count` are the ways in. Each calls `begin_lookup`, which makes the ranges, and then
+ * `read_best`. Below that, `walk_range` reads one range in batches of keys, and `examine` tests a batch's actors. To
+ * *reach* an actor is to fetch it by its key for the running transaction. `reader_new` copies a plan from Python.
  */
 #include "plan_reader.h"
 
@@ -48,6 +52,7 @@ static enum finding meets_tests(const struct lookup *lookup, PyObject *actor)
             finding = test_actor(&lookup->reader->types, test, actor);
             continue;
         }
+        /* This condition is on the key. Its `wanted` is a `KeySet` (keys.py), whose method `has` decides. */
         PyObject *new_key = PyObject_GetAttr(actor, test->field);
         PyObject *new_holds = new_key ? PyObject_CallMethodObjArgs(test->wanted, has_name, new_key, NULL) : NULL;
         finding = new_holds ? new_holds == Py_True : FAILED;
@@ -65,11 +70,19 @@ static int examine(struct lookup *lookup, PyObject *keys, int is_filtered, PyObj
         if (at == fetched)
             fetched = prefetch_actors(lookup->actors, keys, at);
         PyObject *actor = reach_actor(lookup->transaction, lookup->actors, PyList_GetItem(keys, at), NULL);
-        /* The rest of a batch is reached even when the page is full, as it is in Python, but is not tested. */
-        enum finding finding = !actor ? FAILED : !*room ? DOES_NOT_HOLD : is_filtered ? meets_tests(lookup, actor) : HOLDS;
-        if (finding == FAILED || finding == UNDECIDED || (finding == HOLDS && PyList_Append(found, actor) < 0))
+        if (!actor)
             return 0;
-        *room -= finding == HOLDS;
+        /* The rest of a batch is reached even when the page is full, as it is in Python, but is not tested. */
+        if (!*room)
+            continue;
+        enum finding finding = is_filtered ? meets_tests(lookup, actor) : HOLDS;
+        if (finding == FAILED || finding == UNDECIDED)
+            return 0;
+        if (finding == HOLDS) {
+            if (PyList_Append(found, actor) < 0)
+                return 0;
+            *room -= 1;
+        }
     }
     lookup->examined += Py_SIZE(keys);
     return 1;
@@ -92,12 +105,15 @@ static PyObject *take_keys(struct lookup *lookup, const struct walk *walk, struc
         return NULL;
     /* `covered` becomes the part of the span that was read. Without a `last` entry, that is all of it. */
     struct span covered = *span;
-    if (!last)
+    if (!last) {
         span->start = span->end;
-    else if (walk->is_backward)
+    } else if (walk->is_backward) {
         span->end = covered.start = last;
-    else if (!(span->start = covered.end = bound_after(lookup, last)))
-        return NULL;
+    } else {
+        span->start = covered.end = bound_after(lookup, last);
+        if (!span->start)
+            return NULL;
+    }
     return note_read(lookup->reader, walk->outline, covered) ? keys : NULL;
 }
 
@@ -105,14 +121,21 @@ static PyObject *take_keys(struct lookup *lookup, const struct walk *walk, struc
  * declines, and sets `is_exhausted`, if that would examine more than `examined_max` actors. */
 static int walk_range(struct lookup *lookup, const struct walk *walk, struct span span, PyObject *found)
 {
-    Py_ssize_t room = walk->limit, batch = room == NO_LIMIT ? lookup->reader->first_batch : room;
-    for (; room && is_less(span.start, span.end); batch = batch < NO_LIMIT / 2 ? 2 * batch : batch) {
+    Py_ssize_t room = walk->limit; /* how many more matches the page takes */
+    Py_ssize_t batch = walk->limit == NO_LIMIT ? lookup->reader->first_batch : walk->limit;
+    while (room && is_less(span.start, span.end)) {
         Py_ssize_t budget = lookup->examined_max - lookup->examined;
-        /* Without a budget, take one key only to learn whether the range has more. */
-        PyObject *keys = take_keys(lookup, walk, &span, !budget ? 1 : batch < budget ? batch : budget);
+        Py_ssize_t count = batch < budget ? batch : budget;
+        if (!budget)
+            count = 1; /* only to learn whether the range has more */
+        PyObject *keys = take_keys(lookup, walk, &span, count);
         lookup->is_exhausted = keys && Py_SIZE(keys) && !budget;
-        if (!keys || lookup->is_exhausted || !examine(lookup, keys, walk->is_filtered, found, &room))
+        if (!keys || lookup->is_exhausted)
             return 0;
+        if (!examine(lookup, keys, walk->is_filtered, found, &room))
+            return 0;
+        if (batch < NO_LIMIT / 2)
+            batch *= 2;
     }
     return 1;
 }
@@ -131,8 +154,11 @@ static PyObject *sorted_page(struct lookup *lookup, PyObject *found, PyObject *c
 static PyObject *read_in_order(struct lookup *lookup, int number, Py_ssize_t examined_max)
 {
     const struct outline *outline = &lookup->reader->outlines[number];
-    const struct walk walk = {outline, lookup->reader->is_backward, !outline->is_exact, lookup->limit};
-    PyObject *ranges = lookup->ranges[number], *found = outline->has_order ? keep(lookup, PyList_New(0)) : NULL;
+    const struct walk walk = {
+        .outline = outline, .is_backward = lookup->reader->is_backward, .is_filtered = !outline->is_exact, .limit = lookup->limit};
+    PyObject *ranges = lookup->ranges[number];
+    /* Without the whole order, ties would have to be sorted. `found` is then NULL, which declines the lookup. */
+    PyObject *found = outline->has_order ? keep(lookup, PyList_New(0)) : NULL;
     lookup->examined = lookup->is_exhausted = 0;
     lookup->examined_max = examined_max;
     for (Py_ssize_t at = 0; found && at < Py_SIZE(ranges); at += RANGE_ITEMS) {
@@ -159,7 +185,8 @@ static PyObject *read_and_sort(struct lookup *lookup, int number)
     return found ? sorted_page(lookup, found, lookup->cursor) : NULL;
 }
 
-/* Test every actor of the type, for a lookup that no index serves. */
+/* Test every actor of the type, for a lookup that no index serves. It declines a live query, a state with quarantined
+ * actors, and a scan beyond the limit. */
 static PyObject *scan_all(struct lookup *lookup)
 {
     PyObject *instances = lookup->actors->instances;
@@ -167,8 +194,13 @@ static PyObject *scan_all(struct lookup *lookup)
         PyObject_Size(instances) > lookup->reader->scan_max)
         return NULL;
     Py_ssize_t room = NO_LIMIT;
-    PyObject *keys = keep(lookup, PySequence_List(instances)), *found = keys ? keep(lookup, PyList_New(0)) : NULL;
-    return found && examine(lookup, keys, 1, found, &room) ? sorted_page(lookup, found, lookup->cursor) : NULL;
+    PyObject *keys = keep(lookup, PySequence_List(instances));
+    if (!keys)
+        return NULL;
+    PyObject *found = keep(lookup, PyList_New(0));
+    if (!found || !examine(lookup, keys, 1, found, &room))
+        return NULL;
+    return sorted_page(lookup, found, lookup->cursor);
 }
 
 /* The choice of an index */
@@ -186,6 +218,7 @@ static Py_ssize_t size_of(const struct lookup *lookup, int number, Py_ssize_t en
     return size;
 }
 
+/* The number of the chosen outline, or NO_OUTLINE, and how many entries its ranges have. */
 struct choice {
     int outline;
     Py_ssize_t size;
@@ -229,37 +262,51 @@ static PyObject *read_best(struct lookup *lookup)
 {
     const struct reader *reader = lookup->reader;
     const Py_ssize_t scan_max = reader->scan_max;
-    int are_alike = are_same(reader->ordered, reader->narrowed), has_limit = lookup->limit != NO_LIMIT;
-    if (reader->is_direct || (reader->ordered.count == 1 && (are_alike || !reader->narrowed.count)))
-        return read_in_order(lookup, reader->is_direct ? 0 : reader->ordered.all[0], scan_max);
+    int has_limit = lookup->limit != NO_LIMIT;
+    int has_one_ordered = reader->ordered.count == 1;
+    int are_lists_equal = are_same(reader->ordered, reader->narrowed);
+    /* Route 1 */
+    if (reader->is_direct)
+        return read_in_order(lookup, 0, scan_max);
+    if (has_one_ordered && (are_lists_equal || !reader->narrowed.count))
+        return read_in_order(lookup, reader->ordered.all[0], scan_max);
     /* Counting a large range takes long, so first count only up to `few`. If all ranges are larger, try whether a
-     * few actors in order fill the page, before counting further. */
+     * few actors in order fill the page (route 2), before counting further. */
     Py_ssize_t enough = (reader->few < scan_max ? reader->few : scan_max) + 1;
     struct choice smallest, in_order;
     if (!choose(lookup, reader->narrowed, enough, &smallest))
         return NULL;
     if (smallest.size == enough && enough <= scan_max) {
-        if (has_limit && reader->ordered.count == 1) {
+        if (has_limit && has_one_ordered) {
             PyObject *found = read_in_order(lookup, reader->ordered.all[0], enough);
-            if (found ? lookup->examined < enough : !lookup->is_exhausted)
+            if (found && lookup->examined < enough)
                 return found;
+            if (!found && !lookup->is_exhausted) /* it has failed or declined */
+                return NULL;
         }
-        if (!choose(lookup, reader->narrowed, enough = scan_max + 1, &smallest))
+        enough = scan_max + 1;
+        if (!choose(lookup, reader->narrowed, enough, &smallest))
             return NULL;
     }
     in_order = smallest;
-    if (!are_alike && !choose(lookup, reader->ordered, enough, &in_order))
+    if (!are_lists_equal && !choose(lookup, reader->ordered, enough, &in_order))
         return NULL;
-    if (in_order.outline != NO_OUTLINE && (smallest.size > scan_max || in_order.size <= smallest.size))
+    /* Routes 3 and 4 */
+    int can_read_in_order = in_order.outline != NO_OUTLINE;
+    int is_over_limit = smallest.size > scan_max;
+    if (can_read_in_order && (is_over_limit || in_order.size <= smallest.size))
         return read_in_order(lookup, in_order.outline, scan_max);
-    if (in_order.outline != NO_OUTLINE && smallest.size > reader->few && has_limit) {
+    if (can_read_in_order && smallest.size > reader->few && has_limit) {
         PyObject *found = read_in_order(lookup, in_order.outline, smallest.size);
         if (!lookup->is_exhausted)
             return found;
     }
+    /* Routes 5 and 6 */
     if (smallest.outline == NO_OUTLINE)
         return scan_all(lookup);
-    return smallest.size > scan_max ? NULL : read_and_sort(lookup, smallest.outline);
+    if (is_over_limit)
+        return NULL; /* Python raises the error */
+    return read_and_sort(lookup, smallest.outline);
 }
 
 /* The class */
@@ -269,21 +316,31 @@ static int begin_lookup(struct lookup *lookup, PyObject *object, PyObject *filte
 {
     const struct reader *reader = lookup->reader = (struct reader *)object;
     lookup->examined = lookup->is_exhausted = 0;
-    if (!(lookup->new_kept = PyList_New(0)) || !(lookup->transaction = active_transaction()))
+    lookup->new_kept = PyList_New(0);
+    if (!lookup->new_kept)
         return 0;
-    if (!PyDict_Check(filters) || !(lookup->actors = actors_for(lookup->transaction, reader->class)) || !make_tests(lookup, filters))
+    lookup->transaction = active_transaction();
+    if (!lookup->transaction || !PyDict_Check(filters))
         return 0;
-    for (Py_ssize_t at = 0; at < reader->outlines_count; at++)
-        if (!(lookup->ranges[at] = ranges_of(lookup, &reader->outlines[at])))
+    lookup->actors = actors_for(lookup->transaction, reader->class);
+    if (!lookup->actors || !make_tests(lookup, filters))
+        return 0;
+    for (Py_ssize_t at = 0; at < reader->outlines_count; at++) {
+        lookup->ranges[at] = ranges_of(lookup, &reader->outlines[at]);
+        if (!lookup->ranges[at])
             return 0;
+    }
     return 1;
 }
+
+/* Return what a call gives Python when it has no result: NULL after an exception, and None if it was declined. */
+static PyObject *failed_or_declined(void) { return PyErr_Occurred() ? NULL : Py_NewRef(Py_None); }
 
 /* Free what a call has made. Returns (result, number of examined actors), or None if the call was declined. */
 static PyObject *end_lookup(struct lookup *lookup, PyObject *result)
 {
     PyObject *examined = result ? keep(lookup, PyLong_FromSsize_t(lookup->examined)) : NULL;
-    PyObject *new_outcome = examined ? PyTuple_Pack(2, result, examined) : PyErr_Occurred() ? NULL : Py_NewRef(Py_None);
+    PyObject *new_outcome = examined ? PyTuple_Pack(2, result, examined) : failed_or_declined();
     Py_XDECREF(lookup->new_kept);
     return new_outcome;
 }
@@ -295,9 +352,11 @@ static PyObject *reader_find(PyObject *self, PyObject *const *arguments, Py_ssiz
     struct lookup lookup;
     lookup.limit = arguments[1] == Py_None ? NO_LIMIT : (Py_ssize_t)natural_number(arguments[1]);
     lookup.cursor = arguments[2];
+    /* Decline a limit that is not a positive integer, or that would be mistaken for NO_LIMIT. */
     if (lookup.limit <= 0 || (lookup.limit == NO_LIMIT && arguments[1] != Py_None))
         Py_RETURN_NONE;
-    return end_lookup(&lookup, begin_lookup(&lookup, self, arguments[0]) ? read_best(&lookup) : NULL);
+    PyObject *found = begin_lookup(&lookup, self, arguments[0]) ? read_best(&lookup) : NULL;
+    return end_lookup(&lookup, found);
 }
 
 /* Count the matches. An index that serves the lookup directly gives the count without reaching any actor. Returns -1
@@ -327,7 +386,7 @@ static PyObject *reader_ranges(PyObject *self, PyObject *filters)
 {
     struct lookup lookup;
     int is_usual = begin_lookup(&lookup, self, filters) && lookup.reader->is_direct;
-    PyObject *new_ranges = is_usual ? Py_NewRef(lookup.ranges[0]) : PyErr_Occurred() ? NULL : Py_NewRef(Py_None);
+    PyObject *new_ranges = is_usual ? Py_NewRef(lookup.ranges[0]) : failed_or_declined();
     Py_XDECREF(lookup.new_kept);
     return new_ranges;
 }
@@ -340,6 +399,8 @@ static int are_below(struct positions positions, Py_ssize_t end)
     return 1;
 }
 
+/* Copy the terms and outlines from the tuples that readers.py has made, and check each position in them. A direct
+ * plan needs at least one outline. */
 static int read_parts(struct reader *self, PyObject *terms, PyObject *outlines)
 {
     self->terms_count = Py_SIZE(terms);

@@ -11,10 +11,16 @@
  * declines any value that would need a conversion, a warning or an error.
  *
  * The objects that these functions return are owned by the lookup (`keep` in plan_reader.h). Most of them return
- * NULL if they are given NULL, so that calls can be nested.
+ * NULL if they are given NULL, so that calls can be nested. To *decline* is to return 0 or NULL without an exception,
+ * which leaves the lookup to Python.
+ *
+ * A *term* is a condition without its value, and an *outline* lists the terms that one index serves (plan_reader.h).
+ * For each call, `make_tests` joins the terms with the given values, and `ranges_of` then computes each outline's
+ * ranges. In an entry, None is a zero byte, other values begin with PRESENT or more, and END is above them all.
  */
 #include "plan_reader.h"
 
+/* The positions of fields in two NamedTuples: `Cursor` (criteria.py) and `KeySet` (keys.py). */
 enum { CURSOR_VALUES, CURSOR_KEY };
 enum { KEY_SET_SPANS = 1 };
 
@@ -84,17 +90,25 @@ static PyObject *usual_value(struct lookup *lookup, const struct term *term, PyO
     if (term->classes == Py_None || !(is_whole || term->operation == OPERATION_CONTAINS))
         return value;
     PyObject *classes = classes_of(lookup, PyTuple_CheckExact(given) ? given : value);
-    int may_be_held = classes ? PySet_Contains(term->classes, classes) : -1;
-    return (may_be_held ? may_be_held : PySet_Contains(term->choices, value)) > 0 ? value : NULL;
+    if (!classes)
+        return NULL;
+    int may_be_held = PySet_Contains(term->classes, classes);
+    if (may_be_held == 0)
+        may_be_held = PySet_Contains(term->choices, value);
+    return may_be_held > 0 ? value : NULL;
 }
 
 /* Like `usual_value`, for the collection of an `in` condition. Returns a tuple, and replaces `*given` by a tuple
- * too. It declines any iterable but a list, a tuple or a set, since Python could not read that again. */
+ * too. It declines any iterable but a list, a tuple or a set, since reading an iterator here would leave nothing
+ * for Python, should the lookup be declined later. */
 static PyObject *usual_values(struct lookup *lookup, const struct term *term, PyObject **given)
 {
     if (!PyList_CheckExact(*given) && !PyTuple_CheckExact(*given) && !PyAnySet_CheckExact(*given))
         return NULL;
-    if (PyObject_Size(*given) > lookup->reader->ranges_max || !(*given = keep(lookup, PySequence_Tuple(*given))))
+    if (PyObject_Size(*given) > lookup->reader->ranges_max)
+        return NULL;
+    *given = keep(lookup, PySequence_Tuple(*given));
+    if (!*given)
         return NULL;
     PyObject *values = keep(lookup, PyTuple_New(Py_SIZE(*given)));
     for (Py_ssize_t at = 0; values && at < Py_SIZE(*given); at++) {
@@ -106,6 +120,7 @@ static PyObject *usual_values(struct lookup *lookup, const struct term *term, Py
     return values;
 }
 
+/* Return the `KeySet` for a condition on the key. It declines a value that is wrong for a key. */
 static PyObject *key_set(struct lookup *lookup, const struct term *term, PyObject *given)
 {
     PyObject *keys = keep(lookup, PyObject_Vectorcall(term->select, &given, 1, NULL));
@@ -117,11 +132,16 @@ int make_tests(struct lookup *lookup, PyObject *filters)
     for (Py_ssize_t at = 0; at < lookup->reader->terms_count; at++) {
         const struct term *term = &lookup->reader->terms[at];
         PyObject **given = &lookup->values[at];
-        if (!(*given = PyDict_GetItemWithError(filters, term->name)))
+        *given = PyDict_GetItemWithError(filters, term->name);
+        if (!*given)
             return 0;
-        PyObject *wanted = term->select != Py_None           ? key_set(lookup, term, *given)
-                           : term->operation == OPERATION_IN ? usual_values(lookup, term, given)
-                                                             : usual_value(lookup, term, *given);
+        PyObject *wanted;
+        if (term->select != Py_None)
+            wanted = key_set(lookup, term, *given);
+        else if (term->operation == OPERATION_IN)
+            wanted = usual_values(lookup, term, given);
+        else
+            wanted = usual_value(lookup, term, *given);
         if (!wanted)
             return 0;
         lookup->tests[at] = (struct test){term->field, term->operation, wanted, term->members == Py_None ? NULL : term->members};
@@ -159,7 +179,9 @@ static int find_limits(struct lookup *lookup, const struct outline *outline, str
          * limit also moves the start to PRESENT, which leaves out the entries for None. */
         if (operation == Py_GT || operation == Py_LE)
             bound = prefix_end(lookup, bound);
-        if (!(operation == Py_GT || operation == Py_GE ? narrow(limits, bound, end_byte) : narrow(limits, present_byte, bound)))
+        int is_lower_limit = operation == Py_GT || operation == Py_GE;
+        int done = is_lower_limit ? narrow(limits, bound, end_byte) : narrow(limits, present_byte, bound);
+        if (!done)
             return 0;
     }
     return 1;
@@ -168,20 +190,28 @@ static int find_limits(struct lookup *lookup, const struct outline *outline, str
 /* Append the range with this base to a list, as three items (see RANGE_BASE), unless it is empty. */
 static int add_range(struct lookup *lookup, const struct outline *outline, PyObject *ranges, PyObject *base, struct span limits)
 {
-    int is_complete = outline->fields_count && outline->fixed.count == outline->fields_count;
-    struct span span = {joined(lookup, base, limits.start), NULL}, keys;
-    if (!span.start || !(span.end = is_complete ? prefix_end(lookup, base) : joined(lookup, base, limits.end)))
+    int are_all_fixed = outline->fields_count && outline->fixed.count == outline->fields_count;
+    struct span span = {joined(lookup, base, limits.start), NULL};
+    if (!span.start)
+        return 0;
+    span.end = are_all_fixed ? prefix_end(lookup, base) : joined(lookup, base, limits.end);
+    if (!span.end)
         return 0;
     if (!outline->fields_count)
-        base = present_byte;
+        base = present_byte; /* in an index without fields, each entry begins with it */
+    /* The key follows the base, so the conditions on the key narrow the span further. In a plan, each of them is a
+     * range or a prefix, and so has a single span. */
     for (Py_ssize_t at = 0; at < outline->on_keys.count; at++) {
         PyObject *spans = PyTuple_GetItem(lookup->tests[outline->on_keys.all[at]].wanted, KEY_SET_SPANS);
-        if (!spans || !read_span(PyList_GetItem(spans, 0), &keys) ||
-            !narrow(&span, joined(lookup, base, keys.start), joined(lookup, base, keys.end)))
+        struct span keys;
+        if (!spans || !read_span(PyList_GetItem(spans, 0), &keys))
+            return 0;
+        if (!narrow(&span, joined(lookup, base, keys.start), joined(lookup, base, keys.end)))
             return 0;
     }
-    return !is_less(span.start, span.end) ||
-           (PyList_Append(ranges, base) == 0 && PyList_Append(ranges, span.start) == 0 && PyList_Append(ranges, span.end) == 0);
+    if (!is_less(span.start, span.end))
+        return 1;
+    return PyList_Append(ranges, base) == 0 && PyList_Append(ranges, span.start) == 0 && PyList_Append(ranges, span.end) == 0;
 }
 
 /* Return the distinct encodings of a tuple's values, as a sorted list. */
@@ -206,10 +236,17 @@ PyObject *ranges_of(struct lookup *lookup, const struct outline *outline)
     PyObject *before = empty_bytes, *points = NULL, *after = empty_bytes;
     for (Py_ssize_t field = 0; field < outline->fixed.count; field++) {
         int term = outline->fixed.all[field];
-        PyObject **part = points ? &after : &before, *value = lookup->values[term];
-        if (lookup->tests[term].operation == OPERATION_IN ? !(points = points_of(lookup, outline, field, value))
-                                                          : !(*part = joined(lookup, *part, encoded(lookup, outline, field, value))))
-            return NULL;
+        PyObject *value = lookup->values[term];
+        if (lookup->tests[term].operation == OPERATION_IN) {
+            points = points_of(lookup, outline, field, value);
+            if (!points)
+                return NULL;
+        } else {
+            PyObject **side = points ? &after : &before;
+            *side = joined(lookup, *side, encoded(lookup, outline, field, value));
+            if (!*side)
+                return NULL;
+        }
     }
     struct span limits;
     PyObject *ranges = find_limits(lookup, outline, &limits) ? keep(lookup, PyList_New(0)) : NULL;
@@ -221,7 +258,7 @@ PyObject *ranges_of(struct lookup *lookup, const struct outline *outline)
     return ranges;
 }
 
-/* Narrow a span to the entries that come after the cursor, which is the last actor of the page before. Its place in
+/* Narrow a span to the entries that come after the cursor, which is the last actor of the page before. Its entry in
  * the index is the base, then its values for the order's fields, and then its key. */
 int skip_to_cursor(struct lookup *lookup, const struct outline *outline, PyObject *base, struct span *span)
 {
@@ -233,9 +270,9 @@ int skip_to_cursor(struct lookup *lookup, const struct outline *outline, PyObjec
         PyObject *value = keep(lookup, PySequence_GetItem(values, at));
         base = value ? joined(lookup, base, encoded(lookup, outline, outline->fixed.count + at, value)) : NULL;
     }
-    struct span place;
-    if (!base || !read_span(keep(lookup, PyObject_Vectorcall(reader->span_of_key, &key, 1, NULL)), &place))
+    struct span key_span;
+    if (!base || !read_span(keep(lookup, PyObject_Vectorcall(reader->span_of_key, &key, 1, NULL)), &key_span))
         return 0;
-    return reader->is_backward ? narrow(span, span->start, joined(lookup, base, place.start))
-                               : narrow(span, joined(lookup, base, place.end), span->end);
+    return reader->is_backward ? narrow(span, span->start, joined(lookup, base, key_span.start))
+                               : narrow(span, joined(lookup, base, key_span.end), span->end);
 }

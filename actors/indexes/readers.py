@@ -1,4 +1,9 @@
-"""Describes a plan to reader.c, which runs its usual lookups without Python."""
+"""Describes a plan to reader.c, which runs its usual lookups without Python.
+
+A *plan* says how to serve all lookups that differ only in their values (plans.py). Its *terms* are
+the conditions without values, and its *outlines* say how each candidate index serves the terms.
+This file flattens both into tuples, in the order of the structs in plan_reader.h.
+"""
 
 from collections.abc import Iterable
 from functools import partial
@@ -25,8 +30,8 @@ def reader_for(
     rules: Rules,
     is_count: bool,
 ) -> _native.Reader | None:
-    """Return a reader for a plan, or None if the plan is too large. `read_ranges` gets what a live
-    query has read."""
+    """Return a reader for a plan, or None if the plan is too large. The reader appends the ranges
+    that it reads to `read_ranges`, for a live query. `few` is `FEW` in lookups.py."""
     if max(len(plan.terms), len(plan.outlines)) > _native.READER_PARTS_MAX:
         return None
     return _native.Reader(
@@ -38,7 +43,9 @@ def reader_for(
         is_direct=plan.is_direct,
         ordered=bytes(plan.ordered),
         narrowed=bytes(plan.narrowed),
-        # Sorting decodes the keys, which can fail only if they are tuples or members of an enum.
+        # A count needs no order. But sorting decodes the keys, which can fail if they are tuples or
+        # members of an enum. With such keys a count sorts too, so that it fails as it does in
+        # Python.
         sort=None if is_count and not keys.actor.has_text_keys else plan.order.sorted,
         order_fields_count=len(plan.order.fields),
         is_backward=plan.order.descending[0],
@@ -52,13 +59,14 @@ def reader_for(
 
 
 def _term(term: Term, keys: KeyOrder, rules: Rules) -> tuple[Any, ...]:
-    """Describe a term as a `struct term`."""
+    """Describe a term as a `struct term`: (name, field, operation, classes, choices, members,
+    select). The domain gives the three items before the last. `select` is only for the key."""
     name, field, operator, domain = term
     if field == KEY:
         return name, KEY, IN_PYTHON, None, None, None, partial(_key_set, keys, operator)
     if domain is None:
         return name, intern(field), OPERATIONS[operator], None, None, None, None
-    # Before that rule, an enum in a tuple did not compare as its value.
+    # Before the rule `lookups_by_item`, an enum in a tuple did not compare as its value.
     members = domain.members if rules.lookups_by_item or not domain.tuples else None
     values = domain.sure_classes(), domain.choices, members
     return name, intern(field), OPERATIONS[operator], *values, None

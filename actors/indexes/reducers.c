@@ -30,17 +30,21 @@ static PyObject *encode_numeral(const char *text)
             has_point = 1;
         } else if (*text != '0' || count) {
             digits[count++] = (uint8_t)*text;
-            exponent += !has_point;
-        } else {
-            exponent -= has_point;
+            if (!has_point)
+                exponent++;
+        } else if (has_point) {
+            exponent--; /* for a zero between the point and the first significant digit */
         }
     }
     while (count && digits[count - 1] == '0')
         count--;
-    bytes[0] = !count ? ZERO : is_negative ? NEGATIVE : POSITIVE;
+    bytes[0] = ZERO;
     if (!count)
         return bytes_from(bytes, 1);
-    size_t length = 1 + encode_integer(exponent + (*text ? strtoll(text + 1, NULL, 10) : 0), bytes + 1);
+    bytes[0] = is_negative ? NEGATIVE : POSITIVE;
+    if (*text) /* it is at the E */
+        exponent += strtoll(text + 1, NULL, 10);
+    size_t length = 1 + encode_integer(exponent, bytes + 1);
     memcpy(bytes + length, digits, count);
     length += count;
     bytes[length++] = 0;
@@ -56,8 +60,9 @@ static PyObject *encode_decimal(PyObject *Py_UNUSED(module), PyObject *decimal)
     PyObject *new_text = PyObject_Str(decimal), *new_bytes = NULL;
     const char *text = new_text ? PyUnicode_AsUTF8AndSize(new_text, &length) : NULL;
     if (text) {
-        char first = text[*text == '-'];
-        new_bytes = first >= '0' && first <= '9' && length <= NUMERAL_BYTES_MAX ? encode_numeral(text) : Py_NewRef(Py_None);
+        char first = text[0] == '-' ? text[1] : text[0];
+        int is_finite = first >= '0' && first <= '9'; /* NaN and Infinity begin with a letter */
+        new_bytes = is_finite && length <= NUMERAL_BYTES_MAX ? encode_numeral(text) : Py_NewRef(Py_None);
     }
     Py_XDECREF(new_text);
     return new_bytes;
@@ -163,7 +168,9 @@ static PyObject *encode_parts(PyObject *Py_UNUSED(module), PyObject *const *argu
     return bytes_from(bytes, total);
 }
 
-/* Rank the first parts of a tuple key for a condition, as `KeyOrder._prefix` in keys.py does. */
+/* Rank the first parts of a tuple key for a condition, as `KeyOrder._prefix` in keys.py does. The arguments are the
+ * allowed classes of each part, and the parts. Returns the bytes that sort as the parts do, or None to leave them to
+ * Python. */
 static PyObject *rank_first_parts(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_ssize_t count)
 {
     if (count != 2 || !PyTuple_Check(arguments[0]))
@@ -180,7 +187,7 @@ static PyObject *rank_first_parts(PyObject *Py_UNUSED(module), PyObject *const *
         if (fits <= 0)
             return fits ? NULL : Py_NewRef(Py_None);
         if (PyUnicode_CheckExact(part))
-            bytes[total] = TEXT_PART;
+            bytes[total] = TEXT_PART; /* in a key, a text begins with this instead of PRESENT */
         total += length;
     }
     return bytes_from(bytes, total);

@@ -42,10 +42,13 @@ def encode_integer(number: int) -> bytes:
     complement."""
     # A negative number is as long as `~number`. The `| 1` gives -1 one byte: with none, it would
     # have the encoding of 0.
-    length = ((~number | 1 if number < 0 else number).bit_length() + 7) // 8
+    magnitude = (~number | 1) if number < 0 else number
+    length = (magnitude.bit_length() + 7) // 8
     digits = (number % (1 << 8 * length)).to_bytes(length)
     if length <= 8:
         return bytes([0x80 - length if number < 0 else 0x80 + length]) + digits
+    # A longer number begins with 0x89, above the first byte of any shorter one, and then its
+    # length.
     head = b"\x89" + pack(">I", length)
     return (head.translate(INVERTED) if number < 0 else head) + digits
 
@@ -56,6 +59,7 @@ def _bytes(data: bytes) -> bytes:
 
 
 def _float(number: float) -> bytes:
+    """Encode a float as its sign and then its magnitude, whose big-endian bits sort as it does."""
     if isnan(number):
         raise ValueError("NaN has no order")
     bits = pack(">d", abs(number))
@@ -69,12 +73,12 @@ def _decimal(number: Decimal) -> bytes:
         raise ValueError("NaN has no order")
     if not number:
         return b"\2"
-    # `size` encodes the magnitude. That of infinity is END, which sorts above all others.
-    size = END
+    # The magnitude of infinity is END, which sorts above all others.
+    magnitude = END
     if number.is_finite():
         digits = "".join(map(str, number.as_tuple().digits)).rstrip("0")
-        size = encode_integer(number.adjusted()) + digits.encode() + b"\0"
-    return b"\1" + size.translate(INVERTED) if number.is_signed() else b"\3" + size
+        magnitude = encode_integer(number.adjusted()) + digits.encode() + b"\0"
+    return b"\1" + magnitude.translate(INVERTED) if number.is_signed() else b"\3" + magnitude
 
 
 def _datetime(moment: datetime) -> int:

@@ -5,6 +5,9 @@ To *adopt* an actor is to give its values their declared types, and to track the
 then on. Each actor becomes what a snapshot would give back. Older rules may have left a value that
 no snapshot can hold. Only that value is dropped, and its actor is quarantined with the rest of its
 state.
+
+A *shape* is the C object that checks and tracks the values of one declared type. `adopt_upgraded`
+and `adopt_decoded` serve a change of build, and refuse a wrong value instead of dropping it.
 """
 
 from typing import Any, cast
@@ -33,6 +36,7 @@ def adopt_all(app: App, state: State) -> None:
     """Adopt all actors when transactions take effect."""
     for id, actor in app.actor_types.items():
         if id in state.actors:
+            # The shape adopts the valid actors, and returns the keys of the others.
             for key in app.shapes.classes[actor.cls].adopt_all(state.actors[id]):
                 adopt(app, state, actor, key)
 
@@ -103,22 +107,27 @@ def _path_to_wrong_value(shape: _native.Shape, instance: object) -> list[Any] | 
 
 
 def _drop(instance: Any, path: list[Any]) -> None:
-    """Remove the innermost item on the path. Without one, reset the actor's field."""
-    value, item = instance, None  # `item` is a container and a key in it.
+    """Delete the wrong value, or the item that holds it, from the innermost container on the path
+    that allows a deletion. Without such a container, reset the actor's field."""
+    value = instance
+    innermost = None  # This becomes a container and a key in it.
     for step in path:
+        is_field = type(step) is str
         try:
-            inner = getattr(value, step) if type(step) is str else value[step[0]]
-        # The wrong value is inside a converted value.
+            inner = getattr(value, step) if is_field else value[step[0]]
         except AttributeError, LookupError, TypeError:
-            break
-        if type(step) is not str and hasattr(value, "__delitem__"):
-            item = value, step[0]
+            break  # The rest of the path is inside a converted value, which the actor lacks.
+        if not is_field and hasattr(value, "__delitem__"):
+            innermost = value, step[0]
         value = inner
-    if item is not None:
-        del item[0][item[1]]
+    if innermost is not None:
+        container, key = innermost
+        del container[key]
         return
     cls = cast(type[Any], type(instance))
-    new = blank_actor(cls)
+    blank = blank_actor(cls)
     missing = [name for name in field_names(cls) if not hasattr(instance, name)]
+    # Reset the field at which the path begins. An empty path blames the actor as a whole: reset the
+    # fields that it lacks, or else all of them.
     for name in path[:1] or missing or field_names(cls):
-        object.__setattr__(instance, name, getattr(new, name))
+        object.__setattr__(instance, name, getattr(blank, name))

@@ -42,7 +42,8 @@ Answer = tuple[int, int, bytes]
 
 
 class Answers:
-    """The answers under one program. The members that command_loop.c uses are public."""
+    """The answers under one program, which is a build of the app with its rules and limits. The
+    members that command_loop.c uses are public."""
 
     rejected = Rejected
 

@@ -6,7 +6,8 @@ actor's timer or effect, or confuses a timer with a job. A deletion fails if it 
 effect.
 
 The timers and effects that the running command has started are not committed yet, so the checks
-search its outputs as well as the state.
+search its outputs as well as the state. A pending effect is stored as a timer whose message id is
+EFFECT, and whose body describes the effect.
 """
 
 from collections.abc import Iterator
@@ -81,6 +82,8 @@ class Cancellations:
                 )
 
     def _has_cancelled(self, key: str) -> bool:
+        """Return whether the running command has cancelled the effect with this key, or has already
+        deleted its actor."""
         cancellation, deletion = CancelTimer(key, *self.owner), Lifetime(*self.owner, begins=False)
         return cancellation in self.outputs or deletion in self.outputs
 

@@ -15,6 +15,10 @@
  * The calls nest in this order: `apply_commands` (an entry), `apply_slots` (each of its slots), `take` (one
  * command), and `run` in execution.c. They return 0 only with an exception; a refused command returns 1. A
  * command's `tag` is its message id, and its *ordinal* is its number within the entry.
+ *
+ * A *slot* is one framed item of an entry: a command, or a control message such as the opening of a session. `skips`
+ * is None, or the set of the (index, ordinal) of the commands that an operator has had skipped. A *target* holds all
+ * that C needs to run the commands with one message id (targets.py).
  */
 #include "command_loop.h"
 
@@ -34,6 +38,9 @@ static int is_skipped(const struct execution *execution, PyObject *skips)
     return skipped;
 }
 
+/* A web server puts a *stamp* on a page's command, which says by which build it has judged the method to be exposed
+ * to pages. Other commands have the stamp 0. A method that the active build has in `exposed` passes at once, and Python
+ * decides about the others. */
 int is_withdrawn(const struct command_loop *self, uint16_t message_id, uint32_t stamp)
 {
     if (!message_id || !stamp || !self->executor)
@@ -65,6 +72,8 @@ static int take(struct command_loop *self, struct execution *execution, PyObject
     const struct command *command = execution->command;
     struct session *session = execution->session = sessions_find(&self->sessions->table, command->session);
     self->sessions->table.current = session;
+    /* One field of the command packs three things: how many of the session's commands are unanswered, a stamp, and a
+     * flag which says that the sender has no caller. Such a sender may not use a caller's session. */
     struct unanswered unanswered = unanswered_in(command, self->checks_callers, self->checks_stamps);
     int is_without_caller = unanswered.has_flag;
     if (!session || (is_without_caller && session->caller_bytes))
@@ -82,15 +91,19 @@ static int take(struct command_loop *self, struct execution *execution, PyObject
      * skipped. */
     int is_system_request = !command->tag && command->version;
     int skipped = is_system_request ? 0 : is_skipped(execution, skips);
+    if (skipped < 0)
+        return 0;
     if (skipped)
-        return skipped < 0 ? 0 : answer_fixed(self, execution, STATUS_SKIPPED);
+        return answer_fixed(self, execution, STATUS_SKIPPED);
     if (COMMAND_BYTES + (size_t)command->key_length > command->length)
         return answer_fixed(self, execution, STATUS_BAD_REQUEST);
     if (is_system_request)
         return run_system_request(self, execution, skips != Py_None);
     int withdrawn = is_withdrawn(self, command->tag, unanswered.stamp);
+    if (withdrawn < 0)
+        return 0;
     if (withdrawn)
-        return withdrawn < 0 ? 0 : answer_fixed(self, execution, STATUS_UNKNOWN_MESSAGE);
+        return answer_fixed(self, execution, STATUS_UNKNOWN_MESSAGE);
     execution->caller = (struct caller_name){session->caller, session->caller_bytes};
     return run(self, execution);
 }
@@ -123,6 +136,7 @@ static int apply_control(struct command_loop *self, const struct execution *exec
 static int apply_slots(struct command_loop *self, struct execution *execution, const uint8_t *slots, size_t bytes,
                        PyObject *skips)
 {
+    /* Prefetching only saves time: it asks for the memory that later commands will need (prefetch.c). */
     struct prefetch ahead;
     int fetches = large_tables != 0;
     if (fetches)
@@ -164,6 +178,7 @@ int apply_commands(struct command_loop *self, struct execution *execution, const
         return 0;
     self->has_failures = 0;
     self->running = 1;
+    /* While the handlers run, they get a fixed allowance of stack, so that recursion fails alike on all replicas. */
     *thread = begin_handlers();
     struct stack_limits limits = allow_stack(((struct handler_times *)self->handlers)->calls_max);
     int done = apply_slots(self, execution, slots, bytes, skips);
@@ -196,15 +211,20 @@ static PyObject *loop_apply(PyObject *object, PyObject *arguments)
 static int add_table(struct target *target, PyObject *steps)
 {
     Py_ssize_t depth = PyTuple_Size(steps);
-    if (depth < 0 || depth > TABLE_DEPTH_MAX || target->tables_count == TARGET_TABLES_MAX)
-        return depth >= 0;
+    if (depth < 0)
+        return 0;
+    if (depth > TABLE_DEPTH_MAX || target->tables_count == TARGET_TABLES_MAX)
+        return 1;
     struct table_path *path = &target->tables[target->tables_count++];
     for (Py_ssize_t at = 0; at < depth; at++) {
         const char *name;
         PyTypeObject *owner;
         if (!PyArg_ParseTuple(PyTuple_GetItem(steps, at), "O!O!s", &PyType_Type, &path->classes[at], &PyType_Type,
-                              &owner, &name) ||
-            !(path->offsets[path->depth++] = slot_offset(owner, name)))
+                              &owner, &name))
+            return 0;
+        size_t offset = slot_offset(owner, name);
+        path->offsets[path->depth++] = offset;
+        if (!offset)
             return 0;
     }
     return 1;
@@ -214,8 +234,17 @@ static int add_table(struct target *target, PyObject *steps)
 static void find_key_fields(struct target *target)
 {
     const PyTypeObject *type = target->route && target->codec ? target->route->actors->key_type : NULL;
-    unsigned int holds = type == &PyUnicode_Type ? HOLDS_STR : type == &PyLong_Type ? HOLDS_INT : type == &PyBytes_Type ? HOLDS_BYTES : 0;
-    target->key_kind = holds == HOLDS_STR ? KEY_STR : holds == HOLDS_INT ? KEY_INT : KEY_BYTES;
+    unsigned int holds = 0; /* the HOLDS_ bit of the keys' type; 0 for any other type */
+    target->key_kind = KEY_BYTES;
+    if (type == &PyUnicode_Type) {
+        holds = HOLDS_STR;
+        target->key_kind = KEY_STR;
+    } else if (type == &PyLong_Type) {
+        holds = HOLDS_INT;
+        target->key_kind = KEY_INT;
+    } else if (type == &PyBytes_Type) {
+        holds = HOLDS_BYTES;
+    }
     for (size_t at = 0; holds && at < target->codec->count; at++)
         target->may_name_actors |= (target->codec->fields[at].holds & holds) != 0;
 }
@@ -391,6 +420,7 @@ static int add_cursor(struct command_loop *self, PyObject *cursor)
     return done;
 }
 
+/* Read what `is_withdrawn` needs of `SessionSlots` (session_slots.py). */
 static int add_stamps(struct command_loop *self, PyObject *sessions)
 {
     self->exposed = read_typed(sessions, "exposed", &PyFrozenSet_Type);
@@ -452,6 +482,7 @@ static int add_committer(struct command_loop *self, PyObject *executor)
     return done;
 }
 
+/* Read the functions and objects of the `Executor` (execution.py) that the loop calls or changes. */
 static int add_executor(struct command_loop *self, PyObject *executor)
 {
     const struct {
